@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import importlib
 import inspect
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
@@ -12,11 +13,12 @@ from typing import Any
 
 import architecture_picture
 
+from nomad_testkit import audit, faults, operations, plugin
 from nomad_testkit import checks as bundled_checks
-from nomad_testkit import faults, operations, plugin
 from nomad_testkit.checks import CHECKS, healing
 from nomad_testkit.cli import group
 from nomad_testkit.cluster.check import Check
+from nomad_testkit.ec2.aws_services import REFUSED, SERVICES
 from nomad_testkit.examples.variables import RESERVED, TYPES
 from nomad_testkit.faults import linearizability
 from nomad_testkit.modules.bundle import examples_dir
@@ -32,18 +34,20 @@ OTHER_VARIABLES = (
 )
 """Environment variables that are not settings, each by the module and constant that hold its name."""
 HELD: Mapping[str, Sequence[str]] = {
-    "nomad_testkit": ("Example", "Cluster", "Host", "Job", "Settings"),
+    "nomad_testkit": ("Example", "Cluster", "Host", "Agent", "Job", "Settings"),
     "nomad_testkit.cluster.host": ("UnitState",),
     "nomad_testkit.ssh": ("CommandResult",),
     "nomad_testkit.targets": ("Target",),
     "nomad_testkit.cluster.clients": ("ConsulClient", "NomadClient"),
     "nomad_testkit.wait": ("Deadline", "wait_until", "Ok", "Pending", "Broken"),
     "nomad_testkit.cluster.timeline": ("HostTimeline",),
+    "nomad_testkit.cluster.probe_jobs": ("probe_job", "probe_clients"),
 }
 """The objects that tests use, by the module that they are imported from."""
 GIVEN = {
-    *(f"nomad_testkit.{name}" for name in ("Example", "Cluster", "Host", "Job", "Settings", "targets.Target")),
+    *(f"nomad_testkit.{name}" for name in ("Example", "Cluster", "Host", "Agent", "Job", "Settings", "targets.Target")),
     *(f"nomad_testkit.cluster.clients.{name}" for name in ("ConsulClient", "NomadClient")),
+    *(f"nomad_testkit.audit.{name}" for name in ("HostFacts", "AgentFacts", "ClusterFacts", "Report", "Finding")),
     "nomad_testkit.faults.Fault",
     "nomad_testkit.faults.Faults",
 }
@@ -59,12 +63,14 @@ def pages() -> dict[str, str]:
         "fixtures.md": _fixtures(),
         "settings.md": _settings(),
         "checks.md": _checks(),
+        "audit.md": _audit(),
         "faults.md": _faults(),
         "operations.md": _operations(),
         "linearizability.md": _linearizability(),
         "command-line.md": _command_line(),
         "markers.md": _markers(),
         "example-files.md": _example_files(),
+        "aws-services.md": _aws_services(),
         "objects.md": _objects(),
         "errors.md": _errors(),
         **{f"examples/{name}.md": _include(name) for name in EXAMPLES},
@@ -181,6 +187,35 @@ def _checks() -> str:
     )
 
 
+def _audit() -> str:
+    facts = ("HostFacts", "AgentFacts", "ClusterFacts")
+    topics: dict[str, list[list[str]]] = {}
+    for one in audit.rules():
+        kind = f"{one.severity}, also on images" if one.on_images else one.severity
+        topics.setdefault(one.topic, []).append([f"`{one.id}`<br>{kind}", _prose(one.reason), _prose(one.remedy)])
+    return _page(
+        "Audit rules",
+        "An error is never intended; a warning can be. [The guide](../how-to/audit.md) shows how to run the audit, "
+        "and how to waive a finding with the ini key `nomad_audit_waivers`.",
+        *[f"## {topic}\n\n{_table(['rule', 'reason', 'remedy'], rows)}" for topic, rows in topics.items()],
+        "## Your own rules",
+        _autodoc("autofunction:: nomad_testkit.audit.rule"),
+        *[_autodoc(f"autoclass:: nomad_testkit.audit.{name}", ":members:") for name in facts],
+        _autodoc("autoexception:: nomad_testkit.audit.NotChecked"),
+        "## In Python",
+        "These functions apply no waivers.",
+        *[_autodoc(f"autofunction:: nomad_testkit.audit.{name}") for name in ("audit", "audit_image", "rules")],
+        *[_autodoc(f"autoclass:: nomad_testkit.audit.{name}", ":members:") for name in ("Report", "Finding")],
+    )
+
+
+def _prose(text: str) -> str:
+    """Return a text as a cell; in its code spans, Markdown would show the escapes."""
+    parts = re.split(r"(`[^`]+`)", " ".join(text.split()))
+    escaped = (part if part.startswith("`") else part.replace("<", "&lt;").replace("*", "\\*") for part in parts)
+    return "".join(escaped).replace("|", "\\|")
+
+
 def _faults() -> str:
     return _page(
         "Faults",
@@ -243,6 +278,17 @@ def _example_files() -> str:
     )
 
 
+def _aws_services() -> str:
+    rows = [(one.title, one.acts or "nothing", one.records or "nothing") for one in SERVICES.values()]
+    return _page(
+        "AWS services of the embedded cloud",
+        "What a service only records is stored and described, but has no effect. "
+        "[AWS services](../explanation/aws-services.md) explains what this means for a test.",
+        _table(["service", "acts", "only recorded"], [*rows, ("other services of moto", "nothing", "everything")]),
+        f"These services of moto are refused: {', '.join(REFUSED.values())}.",
+    )
+
+
 def _objects() -> str:
     parts = []
     for module, names in HELD.items():
@@ -273,8 +319,8 @@ def _index() -> str:
     return _page(
         "Reference",
         "These pages are generated from the code.",
-        "```{toctree}\n:maxdepth: 1\n\nfixtures\nsettings\nchecks\nfaults\noperations\nlinearizability\ncommand-line\n"
-        f"markers\nobjects\nerrors\nexample-files\n{listed}\n```",
+        "```{toctree}\n:maxdepth: 1\n\nfixtures\nsettings\nchecks\naudit\nfaults\noperations\nlinearizability\n"
+        f"command-line\nmarkers\nobjects\nerrors\nexample-files\naws-services\n{listed}\n```",
     )
 
 

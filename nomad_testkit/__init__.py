@@ -14,14 +14,29 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.cluster.jobs import Job
     from nomad_testkit.deployment.lifecycle import deployed
+    from nomad_testkit.deployment.terraform.second_plan import pending_changes
     from nomad_testkit.examples.example import Example
+    from nomad_testkit.nodes.agents import Agent
     from nomad_testkit.settings import Settings
     from nomad_testkit.wait import Deadline, wait_until
 
 __version__ = "0.3.0"
-__all__ = ["Cluster", "Deadline", "Example", "Host", "Job", "Settings", "__version__", "deployed", "wait_until"]
+__all__ = [
+    "Agent",
+    "Cluster",
+    "Deadline",
+    "Example",
+    "Host",
+    "Job",
+    "Settings",
+    "__version__",
+    "deployed",
+    "pending_changes",
+    "wait_until",
+]
 
 _HOMES = {
+    "Agent": "nomad_testkit.nodes.agents",
     "Cluster": "nomad_testkit.cluster.cluster",
     "Deadline": "nomad_testkit.wait",
     "Example": "nomad_testkit.examples.example",
@@ -29,6 +44,7 @@ _HOMES = {
     "Job": "nomad_testkit.cluster.jobs",
     "Settings": "nomad_testkit.settings",
     "deployed": "nomad_testkit.deployment.lifecycle",
+    "pending_changes": "nomad_testkit.deployment.terraform.second_plan",
     "wait_until": "nomad_testkit.wait",
 }
 

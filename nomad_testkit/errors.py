@@ -6,6 +6,7 @@
     ├── UsageError                bad input: names the file, key or option, what was found, what was expected
     │   ├── SettingsError         an option, environment variable or ini value
     │   ├── ExampleError          an example folder
+    │   ├── WriteRefused          a change to a connected cluster that its user has not allowed
     │   └── Lacking               a cluster cannot do what was asked, such as one that nomad_testkit did not deploy
     ├── PreflightError            what this machine or the AWS account lacks, all at once, with the remedy for each
     ├── CacheError                the cache folder: full, unreadable, damaged beyond repair
@@ -24,6 +25,7 @@
     │       └── NeedsSsh          SSH
     ├── FaultError                a fault could not be made, or not be undone; lists what is left of it
     ├── AgentApiError             Consul's or Nomad's HTTP API; keeps status and message
+    │   └── WrongCluster          the address of a connected cluster leads to something else
     ├── BrokenError               a wait ended early: what was waited for can no longer come
     ├── WaitTimeout               a wait ended at its deadline
     ├── CheckFailed               a check's verdict is negative
@@ -55,6 +57,10 @@ class SettingsError(UsageError):
 
 class ExampleError(UsageError):
     """An example folder that cannot be used."""
+
+
+class WriteRefused(UsageError):
+    """A change to a connected cluster that its user has not allowed; nothing was sent."""
 
 
 class Lacking(UsageError, AttributeError):
@@ -183,6 +189,24 @@ class AgentApiError(TestkitError):
         self.agent, self.url, self.status, self.message = agent, url, status, message
         answered = f"answered {status}" if status is not None else "did not answer"
         super().__init__(f"{agent} at {url} {answered}: {message.strip()}")
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether another try may succeed, as after an election or a restart; a refusal is final."""
+        return self.status is None or self.status == 429 or self.status >= 500
+
+
+class WrongCluster(AgentApiError):
+    """The address of a connected cluster leads to another cluster, or to no agent; the request was not sent."""
+
+    def __init__(self, agent: str, url: str, message: str) -> None:
+        super().__init__(agent, url, None, message)
+        self.args = (f"{agent} at {url}: {message}",)
+
+    @property
+    def is_transient(self) -> bool:
+        """False: the user has to act."""
+        return False
 
 
 class BrokenError(TestkitError):

@@ -1,4 +1,4 @@
-"""Names of earlier releases. They go on working, with a DeprecationWarning that names their successors.
+"""Names of earlier releases. They work in every later one, with a DeprecationWarning that names their successors.
 
 This is the only module that knows them: modules and names by tables, members of classes by bases of those classes.
 CONTRIBUTING.md says how to rename something public.
@@ -9,9 +9,10 @@ from __future__ import annotations
 import sys
 import warnings
 from collections.abc import Callable, Sequence
-from functools import wraps
+from functools import cache, wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec
+from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeVar
 
@@ -27,7 +28,10 @@ MODULES = {
     "cache": "images.cache",
     "certificates": "ec2.vpc.certificates",
     "checks.base": "cluster.check",
-    "clients": "cluster.clients",
+    "clients": "nodes.clients",
+    "cluster.agents": "nodes.agents",
+    "cluster.clients": "nodes.clients",  # its submodules
+    "cluster.references": "nodes.references",
     "example_settings": "examples.settings",
     "host": "cluster.host",
     "jobs": "cluster.jobs",
@@ -50,15 +54,18 @@ NAMES = {
     "checks.healing.DeploymentState": "checks.deployments.Deployment",
     "cluster.Cluster": "cluster.cluster.Cluster",
     "errors.Missing": "errors.Requirement",
+    "example_settings.changed": "examples.example.Example.with_settings",
     "examples.Example": "examples.example.Example",
     "examples.Roles": "examples.example.Roles",
     "examples.Sizes": "examples.example.AgentCounts",
+    "examples.settings.changed": "examples.example.Example.with_settings",
     "linearizability.History": "faults.linearizability.OperationHistory",
     "linearizability.Step": "faults.linearizability.FaultStep",
     "linearizability.history.History": "faults.linearizability.OperationHistory",
     "linearizability.sequence.Step": "faults.linearizability.FaultStep",
     "operations.require_whole": "operations.require_healthy",
     "operations.whole.require_whole": "operations.require_healthy",
+    "run_secrets.gossip_key": "cluster.secrets.new_gossip_key",
 }
 """Names that have changed, or moved without their module."""
 
@@ -68,6 +75,17 @@ def deprecated(old: str, new: str) -> None:
     warnings.warn(f"{_PACKAGE}: {old} is deprecated, use {new}", DeprecationWarning, stacklevel=3)
 
 
+@cache
+def warn_of_input(file: Path, text: str) -> None:
+    """Warn once of a probable mistake in a user's file that releases accept; ``-W error`` does not make it an error."""
+    message = f"{_PACKAGE}: {text}"
+    try:
+        # Line 0 keeps Python from quoting the file, which may contain secrets.
+        warnings.warn_explicit(message, UserWarning, str(file), 0)
+    except UserWarning:
+        warnings.showwarning(message, UserWarning, str(file), 0)
+
+
 def provide_old_names(module: str, successor: ModuleType | None = None) -> None:
     """Let a module have its old names, and all names of its successor.
 
@@ -75,14 +93,15 @@ def provide_old_names(module: str, successor: ModuleType | None = None) -> None:
     """
 
     def __getattr__(name: str) -> Any:
-        if successor is not None and hasattr(successor, name):
-            return getattr(successor, name)
         old = f"{module}.{name}"
         if (new := NAMES.get(old.removeprefix(f"{_PACKAGE}."))) is None:
+            if successor is not None and hasattr(successor, name):
+                return getattr(successor, name)
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
         deprecated(old, f"{_PACKAGE}.{new}")
-        home, _, name = new.rpartition(".")
-        return getattr(import_module(f"{_PACKAGE}.{home}"), name)
+        from pkgutil import resolve_name
+
+        return resolve_name(f"{_PACKAGE}.{new}")
 
     sys.modules[module].__dict__["__getattr__"] = __getattr__
 

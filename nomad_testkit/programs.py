@@ -38,6 +38,7 @@ OPTIONAL = {
     "fuse2fs": "fuse2fs",
     "go": "golang-go",
     "gpg-agent": "gpg-agent",  # makes keys and signatures
+    "haproxy": "haproxy",  # for load balancers
     "mkfs.ext4": "e2fsprogs",
     "packer": "packer",
     "qemu-img": "qemu-utils",

@@ -20,12 +20,14 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from nomad_testkit.downloads import run_download
 from nomad_testkit.errors import PreflightError, Requirement, TestkitError, near_miss
 from nomad_testkit.programs import NEEDED, NEEDED_WITH_GO, PACKAGES, find, missing, missing_machine, run
 
 OLDEST_PYTHON = (3, 11)
-TOX = ("tox>=4.23,<5", "tox-uv>=1.25")
-"""With pip, each of tox's environments takes most of a minute to make, with uv a few seconds."""
+TOX = ("tox>=4.23,<5", "tox-uv>=1.25", "packaging>=24", "platformdirs>=4.3", "requests>=2.32")
+"""With pip, each of tox's environments takes most of a minute to make, with uv a few seconds. The others are what
+`start_preparation` imports."""
 USAGE = """usage: python3 -m nomad_testkit.setup COMMAND [ARGUMENT…]
 
 Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in PATH, for example:
@@ -83,6 +85,10 @@ def install(packages: Iterable[str]) -> None:
     apt = ("apt-get", "-q", "-o", f"DPkg::Lock::Timeout={_APT_LOCK_SECONDS}")
     run(*apt, "update", seconds=_SECONDS, env=environment)
     run(*apt, "install", "--yes", "--no-install-recommends", *packages, seconds=_SECONDS, env=environment)
+    if "haproxy" in packages:
+        # Debian enables and starts its service, whose default configuration opens no port. Clouds run their own.
+        run(find("update-rc.d") or "update-rc.d", "haproxy", "disable", seconds=_SECONDS)
+        run(find("service") or "service", "haproxy", "stop", seconds=_SECONDS)
 
 
 def prepare_machine() -> None:
@@ -94,7 +100,7 @@ def prepare_machine() -> None:
         lacking.append(Requirement(what, "use Debian 12, Ubuntu 24.04 or newer, or run this with a newer python3"))
     if lacking:
         raise PreflightError(lacking)
-    programs = missing(*NEEDED, *(NEEDED_WITH_GO if find("go") else ()))
+    programs = missing(*NEEDED, *(NEEDED_WITH_GO if find("go") else ()), *(() if find("haproxy") else ("haproxy",)))
     packages = [program.package for program in programs if program.package]
     if importlib.util.find_spec("ensurepip") is None:
         packages.append(f"python{sys.version_info[0]}.{sys.version_info[1]}-venv")
@@ -113,7 +119,7 @@ def tox_environment(tools: Path) -> Path:
         shutil.rmtree(folder, ignore_errors=True)
         run(sys.executable, "-m", "venv", folder, seconds=_SECONDS)
         pip = (folder / "bin" / "python", "-m", "pip", "--disable-pip-version-check", "--no-input")
-        run(*pip, "install", "--quiet", *TOX, seconds=_SECONDS)
+        run_download(*pip, "install", "--quiet", *TOX, seconds=_SECONDS)
         (folder / "complete").write_text(made_from)
     return folder
 
@@ -149,14 +155,15 @@ def needs_clusters(command: Sequence[str]) -> bool:
     return not _WITHOUT_CLUSTERS.issuperset(command[command.index("-e") + 1].split(","))
 
 
-def start_preparation(tox: Path) -> None:
+def start_preparation(tox: Path) -> subprocess.Popen[bytes] | None:
     """Start to make what clusters need, while tox makes its environments; suites then wait for the rest.
 
     It ends with this process, which becomes tox.
     """
-    if shutil.which("setpriv"):
-        command = ["setpriv", "--pdeathsig", "TERM", str(tox / "bin" / "python"), "-m", "nomad_testkit.images.prepare"]
-        subprocess.Popen(command, stdin=subprocess.DEVNULL)
+    if not shutil.which("setpriv"):
+        return None
+    command = ["setpriv", "--pdeathsig", "TERM", str(tox / "bin" / "python"), "-m", "nomad_testkit.images.prepare"]
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL)
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import contextlib
 import io
 import logging
-import select
 import shlex
 import socket
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any, NoReturn
 
-from nomad_testkit.errors import BrokenError, CommandFailed, HostError, WaitTimeout
-from nomad_testkit.ssh_keys import read_private_key
+from nomad_testkit.errors import BrokenError, CommandFailed, HostError, NeedsSsh, WaitTimeout
+from nomad_testkit.ssh_channels import close_channel, collect, feed, open_channel, open_tunnel
+from nomad_testkit.ssh_keys import pinned, read_private_key
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -27,10 +26,11 @@ ATTEMPT_TIMEOUT = 5.0
 """Seconds that each part of the first attempt to connect may take: TCP, banner, authentication."""
 _MOST_PATIENCE = 30.0
 """What that grows to while a busy host does not answer in time."""
+DIAL_PATIENCE = 10.0
+"""The most for a request to an API, which must not wait long for a host that is gone."""
 COMMAND_TIMEOUT = 60.0
 MAX_CHANNELS = 8
 """Commands at once over one connection; sshd refuses more than its MaxSessions, which is 10 by default."""
-_CHUNK = 128 * 1024
 _LOG_CHANNEL = f"{__name__}.transport"
 
 
@@ -53,6 +53,9 @@ class SshConnection:
     >>> ssh.run("hostname").stdout  # doctest: +SKIP
     'ip-172-31-16-5\\n'
     """
+
+    expected = "the user of its image, whose authorized keys contain the instance's key pair (the variable ssh_user)"
+    """What a refused login lacks."""
 
     def __init__(self, address: str, user: str, key_path: Path, *, port: int = 22) -> None:
         self.address, self.user, self.key_path, self.port = address, user, key_path, port
@@ -99,16 +102,19 @@ class SshConnection:
                     return Ok(None)
             return Broken("the connection was closed meanwhile")
 
-        with self._connecting:
-            if self._alive():
-                return
-            self._drop()
-            key = self._load_key()
-            what, where = f"SSH as {self.user}", f"{self.name}, port {self.port}"
-            try:
+        what, where = f"SSH as {self.user}", f"{self.name}, port {self.port}"
+        # The thread that is connecting may have a much later deadline.
+        if not self._connecting.acquire(timeout=min(max(deadline.remaining(), 0.5), threading.TIMEOUT_MAX)):
+            raise HostError(f"waited for {what} on {where}: {self.refused or 'sshd does not answer'}")
+        try:
+            if not self._alive():
+                self._drop()
+                key = self._load_key()
                 wait_until(what, attempt, deadline=deadline, where=where, interval=interval)
-            except (WaitTimeout, BrokenError) as error:
-                raise HostError(str(error)) from error
+        except (WaitTimeout, BrokenError) as error:
+            raise HostError(str(error)) from error
+        finally:
+            self._connecting.release()
 
     def run(
         self,
@@ -157,7 +163,7 @@ class SshConnection:
             except (paramiko.SSHException, OSError, EOFError) as error:
                 raise HostError(f"{self.name}: connection lost during `{program}`: {error}") from error
             finally:
-                _close(channel)
+                close_channel(channel)
 
     def put(
         self,
@@ -191,6 +197,33 @@ class SshConnection:
     def read(self, remote: str, *, sudo: bool = False) -> str:
         """Return a text file of the host. Raise CommandFailed if it does not exist."""
         return self.run(f"cat -- {shlex.quote(remote)}", sudo=sudo).stdout
+
+    def dial(self, address: str, port: int, *, timeout: float = ATTEMPT_TIMEOUT) -> socket.socket:
+        """Open a TCP connection from the host, such as one to its loopback address. Raise OSError."""
+        import paramiko
+
+        try:
+            self.ensure(Deadline.after(max(timeout, min(self.patience, DIAL_PATIENCE))))
+            client = self._client
+            if client is None or (transport := client.get_transport()) is None:
+                raise EOFError("connection lost")
+        except (HostError, EOFError) as error:
+            raise ConnectionError(str(error)) from None
+        try:
+            return open_tunnel(transport, address, port, max(timeout, ATTEMPT_TIMEOUT), self._channels)
+        except (paramiko.SSHException, EOFError) as error:
+            if not isinstance(error, paramiko.ChannelException):  # else sshd is only at its limit of sessions
+                self._drop(client)
+            raise ConnectionError(f"SSH to {self.name} failed: {error}") from None
+
+    def open_socket(self, timeout: float) -> socket.socket:
+        """Connect to sshd, without a login. Raise OSError."""
+        return socket.create_connection((self.address, self.port), timeout)
+
+    @property
+    def only_way(self) -> bool:
+        """Whether the host has no address that this machine can reach."""
+        return False
 
     def close(self) -> None:
         """Close the connection and stop connecting; the next command opens it again."""
@@ -249,11 +282,11 @@ class SshConnection:
         # Otherwise paramiko logs a traceback for every refused attempt.
         client.set_log_channel(_LOG_CHANNEL)
         logging.getLogger(_LOG_CHANNEL).setLevel(logging.CRITICAL)
-        client.set_missing_host_key_policy(_pinned(self._host_key))
+        client.set_missing_host_key_policy(pinned(self._host_key))
         self.refused = ""
         try:
             # A host that comes back answers a new connection sooner than one that waits.
-            connected = socket.create_connection((self.address, self.port), min(patience, ATTEMPT_TIMEOUT))
+            connected = self.open_socket(min(patience, ATTEMPT_TIMEOUT))
             client.connect(
                 self.address,
                 self.port,
@@ -303,9 +336,9 @@ class SshConnection:
                 channel.settimeout(max(deadline.remaining(), 0.1))
                 channel.exec_command(line)
                 if stdin is not None:
-                    _feed(channel, stdin, deadline)
+                    feed(channel, stdin, deadline)
                 channel.shutdown_write()
-                stdout, stderr = _collect(channel, deadline)
+                stdout, stderr = collect(channel, deadline)
                 if not channel.status_event.wait(deadline.remaining()):
                     raise TimeoutError
                 status = channel.exit_status
@@ -315,7 +348,7 @@ class SshConnection:
                 why = str(error) or type(error).__name__
                 raise HostError(f"{self.name}: connection lost during `{command}`: {why}") from error
             finally:
-                _close(channel)
+                close_channel(channel)
         if status == -1 and not self._alive():
             raise HostError(f"{self.name}: connection lost during `{command}`")
         return status, stdout, stderr
@@ -331,7 +364,7 @@ class SshConnection:
             try:
                 if transport is None:
                     raise EOFError("connection lost")
-                return Ok(transport.open_session(timeout=ATTEMPT_TIMEOUT))
+                return Ok(open_channel(transport, "session", timeout=ATTEMPT_TIMEOUT))
             except paramiko.ChannelException as error:
                 # The host is at its session limit; other threads' sessions continue on this connection.
                 return Pending(str(error))
@@ -346,52 +379,19 @@ class SshConnection:
             raise HostError(str(error)) from error
 
 
-def _pinned(known: paramiko.PKey | None) -> paramiko.MissingHostKeyPolicy:
-    """Return a policy that accepts any key if none is `known`, and otherwise only that key."""
-    import paramiko
+class NoSsh(SshConnection):
+    """A host that this machine has no SSH access to: every use raises NeedsSsh."""
 
-    class Pinned(paramiko.MissingHostKeyPolicy):
-        def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
-            if known is not None and key != known:
-                raise paramiko.BadHostKeyException(hostname, key, known)
+    def __init__(self, address: str) -> None:
+        super().__init__(address, "", Path())
 
-    return Pinned()
+    def ensure(self, deadline: Deadline, *, interval: float = 0.2) -> NoReturn:
+        """Raise NeedsSsh."""
+        raise NeedsSsh(self.name)
 
+    def _execute(self, command: str, *, timeout: float, sudo: bool, stdin: IO[bytes] | None) -> NoReturn:
+        raise NeedsSsh(self.name)
 
-def _close(channel: paramiko.Channel) -> None:
-    """Close a channel; on a lost connection paramiko fails here too, which would replace the error that says so."""
-    import paramiko
-
-    with contextlib.suppress(paramiko.SSHException, OSError, EOFError):
-        channel.close()
-
-
-def _feed(channel: paramiko.Channel, data: IO[bytes], deadline: Deadline) -> None:
-    """Send all data; if the command ends before reading it, its status says why."""
-    while chunk := data.read(_CHUNK):
-        channel.settimeout(max(deadline.remaining(), 0.1))
-        try:
-            channel.sendall(chunk)
-        except TimeoutError:
-            raise
-        except OSError:
-            return
-
-
-def _collect(channel: paramiko.Channel, deadline: Deadline) -> tuple[bytes, bytes]:
-    """Read both outputs concurrently, so that neither can fill up and block the command."""
-    stdout, stderr = bytearray(), bytearray()
-    poll = select.poll()
-    poll.register(channel.fileno(), select.POLLIN)
-    while True:
-        ended = channel.eof_received or channel.closed
-        while channel.recv_ready():
-            stdout += channel.recv(_CHUNK)
-        while channel.recv_stderr_ready():
-            stderr += channel.recv_stderr(_CHUNK)
-        if ended:
-            return bytes(stdout), bytes(stderr)
-        # paramiko's descriptor becomes readable with data on either output, and at their end.
-        if deadline.passed:
-            raise TimeoutError
-        poll.poll(deadline.remaining() * 1000)
+    def follow(self, program: str, *, sudo: bool = False) -> Any:
+        """Raise NeedsSsh."""
+        raise NeedsSsh(self.name)

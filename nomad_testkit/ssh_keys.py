@@ -9,6 +9,14 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     import paramiko
 
+OPENSSH_OPTIONS = (
+    "-F", "none",  # the user's configuration is for other hosts
+    "-o", "IdentitiesOnly=yes",
+    "-o", "StrictHostKeyChecking=no",  # new hosts get the addresses of old ones
+    "-o", "UserKnownHostsFile=/dev/null",
+    "-o", "LogLevel=ERROR",
+)  # fmt: skip
+"""For `ssh` and `scp` to the hosts of a run."""
 _PKCS8 = b"BEGIN PRIVATE KEY"
 
 
@@ -30,3 +38,15 @@ def read_private_key(path: Path) -> paramiko.PKey:
         except paramiko.SSHException:
             continue
     raise ValueError(f"{type(key).__name__} is no kind of key that SSH has")
+
+
+def pinned(known: paramiko.PKey | None) -> paramiko.MissingHostKeyPolicy:
+    """Return a policy that accepts any key if none is `known`, and otherwise only that key."""
+    import paramiko
+
+    class Pinned(paramiko.MissingHostKeyPolicy):
+        def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
+            if known is not None and key != known:
+                raise paramiko.BadHostKeyException(hostname, key, known)
+
+    return Pinned()

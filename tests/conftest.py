@@ -25,8 +25,15 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that count what is on the machine, and keep each file's tests, and so its hosts, together."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Mark the tests that count what is on the machine, and keep each file's tests, and so its hosts, together.
+
+    A bundled test that a module here imports, to share its cluster, runs only here.
+    """
+    ours = {item.function for item in items if HERE in item.path.parents and isinstance(item, pytest.Function)}
+    twice = {item for item in items if HERE not in item.path.parents and getattr(item, "function", None) in ours}
+    items[:] = [item for item in items if item not in twice]
+    config.hook.pytest_deselected(items=list(twice))
     for item in items:
         fixtures = getattr(item, "fixturenames", ())
         if "nothing_left" in fixtures:

@@ -1,4 +1,4 @@
-# .github/workflows/nomad-staging.yml: every night, the checks and the harmless tests on a cluster that is there already.
+# .github/workflows/nomad-staging.yml: every night, the checks, the audit and the harmless tests on an existing cluster.
 name: nomad-staging
 
 on:
@@ -35,7 +35,7 @@ jobs:
       - run: nomad-testkit connect staging --servers 3 --clients 12
       - run: nomad-testkit check --name staging
       - run: >-
-          pytest --pyargs nomad_testkit.suite -m connected --nomad-attach staging -ra
+          pytest --pyargs nomad_testkit.suite -m "connected or audit" --nomad-attach staging -ra
           --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
       - uses: actions/upload-artifact@v4
         if: failure()

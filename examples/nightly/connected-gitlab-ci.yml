@@ -1,5 +1,5 @@
-# A job for .gitlab-ci.yml: in the pipelines of a schedule, the checks and the harmless tests on a cluster that is there
-# already. Nomad's and Consul's own variables, such as NOMAD_ADDR and NOMAD_TOKEN, are those of the project.
+# A job for .gitlab-ci.yml: in the pipelines of a schedule, the checks, the audit and the harmless tests on an existing
+# cluster. Nomad's and Consul's own variables, such as NOMAD_ADDR and NOMAD_TOKEN, are those of the project.
 staging:
   image: python:3.12
   rules:
@@ -11,7 +11,7 @@ staging:
     - nomad-testkit connect staging --servers 3 --clients 12
     - nomad-testkit check --name staging
     - >-
-      pytest --pyargs nomad_testkit.suite -m connected --nomad-attach staging -ra
+      pytest --pyargs nomad_testkit.suite -m "connected or audit" --nomad-attach staging -ra
       --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
   artifacts:
     when: always

@@ -5,7 +5,7 @@ on:
   push:
   schedule:
     - cron: "17 2 * * *"
-    - cron: "47 6 * * *" # the job `sweep` alone
+    - cron: "47 7 * * *" # the job `sweep` alone
   workflow_dispatch:
 
 # No job's token can do anything that the job does not ask for below.
@@ -94,7 +94,7 @@ jobs:
           retention-days: 7
 
   aws:
-    if: github.event_name != 'push' && github.event.schedule != '47 6 * * *'
+    if: github.event_name != 'push' && github.event.schedule != '47 7 * * *'
     runs-on: ubuntu-24.04
     timeout-minutes: 55
     # The role trusts this environment alone: see README.md.
@@ -106,7 +106,7 @@ jobs:
       fail-fast: false
       max-parallel: 1
       matrix:
-        suite: [colocated, separate, encrypted, ami]
+        suite: [colocated, separate, encrypted, ami, audit]
     env:
       SUITE: ${{ matrix.suite }}
       NOMAD_TESTKIT_REGION: ${{ vars.NOMAD_TESTKIT_REGION }}
@@ -158,7 +158,7 @@ jobs:
 
   # A job that is cancelled, or loses its runner, does not reach its last steps.
   sweep:
-    if: github.event.schedule == '47 6 * * *'
+    if: github.event.schedule == '47 7 * * *'
     runs-on: ubuntu-24.04
     timeout-minutes: 40
     environment: nomad-nightly

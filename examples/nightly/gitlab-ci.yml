@@ -15,7 +15,7 @@ variables:
   image: debian:12
   before_script:
     - apt-get -q update
-    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates zstd
+    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates git zstd
     - python3 -m venv .venv
     - .venv/bin/pip install --requirement requirements.txt
   artifacts:
@@ -84,7 +84,7 @@ aws:
     - if: $CI_PIPELINE_SOURCE != "push" && $SWEEP != "only"
   parallel:
     matrix:
-      - SUITE: [colocated, separate, encrypted, ami]
+      - SUITE: [colocated, separate, encrypted, ami, audit]
   variables:
     # GitLab skips after_script once the job's time is up, and by default gives it five minutes.
     RUNNER_SCRIPT_TIMEOUT: 40m

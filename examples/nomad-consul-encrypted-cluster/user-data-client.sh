@@ -7,6 +7,12 @@ set -euo pipefail # with pipefail, the script ends with the status of the comman
 {
   trap 'echo "user data ended with status $?"' EXIT
 
+  # Let tasks resolve names such as web.service.consul, unless the image lacks the means or does that with dnsmasq.
+  forward=/opt/consul/bin/setup_systemd_resolved.py
+  if [[ -e $forward && -e /lib/systemd/systemd-resolved ]] && ! systemctl is-enabled --quiet dnsmasq 2>/dev/null; then
+    python3 -ES "$forward" || echo "warning: this host does not resolve Consul's names" >&2
+  fi
+
   # Certificates, keys and tokens are delivered over SSH, not in the user data: every process on the host can read that
   # from the instance metadata service.
   secrets=/etc/nomad-testkit
@@ -45,8 +51,12 @@ set -euo pipefail # with pipefail, the script ends with the status of the comman
     --acl-default-token-file "$secrets/consul-default.token" \
     --environment GOGC=40 --environment CHECKPOINT_DISABLE=1
 
+  # At scale-in, allocations get 15 s to migrate: the embedded EC2 cuts the power after 20. Allow more in production.
+  drain=--drain-at-scale-in=15
+  [[ -e /opt/nomad/bin/drain_at_scale_in.py ]] || drain= # the image of an earlier release lacks this option
+
   # raw_exec lets a job run as root without isolation: fit for tests, seldom for production.
-  /opt/nomad/bin/run-nomad --client --enable-raw-exec \
+  /opt/nomad/bin/run-nomad --client --enable-raw-exec $drain \
     --enable-rpc-encryption \
     --ca-file-path /opt/nomad/tls/ca/ca.pem \
     --cert-file-path /opt/nomad/tls/agent.pem \

@@ -15,6 +15,10 @@ set -euo pipefail # with pipefail, the script ends with the status of the comman
     --cluster-tag-value "${cluster_tag_value}" \
     --environment GOGC=40 --environment CHECKPOINT_DISABLE=1
 
+  # At scale-in, allocations get 15 s to migrate: the embedded EC2 cuts the power after 20. Allow more in production.
+  drain=--drain-at-scale-in=15
+  [[ -e /opt/nomad/bin/drain_at_scale_in.py ]] || drain= # the image of an earlier release lacks this option
+
   # raw_exec lets a job run as root without isolation: fit for tests, seldom for production.
-  /opt/nomad/bin/run-nomad --client --enable-raw-exec --environment CHECKPOINT_DISABLE=1
+  /opt/nomad/bin/run-nomad --client --enable-raw-exec $drain --environment CHECKPOINT_DISABLE=1
 } 2>&1 | tee -a /var/log/user-data.log # and to cloud-init, which shows it on the console

@@ -6,7 +6,7 @@ nomad:
   timeout: 30 minutes
   script:
     - apt-get -q update
-    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates
+    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates git
     - python3 -m venv .venv
     - .venv/bin/pip install --requirement requirements.txt
     - export PATH="$PWD/.venv/bin:$PATH"

@@ -22,15 +22,17 @@ from nomad_testkit.checks.healing import (
 )
 from nomad_testkit.checks.health import AutopilotHealthy, HealthyServers, NoFailedMembers
 from nomad_testkit.checks.identity import OwnNodeIds
+from nomad_testkit.checks.nodes import NodesReady
 from nomad_testkit.checks.raft import BootstrapExpectAgrees, Leader, NotSplit, RaftPeers
-from nomad_testkit.checks.registration import NodesReady, Registered
+from nomad_testkit.checks.reachability import ServiceReachable
+from nomad_testkit.checks.registration import Registered
 from nomad_testkit.checks.scheduling import AllocationsRunning, BatchCompleted, Spread
 from nomad_testkit.checks.services import ServiceGone, ServiceHealthy, ServiceResolves
 from nomad_testkit.checks.topology import ConsulAgents, SeparateServers
 from nomad_testkit.checks.units import UnitsActive
 from nomad_testkit.checks.versions import RunsVersion
-from nomad_testkit.cluster.agents import AGENTS, AgentName
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, require
+from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -71,6 +73,7 @@ __all__ = [
     "SeparateServers",
     "ServiceGone",
     "ServiceHealthy",
+    "ServiceReachable",
     "ServiceResolves",
     "Spread",
     "UnitsActive",
@@ -91,13 +94,13 @@ CHECKS: dict[str, Callable[[AgentCounts], Check[Any]]] = {
     "consul-raft-peers": lambda sizes: RaftPeers(sizes.consul_servers, ("consul",)),
     "nomad-raft-peers": lambda sizes: RaftPeers(sizes.nomad_servers, ("nomad",)),
     "consul-agents": lambda sizes: ConsulAgents(),
-    "nodes-ready": lambda sizes: NodesReady(sizes.nomad_clients),
+    "nodes-ready": lambda sizes: NodesReady(),
     "autopilot-healthy": lambda sizes: AutopilotHealthy(),
     "healthy-servers": lambda sizes: HealthyServers(),
     "no-failed-members": lambda sizes: NoFailedMembers(),
     "consul-registered": lambda sizes: Registered("consul", sizes.consul_servers),
     "nomad-registered": lambda sizes: Registered("nomad", sizes.nomad_servers),
-    "nomad-client-registered": lambda sizes: Registered("nomad-client", sizes.nomad_clients),
+    "nomad-client-registered": lambda sizes: Registered("nomad-client"),
 }
 """The checks that every topology has to pass, made with the sizes of the deployed example.
 

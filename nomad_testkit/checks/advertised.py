@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 from nomad_testkit.checks.per_agent import agents_of
-from nomad_testkit.cluster.agents import node_name, serf_status
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, host_refs, merged
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.nodes.agents import node_name, serf_status
 from nomad_testkit.wait import Ok, Pending
 
 _OWN_ZONE = "its own availability zone"
@@ -39,6 +40,8 @@ class AdvertisedView:
     zones: Mapping[str, str]
     """By instance id."""
     answers: tuple[Answer[tuple[AdvertisedAgent, ...]], ...]
+    groups: Mapping[str, str] = field(default_factory=dict)
+    """By instance id."""
 
 
 def advertised_by_consul(
@@ -93,8 +96,7 @@ class AdvertisedAddresses(Check[AdvertisedView]):
     """Each agent advertises its own instance's private address, and all agents have the same region and version.
 
     An agent that advertises 127.0.0.1 or a former address is alive for all other checks, although nobody can reach it.
-    Nodes are matched with instances by name, which run-consul and run-nomad set to the instance id, or else by address.
-    Nomad's datacenter is the availability zone, or the same for all agents; Consul's is always the same.
+    Nomad's datacenter is the availability zone, or the same within each group of hosts; Consul's is always the same.
 
     >>> AdvertisedAddresses().wanted.partition(",")[0]
     'every agent advertised with the private address of its own instance'
@@ -110,14 +112,15 @@ class AdvertisedAddresses(Check[AdvertisedView]):
         consul = ask_every(cluster.consul_servers, _ask_consul) if "consul" in agents_of(cluster) else ()
         zones = {host.instance_id: host.instance.availability_zone for host in cluster.hosts}
         nomad = ask_every(cluster.nomad_servers, _ask_nomad) if "nomad" in agents_of(cluster) else ()
-        return AdvertisedView(host_refs(cluster.hosts), zones, consul + nomad)
+        groups = {host.instance_id: host.instance.group for host in cluster.hosts}
+        return AdvertisedView(host_refs(cluster.hosts), zones, consul + nomad, groups)
 
     def judge(self, observed: AdvertisedView) -> Verdict:
-        by_name = {place.instance_id: place for place in observed.hosts}
-        by_address = {place.private_ip: place for place in observed.hosts}
+        hosts = HostIndex(observed.hosts)
 
         def place_of(claim: AdvertisedAgent) -> HostRef | None:
-            return by_name.get(claim.name) or by_address.get(claim.addresses[0][1])
+            # One right address is enough to tell which host has the wrong ones.
+            return next(filter(None, (hosts.find(Listed(claim.name, address)) for _, address in claim.addresses)), None)
 
         def faults(claims: tuple[AdvertisedAgent, ...]) -> list[str]:
             if not claims:
@@ -125,7 +128,7 @@ class AdvertisedAddresses(Check[AdvertisedView]):
             return [text for claim in claims for text in _wrong_addresses(claim, place_of(claim))]
 
         claims = [(claim, place_of(claim)) for answer in observed.answers for claim in answer.value]
-        texts = [*merged(observed.answers, faults), *_differing(claims, observed.zones)]
+        texts = [*merged(observed.answers, faults), *_differing(claims, observed)]
         if texts:
             return Pending("; ".join(texts))
         return Ok(f"{len(observed.hosts)} hosts are advertised with their own addresses")
@@ -142,17 +145,18 @@ def _wrong_addresses(claim: AdvertisedAgent, place: HostRef | None) -> Iterator[
             )
 
 
-def _differing(claims: Sequence[tuple[AdvertisedAgent, HostRef | None]], zones: Mapping[str, str]) -> Iterator[str]:
+def _differing(claims: Sequence[tuple[AdvertisedAgent, HostRef | None]], view: AdvertisedView) -> Iterator[str]:
     """Describe where agents of one kind differ in region, version or datacenter."""
-    for agent in ("consul", "nomad"):
-        for field in ("region", "version", "datacenter"):
-            values: dict[str, set[str]] = {}
-            for claim, place in claims:
-                value = str(getattr(claim, field))
-                if field == "datacenter" and place is not None and value == zones.get(place.instance_id):
-                    value = _OWN_ZONE
-                if claim.agent == agent and value:
-                    values.setdefault(value, set()).add(claim.name)
-            if len(values) > 1:
-                listed = "; ".join(f"{value} on {', '.join(sorted(names))}" for value, names in sorted(values.items()))
-                yield f"{agent} has several {field}s: {listed}"
+    found: dict[tuple[str, str, str], dict[str, set[str]]] = {}
+    for claim, place in claims:
+        for fact in ("region", "version", "datacenter"):
+            value, group = str(getattr(claim, fact)), ""
+            if (claim.agent, fact) == ("nomad", "datacenter") and place is not None:
+                group = view.groups.get(place.instance_id, "")
+                value = _OWN_ZONE if value == view.zones.get(place.instance_id) else value
+            if value:
+                found.setdefault((claim.agent, fact, group), {}).setdefault(value, set()).add(claim.name)
+    for (agent, fact, _), values in found.items():
+        if len(values) > 1:
+            listed = "; ".join(f"{value} on {', '.join(sorted(names))}" for value, names in sorted(values.items()))
+            yield f"{agent} has several {fact}s: {listed}"

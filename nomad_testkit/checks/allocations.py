@@ -16,6 +16,7 @@ class Allocation:
     name: str
     group: str
     node: str
+    """The name of its node; after `on_hosts`, the instance id of that node's host."""
     desired: str
     status: str
     event: str
@@ -36,6 +37,7 @@ class Allocation:
     """The tasks that should run and do not, and the hooks that failed or have not ended, each with its state."""
     created: int = 0
     """The Raft index at which it was created."""
+    node_id: str = ""
 
     @classmethod
     def parse(cls, alloc: Mapping[str, Any], group: Mapping[str, Any] | None = None, *, finite: bool = False) -> Self:
@@ -63,6 +65,7 @@ class Allocation:
             healthy=bool((alloc.get("DeploymentStatus") or {}).get("Healthy")),
             idle=tuple(_idle(states, _hooks(group), finite=finite)) if group is not None else (),
             created=int(alloc.get("CreateIndex") or 0),
+            node_id=str(alloc.get("NodeID", "")),
         )
 
     @property

@@ -10,7 +10,7 @@ from nomad_testkit.checks.needs import Client, ready_clients
 from nomad_testkit.errors import AgentApiError
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.clients.nomad import NomadClient
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 _REMEDY = "a larger instance type has more; on the embedded target, --nomad-unlimited lifts the limits"
 LEFT = "Left"

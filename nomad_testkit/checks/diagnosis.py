@@ -5,12 +5,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks import CHECKS
-from nomad_testkit.cluster.agents import AgentName
-from nomad_testkit.cluster.check import Check, NotLookedAt, Verdict, brief, is_connected, seen_in, verdicts
+from nomad_testkit.cluster.check import Check, NotLookedAt, Verdict, brief, needs_of, seen_in, verdicts
+from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.examples.example import AgentCounts
+from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.wait import Broken, Pending
 
 if TYPE_CHECKING:
@@ -45,17 +47,16 @@ class Judged:
 
 def all_checks(cluster: Cluster) -> Sequence[str]:
     """List the checks that a cluster has to pass."""
-    return checks_for(cluster.agents, deployed=not is_connected(cluster))
+    return _passable(cluster)
 
 
-def checks_for(agents: Sequence[AgentName], *, deployed: bool = True) -> list[str]:
-    """List the checks that a cluster with only these agents has to pass."""
-    made = {name: make(AgentCounts(1, 1, 1)) for name, make in CHECKS.items()}
-    return [
-        name
-        for name, check in made.items()
-        if set(check.required_agents) <= set(agents) and (deployed or not check.only_deployed)
-    ]
+def checks_for(agents: Sequence[AgentName]) -> list[str]:
+    """List the checks that a deployed cluster with only these agents has to pass."""
+    return _passable(SimpleNamespace(agents=agents))
+
+
+def _passable(cluster: object) -> list[str]:
+    return [name for name, make in CHECKS.items() if not unmet(cluster, *needs_of(make(AgentCounts(1, 1, 1))))]
 
 
 def look(cluster: Cluster, names: Sequence[str]) -> list[Judged]:

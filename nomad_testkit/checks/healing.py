@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from nomad_testkit.checks.deployments import why_it_waits
-from nomad_testkit.checks.health import members_of
-from nomad_testkit.checks.per_agent import servers_of
-from nomad_testkit.checks.scheduling import JobCheck, JobView, judge_running
-from nomad_testkit.cluster.agents import AgentName, node_name
+from nomad_testkit.checks.per_agent import agents_of, servers_of
+from nomad_testkit.checks.scheduling import JobCheck, JobView, judge_running, on_hosts
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Unanswered, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.nodes.agents import AgentName, serf_status
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -134,14 +134,20 @@ class NodeLeft:
     there: bool
     services: tuple[str, ...] = ()
     serf: str = ""
+    name: str = ""
+    """What Consul calls it."""
 
 
-def _left_of(host: Host, node: str) -> NodeLeft:
-    entry = host.consul.node(node, stale=True)
-    if entry is None:
-        return NodeLeft(False)
-    services = tuple(sorted(str(service["Service"]) for service in (entry["Services"] or {}).values()))
-    return NodeLeft(True, services, members_of(host, "consul").get(node, "not a member"))
+def _left_of(server: Host, wanted: str, hosts: HostIndex) -> NodeLeft:
+    members = {str(member["Name"]): member for member in server.consul.members()}
+    for row in server.consul.nodes(stale=True):
+        node = Listed.of(row)
+        member = members.get(node.name)
+        node = node._replace(live=member is not None and Listed.of(member).live)
+        if wanted in (node.name, hosts.label(node)) and (entry := server.consul.node(node.name, stale=True)):
+            services = tuple(sorted(str(service["Service"]) for service in (entry["Services"] or {}).values()))
+            return NodeLeft(True, services, serf_status(member) if member else "not a member", node.name)
+    return NodeLeft(False)
 
 
 @dataclass(frozen=True)
@@ -158,14 +164,16 @@ class NodeGone(Check[tuple[Answer[NodeLeft], ...]]):
     survives_lost_hosts: ClassVar[bool] = True
 
     node: str
+    """The instance id of its host, or its name in Consul."""
 
     @property
     def wanted(self) -> str:
         return f"no node {self.node} in Consul, nor a service on it, on any server"
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[NodeLeft], ...]:
-        """Ask every server for the node (GET /v1/catalog/node/:node?stale) and for its members."""
-        return ask_every(cluster.consul_servers, lambda host: _left_of(host, self.node))
+        """Ask every server for its nodes (GET /v1/catalog/nodes?stale) and for its members."""
+        hosts = HostIndex.of(cluster)
+        return ask_every(cluster.consul_servers, lambda host: _left_of(host, self.node, hosts))
 
     def judge(self, observed: tuple[Answer[NodeLeft], ...]) -> Verdict:
         left = [answer for answer in observed if answer.value.there]
@@ -176,7 +184,8 @@ class NodeGone(Check[tuple[Answer[NodeLeft], ...]]):
         text = f"{self.node} is {' and '.join(states)}, and in Consul's catalog on {len(left)} servers"
         text += f" with {', '.join(services)}" if services else " without services"
         if "failed" in states:
-            text += f"; it was lost without leaving: `consul force-leave -prune {self.node}` removes it"
+            name = left[0].value.name or self.node
+            text += f"; it was lost without leaving: `consul force-leave -prune {name}` removes it"
         return Pending(text)
 
 
@@ -193,11 +202,15 @@ class RunsElsewhere(JobCheck):
     survives_lost_hosts: ClassVar[bool] = True
 
     lost: tuple[str, ...]
-    """Instance ids."""
+    """The instance ids of their hosts, or their names in Nomad."""
 
     @property
     def wanted(self) -> str:
         return f"{self.job.count} running allocations of {self.job.id}, none of them on {', '.join(self.lost)}"
+
+    def observe(self, cluster: ClusterView) -> JobView:
+        """Ask every Nomad server for the job, and for the nodes of its allocations."""
+        return on_hosts(cluster, super().observe(cluster), keep=self.lost)
 
     def judge(self, observed: JobView) -> Verdict:
         running = judge_running(observed)
@@ -218,13 +231,15 @@ NodeIds = Mapping[str, Mapping[str, str]]
 
 def node_ids(cluster: ClusterView) -> NodeIds:
     """Return the ids of all agents, as the leaders know them. Raises AgentApiError."""
-    if not cluster.consul_servers or not cluster.nomad_servers:
+    if not all(servers_of(cluster, agent) for agent in agents_of(cluster)):
         raise Unanswered("there is no server to ask for the nodes' ids")
-    consul = {str(node["Node"]): str(node["ID"]) for node in cluster.consul_servers[0].consul.nodes()}
-    nomad = {str(node["Name"]): str(node["ID"]) for node in cluster.nomad_servers[0].nomad.nodes()}
-    for member in cluster.nomad_servers[0].nomad.members():
-        nomad[node_name(member)] = str(member["Tags"]["id"])
-    return {"consul": consul, "nomad": nomad}
+    hosts = HostIndex.of(cluster)
+    ids: dict[str, dict[str, str]] = {}
+    for agent in agents_of(cluster):
+        server = servers_of(cluster, agent)[0]
+        lists = [server.consul.nodes()] if agent == "consul" else [server.nomad.nodes(), server.nomad.members()]
+        ids[agent] = {key: Listed.of(row).id for rows in lists for key, row in hosts.keyed(rows).items()}
+    return ids
 
 
 @dataclass(frozen=True)
@@ -257,7 +272,7 @@ class SameNodes(Check[NodeIds]):
             f"{host.instance_id} is {agent} node {now}, and was {before}"
             for agent, ids in self.before.items()
             for host in self.hosts
-            if (before := ids.get(host.instance_id)) != (now := observed[agent].get(host.instance_id, "none"))
+            if (before := ids.get(host.instance_id)) != (now := observed.get(agent, {}).get(host.instance_id, "none"))
             and before is not None
         ]
         # A node may not have registered again yet, but an agent with a new id never returns to its old one.

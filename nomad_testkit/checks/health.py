@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from nomad_testkit.checks.per_agent import AgentView, PerAgentCheck, all_of, servers_of
-from nomad_testkit.cluster.agents import AgentName, node_name, serf_status
-from nomad_testkit.cluster.check import ClusterView, Verdict, ask_every, host_refs, merged
+from nomad_testkit.checks.per_agent import AgentView, PerAgentCheck, all_of, is_sized, relied_on, servers_of
+from nomad_testkit.cluster.check import ClusterView, Verdict, ask_every, host_refs, is_shared, merged
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.cluster.needs import unmet
+from nomad_testkit.nodes.agents import AgentName, serf_status
 from nomad_testkit.wait import Ok, Pending
+
+_NON_VOTER_TAGS = ("nonvoter", "read_replica", "ap_zone")
+"""The gossip tags of read replicas, and of servers in redundancy zones, where all but one stand by."""
 
 
 def _described(server: Mapping[str, Any]) -> str:
@@ -19,10 +24,26 @@ def _described(server: Mapping[str, Any]) -> str:
     return f"{server['Name']} is {state} (serf {server['SerfStatus']}, last contact {server['LastContact']}{role})"
 
 
-def _unhealthy(agent: AgentName, count: int, answer: Mapping[str, Any]) -> list[str]:
+def _without_vote(answer: Mapping[str, Any]) -> frozenset[str]:
+    return frozenset(server["Name"] for server in answer.get("Servers") or () if not server["Voter"])
+
+
+def _non_voters(cluster: ClusterView, agent: AgentName, names: frozenset[str]) -> frozenset[str]:
+    """Return those of some servers without a vote that need none.
+
+    Where faults are allowed, a server that has just come back must get its vote before the next one is stopped.
+    """
+    if not names or (not is_sized(cluster, f"{agent}_servers") and unmet(cluster, "disruption")):
+        return names
+    members = servers_of(cluster, agent)[0].api(agent).members()
+    return names & {member["Name"] for member in members if any(map(member["Tags"].get, _NON_VOTER_TAGS))}
+
+
+def _unhealthy(agent: AgentName, count: int, answer: Mapping[str, Any], non_voters: frozenset[str]) -> list[str]:
     """Say what is wrong in one server's answer; `count` servers are expected."""
     servers = answer.get("Servers") or ()
-    if bad := [_described(server) for server in servers if not server["Healthy"] or not server["Voter"]]:
+    waiting = _without_vote(answer) - non_voters
+    if bad := [_described(server) for server in servers if not server["Healthy"] or server["Name"] in waiting]:
         return [f"{agent} autopilot: {', '.join(bad)}"]
     if len(servers) != count:
         names = ", ".join(server["Name"] for server in servers) or "none"
@@ -35,6 +56,7 @@ class AutopilotHealthy(PerAgentCheck[AgentView[dict[str, Any]]]):
     """Autopilot considers every server a healthy voter, in Consul and in Nomad.
 
     A server gets its vote only after the `server_stabilization_time` of the agents' autopilot block, 10 s by default.
+    Read replicas need none. Nor does any server of a cluster that was connected without --servers and --allow-faults.
 
     >>> AutopilotHealthy().wanted
     'autopilot healthy, with every server a healthy voter, in Consul and in Nomad'
@@ -44,11 +66,14 @@ class AutopilotHealthy(PerAgentCheck[AgentView[dict[str, Any]]]):
 
     def observe_one(self, cluster: ClusterView, agent: AgentName) -> AgentView[dict[str, Any]]:
         """Ask every server (GET /v1/operator/autopilot/health, which is alike in both agents)."""
-        return AgentView(agent, ask_every(servers_of(cluster, agent), lambda host: host.api(agent).autopilot_health()))
+        answers = ask_every(servers_of(cluster, agent), lambda host: host.api(agent).autopilot_health())
+        names = frozenset(name for answer in answers for name in _without_vote(answer.value))
+        return AgentView(agent, answers, non_voters=_non_voters(cluster, agent, names))
 
     def judge_one(self, view: AgentView[dict[str, Any]]) -> Verdict:
-        wrong = merged(view.answers, lambda answer: _unhealthy(view.agent, len(view.answers), answer))
-        return Pending("; ".join(wrong)) if wrong else Ok(f"{view.agent} autopilot is healthy")
+        wrong = merged(view.answers, lambda answer: _unhealthy(view.agent, len(view.answers), answer, view.non_voters))
+        others = f", without a vote: {', '.join(sorted(view.non_voters))}" if view.non_voters else ""
+        return Pending("; ".join(wrong)) if wrong else Ok(f"{view.agent} autopilot is healthy{others}")
 
 
 def _behind(agent: AgentName, answer: Mapping[str, Any]) -> Iterator[str]:
@@ -86,16 +111,32 @@ class HealthyServers(AutopilotHealthy):
         return all_of([super().judge_one(view), Pending("; ".join(behind)) if behind else level])
 
 
-def members_of(host: Host, agent: AgentName) -> dict[str, str]:
-    """Return the Serf status of each gossip member that an agent knows, by name (GET /v1/agent/members)."""
-    return {node_name(member): serf_status(member) for member in host.api(agent).members()}
+def members_of(host: Host, agent: AgentName, hosts: HostIndex, only: Container[str] | None) -> dict[str, str]:
+    """Return the Serf status of each gossip member that an agent knows, by host (GET /v1/agent/members).
+
+    With `only`, Consul clients count only on the hosts with these ids.
+    """
+    return {
+        key: serf_status(member)
+        for key, member in hosts.keyed(host.api(agent).members()).items()
+        if only is None or key in only or member["Tags"].get("role") != "node"
+    }
+
+
+def _with_nomad(cluster: ClusterView) -> set[str]:
+    """Return the ids of the hosts that the cluster relies on, and of those that ran Nomad and are lost."""
+    roles = getattr(cluster, "roles", None)
+    groups = (*roles.nomad_servers, *roles.nomad_clients) if roles else ()
+    lost = (instance for instance in getattr(cluster, "stopped", ()) if instance.group in groups)
+    return {instance.instance_id for instance in lost} | {host.instance_id for host in relied_on(cluster)}
 
 
 @dataclass(frozen=True)
 class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
     """Every server's gossip members are exactly the cluster's hosts (Consul) and servers (Nomad), all alive.
 
-    Members that left deliberately do not count: both agents list them for days.
+    Members that left deliberately do not count: both agents list them for days. Nor do the hosts without Nomad that
+    share a connected cluster's Consul.
 
     >>> NoFailedMembers().wanted
     "exactly the cluster's hosts as Consul members and its servers as Nomad members, all alive"
@@ -105,8 +146,9 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
 
     def observe_one(self, cluster: ClusterView, agent: AgentName) -> AgentView[dict[str, str]]:
         """Ask every server for its members (GET /v1/agent/members)."""
-        expected = cluster.hosts if agent == "consul" else cluster.nomad_servers
-        answers = ask_every(servers_of(cluster, agent), lambda host: members_of(host, agent))
+        expected = relied_on(cluster) if agent == "consul" else cluster.nomad_servers
+        hosts, only = HostIndex.of(cluster), _with_nomad(cluster) if is_shared(cluster) else None
+        answers = ask_every(servers_of(cluster, agent), lambda host: members_of(host, agent, hosts, only))
         return AgentView(agent, answers, host_refs(expected))
 
     def judge_one(self, view: AgentView[dict[str, str]]) -> Verdict:

@@ -15,11 +15,11 @@ from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.checks.needs import Client, Needs, unmet
 from nomad_testkit.checks.units import STEADY_SECONDS
-from nomad_testkit.cluster.clients.session import in_path
 from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.nodes.clients.session import in_path
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.clients.nomad import NomadClient
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 Goal = Literal["running", "complete"]
 

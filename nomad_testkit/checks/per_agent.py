@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, TypeVar
 
-from nomad_testkit.cluster.agents import AGENTS, AgentName
 from nomad_testkit.cluster.check import (
     Answer,
     Check,
@@ -21,6 +20,7 @@ from nomad_testkit.cluster.check import (
     seen_in,
 )
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.wait import Broken, Ok, Pending
 
 ViewT = TypeVar("ViewT")
@@ -34,6 +34,22 @@ def servers_of(cluster: ClusterView, agent: AgentName) -> Sequence[Host]:
 def hosts_of(cluster: ClusterView, agent: AgentName) -> Sequence[Host]:
     """List the hosts that run an agent, as a server or a client."""
     return cluster.hosts if agent == "consul" else list(dict.fromkeys([*cluster.nomad_servers, *cluster.nomad_clients]))
+
+
+def own_hosts(cluster: ClusterView) -> Sequence[Host]:
+    """Return the hosts that a check may log in to; see `Cluster.own_hosts`."""
+    return getattr(cluster, "own_hosts", cluster.hosts)
+
+
+def relied_on(cluster: ClusterView) -> Sequence[Host]:
+    """Return the hosts whose health is the cluster's: all but those of other teams, which only share its Consul."""
+    own = {*own_hosts(cluster), *cluster.consul_servers}
+    return [host for host in cluster.hosts if host in own]
+
+
+def is_sized(cluster: ClusterView, role: str) -> bool:
+    """Return whether the example or the user gave the number of hosts of a role, such as ``nomad_clients``."""
+    return role not in getattr(cluster, "unsized_roles", ())
 
 
 def agents_of(cluster: ClusterView) -> tuple[AgentName, ...]:
@@ -64,6 +80,8 @@ class AgentView(Generic[T]):
     agent: AgentName
     answers: tuple[Answer[T], ...]
     expected: tuple[HostRef, ...] = ()
+    non_voters: frozenset[str] = frozenset()
+    """The names of the servers that need no vote."""
 
 
 class PerAgentCheck(Check[tuple[ViewT, ...]], Generic[ViewT]):

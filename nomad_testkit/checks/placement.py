@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from nomad_testkit.checks.capacity import shortage
 from nomad_testkit.checks.evaluations import BY_CLASS, Evaluation, PlacementFailure
 from nomad_testkit.checks.needs import Client, Needs
-from nomad_testkit.cluster.references import meant_attributes
+from nomad_testkit.nodes.references import meant_attributes
 
 BY_DRIVERS = "missing drivers"
 BY_NETWORK = "missing network"

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from nomad_testkit.checks.per_agent import PerAgentCheck, in_agents, servers_of
-from nomad_testkit.cluster.agents import AGENTS, RPC_PORTS, AgentName
-from nomad_testkit.cluster.check import Answer, ClusterView, HostRef, Verdict, ask_every, host_refs
+from nomad_testkit.cluster.check import Answer, ClusterView, HostRef, Verdict, ask_every, host_refs, is_shared
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
+from nomad_testkit.nodes.agents import AGENTS, RPC_PORTS, AgentName
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 LEASE_SECONDS = 2.0
@@ -44,6 +44,10 @@ class RaftView:
         return server.instance_id if server else f"{address} (not of this cluster)"
 
 
+def _has_rpc_address(host: Host, agent: AgentName) -> bool:
+    return agent in host.known_agents and bool(host.known_agents[agent].rpc_address)
+
+
 def observe_raft(cluster: ClusterView, agent: AgentName) -> RaftView:
     """Ask every server for its Raft peers and its leader (GET /v1/status/peers and /v1/status/leader).
 
@@ -60,6 +64,13 @@ def observe_raft(cluster: ClusterView, agent: AgentName) -> RaftView:
         return RaftView(agent, host_refs(servers), peers, leaders, addresses)
 
     view = look()
+    if {peer for answer in view.peers for peer in answer.value} - set(addresses.values()):
+        # A server that was launched after the deployment may have another port or address than the default.
+        for host in servers:
+            if getattr(host, "has_ssh", False) and not is_shared(cluster) and not _has_rpc_address(host, agent):
+                with suppress(HostError):
+                    host.discover()
+                addresses[host.instance_id] = host.rpc_address(agent)
 
     def probe() -> Ok[None] | Pending:
         nonlocal view

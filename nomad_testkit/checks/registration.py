@@ -1,16 +1,36 @@
-"""Services registered in Consul and client nodes registered in Nomad, as every server sees them."""
+"""Services registered in Consul, as every server sees them."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any
 
 from nomad_testkit.checks.failing_checks import check_text
-from nomad_testkit.cluster.agents import AgentName
-from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, host_refs, merged
+from nomad_testkit.checks.nodes import CLIENTS
+from nomad_testkit.checks.nodes import NodesReady as NodesReady  # earlier releases defined it here
+from nomad_testkit.checks.per_agent import is_sized
+from nomad_testkit.cluster.check import (
+    UNNAMED,
+    Answer,
+    Check,
+    ClusterView,
+    HostRef,
+    Verdict,
+    ask_every,
+    host_refs,
+    is_shared,
+    merged,
+)
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.errors import AgentApiError, NeedsAccess
+from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.wait import Ok, Pending
+
+_NOMAD_SERVICES = {"nomad": "_nomad-server-", "nomad-client": "_nomad-client-"}
+"""The default names of Nomad's own services, and how their ids begin whatever they are named."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +42,13 @@ class ServiceInstance:
     port: int
     failing: tuple[str, ...]
     """The checks that do not pass, with their output."""
+    node_address: str = ""
+    node_id: str = ""
+
+    @property
+    def listed(self) -> Listed:
+        """Its node."""
+        return Listed(self.node, self.node_address, self.node_id)
 
     @classmethod
     def parse(cls, entry: Mapping[str, Any]) -> ServiceInstance:
@@ -33,7 +60,8 @@ class ServiceInstance:
             if check["Status"] != "passing"
         )
         # An empty service address means the node's address (API documentation of the health endpoint).
-        return cls(str(node["Node"]), str(service["Address"] or node["Address"]), int(service["Port"]), failing)
+        address, port = str(service["Address"] or node["Address"]), int(service.get("Port", 0))
+        return cls(str(node["Node"]), address, port, failing, str(node["Address"]), str(node.get("ID", "")))
 
 
 def service_instances(answer: Sequence[Mapping[str, Any]]) -> tuple[ServiceInstance, ...]:
@@ -47,6 +75,8 @@ class ServiceView:
 
     nodes: tuple[HostRef, ...] | None
     answers: tuple[Answer[tuple[ServiceInstance, ...]], ...]
+    names: tuple[str, ...] = ()
+    """The names under which Nomad has registered it, if they are not the default."""
 
 
 def observe_service(cluster: ClusterView, service: str, nodes: Sequence[Host] | None) -> ServiceView:
@@ -55,136 +85,109 @@ def observe_service(cluster: ClusterView, service: str, nodes: Sequence[Host] | 
     return ServiceView(None if nodes is None else host_refs(nodes), answers)
 
 
-def _on_wrong_nodes(wanted: Sequence[HostRef], nodes: Sequence[str]) -> list[str]:
-    faults = [f"missing on {place}" for place in wanted if place.instance_id not in nodes]
-    known = {place.instance_id for place in wanted}
+def _observe_nomads(cluster: ClusterView, service: str, nodes: Sequence[Host]) -> ServiceView:
+    """Observe one of Nomad's own services, under the names that it has on these hosts."""
+    hosts, shared = HostIndex(nodes), is_shared(cluster)
+
+    def instances(server: Host, names: Sequence[str]) -> tuple[ServiceInstance, ...]:
+        found = (one for name in names for one in service_instances(server.consul.health(name, stale=True)))
+        # Another Nomad may use the same Consul.
+        return tuple(one for one in found if not shared or hosts.find(one.listed))
+
+    names: tuple[str, ...] = ()
+    answers = ask_every(cluster.consul_servers, lambda server: instances(server, [service]))
+    if len({hosts.find(one.listed) for one in answers[0].value} - {None}) < len(nodes):
+        names = _other_names(cluster.consul_servers[0], service, hosts)
+    if names:
+        answers = ask_every(cluster.consul_servers, lambda server: instances(server, [service, *names]))
+    elif nodes and not any(answer.value for answer in answers) and not _registers_itself(nodes[0]):
+        raise NeedsAccess(f"service {service}", "a Nomad that registers itself in Consul (auto_advertise)")
+    return ServiceView(host_refs(nodes), answers, names)
+
+
+def _other_names(server: Host, service: str, hosts: HostIndex) -> tuple[str, ...]:
+    """Find what `server_service_name` or `client_service_name` is on some hosts, from the ids of Nomad's checks."""
+    with suppress(AgentApiError):  # the hosts then count as missing
+        checks = server.consul.get("/v1/health/state/any", filter=f'ServiceID matches "^{_NOMAD_SERVICES[service]}"')
+        if renamed := [check for check in checks if check["ServiceName"] != service]:
+            nodes = {node.name: node for node in map(Listed.of, server.consul.nodes())}
+            own = (check for check in renamed if hosts.find(nodes.get(check["Node"], Listed(""))))
+            return tuple(sorted({str(check["ServiceName"]) for check in own}))
+    return ()
+
+
+def _registers_itself(host: Host) -> bool:
+    """Return whether the Nomad agent on a host is configured to register its services; true if it does not tell."""
+    with suppress(AgentApiError, NeedsAccess, LookupError):
+        config = host.nomad.agent()["config"]
+        return (config.get("Consuls") or [config["Consul"]])[0]["AutoAdvertise"] is not False
+    return True
+
+
+def _on_wrong_nodes(wanted: Sequence[HostRef], instances: Sequence[ServiceInstance]) -> list[str]:
+    hosts = HostIndex(wanted)
     # A node may have several instances: Nomad registers its servers' HTTP, RPC and Serf ports as "nomad".
-    return faults + [f"also on {node}" for node in sorted(set(nodes) - known)]
+    nodes = {node: hosts.find(node) for node in (one.listed for one in instances)}
+    found = set(nodes.values())
+    faults = [f"missing on {place}" for place in wanted if place not in found]
+    return faults + sorted(f"also on {node}" for node, place in nodes.items() if place is None)
 
 
 @dataclass(frozen=True)
 class Registered(Check[ServiceView]):
     """A service has `count` instances in Consul, all checks passing, according to every Consul server.
 
-    The agents' own services, ``consul``, ``nomad`` and ``nomad-client``, also have to be on exactly the right hosts.
+    The agents' own services, ``consul``, ``nomad`` and ``nomad-client``, also have to be on exactly the right hosts, so
+    they need no `count`; any other then needs one instance or more. Nomad's are found also if its configuration renames
+    them. On a connected cluster those of another Nomad are ignored.
 
     >>> Registered("nomad-client", 3).wanted
     'service nomad-client in Consul, passing, on exactly its 3 hosts, asked on every Consul server'
     """
 
     service: str
-    count: int
+    count: int | None = field(default=None, metadata=UNNAMED)
 
     @property
     def required_agents(self) -> tuple[AgentName, ...]:
-        return ("consul", "nomad") if self.service in ("nomad", "nomad-client") else ("consul",)
+        return ("consul", "nomad") if self.service in _NOMAD_SERVICES else ("consul",)
 
     @property
     def wanted(self) -> str:
-        is_agent = self.service in ("consul", "nomad", "nomad-client")
-        where = f"on exactly its {self.count} hosts" if is_agent else f"{self.count} times"
+        if self.service in ("consul", *_NOMAD_SERVICES):
+            where = "on exactly its hosts" if self.count is None else f"on exactly its {self.count} hosts"
+        else:
+            where = "at least once" if self.count is None else f"{self.count} times"
         return f"service {self.service} in Consul, passing, {where}, asked on every Consul server"
 
     def observe(self, cluster: ClusterView) -> ServiceView:
         """Ask every Consul server (GET /v1/health/service/:service)."""
-        homes = {
-            "consul": cluster.consul_servers,
-            "nomad": cluster.nomad_servers,
-            "nomad-client": cluster.nomad_clients,
-        }
-        return observe_service(cluster, self.service, homes.get(self.service))
+        if self.service not in _NOMAD_SERVICES:
+            return observe_service(cluster, self.service, cluster.consul_servers if self.service == "consul" else None)
+        nodes = cluster.nomad_servers if self.service == "nomad" else cluster.nomad_clients
+        view = _observe_nomads(cluster, self.service, nodes)
+        if not nodes and self.count is None and not is_sized(cluster, "nomad_clients"):
+            raise NeedsAccess(f"service {self.service}", CLIENTS)
+        return view
 
     def judge(self, observed: ServiceView) -> Verdict:
         nodes = observed.nodes
+        service = f"{self.service} (named {', '.join(observed.names)})" if observed.names else self.service
 
         def faults(known: tuple[ServiceInstance, ...]) -> list[str]:
             issues = [f"{instance.node}: check {check}" for instance in known for check in instance.failing]
             if nodes is not None:
-                issues += _on_wrong_nodes(nodes, [instance.node for instance in known])
-            elif len(known) != self.count:
+                issues += _on_wrong_nodes(nodes, known)
+            elif not known if self.count is None else len(known) != self.count:
                 on = ", ".join(sorted(instance.node for instance in known)) or "no node"
                 issues.append(f"{len(known)} instances, on {on}")
-            return [f"service {self.service}: {', '.join(issues)}"] if issues else []
+            return [f"service {service}: {', '.join(issues)}"] if issues else []
 
         wrong = merged(observed.answers, faults)
-        if nodes is not None and len(nodes) != self.count:
+        if nodes is not None and self.count not in (None, len(nodes)):
             wrong.append(f"the cluster has {len(nodes)} hosts for service {self.service}")
         if wrong:
             return Pending("; ".join(wrong))
-        on_nodes = f"service {self.service} passes on {self.count} nodes"
-        return Ok(on_nodes if nodes else f"{self.count} instances of {self.service} pass")
-
-
-def _is_ready(node: Mapping[str, Any]) -> bool:
-    """Return whether the scheduler may place allocations on an entry of GET /v1/nodes."""
-    return (node["Status"], node["SchedulingEligibility"], node["Drain"]) == ("ready", "eligible", False)
-
-
-def _ready(count: int) -> str:
-    return "1 node is ready" if count == 1 else f"{count} nodes are ready"
-
-
-def _state(node: Mapping[str, Any]) -> str:
-    """Say why a node is not ready for allocations.
-
-    >>> _state({"Status": "ready", "SchedulingEligibility": "ineligible", "Drain": True})
-    'ineligible, draining'
-    """
-    if node["Status"] != "ready":
-        return str(node["Status"])
-    reasons = [node["SchedulingEligibility"]] if node["SchedulingEligibility"] != "eligible" else []
-    return ", ".join([*reasons, *(["draining"] if node["Drain"] else [])])
-
-
-@dataclass(frozen=True, slots=True)
-class NodesView:
-    """The client nodes as every Nomad server lists them (GET /v1/nodes)."""
-
-    clients: tuple[HostRef, ...]
-    answers: tuple[Answer[list[dict[str, Any]]], ...]
-
-
-@dataclass(frozen=True)
-class NodesReady(Check[NodesView]):
-    """Every Nomad server knows exactly the cluster's `count` clients: ready, eligible, of one version.
-
-    Nodes that are down do not count, since Nomad keeps lost nodes for a day (`node_gc_threshold`); they are listed if
-    the check fails.
-
-    >>> NodesReady(3).wanted
-    '3 Nomad clients ready, eligible and of one version, asked on every server'
-    """
-
-    count: int
-
-    required_agents = ("nomad",)
-
-    @property
-    def wanted(self) -> str:
-        return f"{self.count} Nomad clients ready, eligible and of one version, asked on every server"
-
-    def observe(self, cluster: ClusterView) -> NodesView:
-        """Ask every server for its own list of nodes (GET /v1/nodes?stale)."""
-        answers = ask_every(cluster.nomad_servers, lambda host: host.nomad.nodes(stale=True))
-        return NodesView(host_refs(cluster.nomad_clients), answers)
-
-    def judge(self, observed: NodesView) -> Verdict:
-        """Compare the nodes with the clients in every answer."""
-
-        def faults(nodes: list[dict[str, Any]]) -> list[str]:
-            known = {node["Name"] for node in nodes}
-            # A client that has lost its data folder registers anew, and its old node stays ready for some seconds.
-            ready = sorted(node["Name"] for node in nodes if _is_ready(node))
-            clients = {place.instance_id: place for place in observed.clients}
-            versions = sorted({node["Version"] for node in nodes if _is_ready(node)})
-            if ready == sorted(clients) and len(ready) == self.count and len(versions) <= 1:
-                return []
-            issues = [f"{place} is missing" for name, place in clients.items() if name not in known]
-            issues += [f"{node['Name']} is {_state(node)}" for node in nodes if not _is_ready(node)]
-            issues += [f"{name} is not of this cluster" for name in sorted(set(ready) - set(clients))]
-            issues += [f"{place} is listed twice" for name, place in clients.items() if ready.count(name) > 1]
-            issues += [f"several versions: {', '.join(versions)}"] if len(versions) > 1 else []
-            return [", ".join([_ready(len(ready)), *issues])]
-
-        wrong = merged(observed.answers, faults)
-        return Pending("; ".join(wrong)) if wrong else Ok(_ready(self.count))
+        if nodes:
+            return Ok(f"service {service} passes on {len(nodes)} nodes")
+        return Ok(f"{max((len(answer.value) for answer in observed.answers), default=0)} instances of {service} pass")

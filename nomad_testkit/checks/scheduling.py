@@ -13,6 +13,8 @@ from nomad_testkit.checks.placement import lacks_room, why_not_placed
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.wait import Broken, Ok, Pending
 
 __all__ = ["Allocation", "AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]
@@ -33,6 +35,7 @@ class JobView:
     """The ids of the allocations that have a process on each client; None if the hosts were not asked."""
     logs: Mapping[str, str] = field(default_factory=dict)
     """What completed allocations wrote, by id."""
+    has_consul: bool = False
 
     def done(self, goal: Goal) -> int:
         """Count the allocations that have reached the goal, according to the first server."""
@@ -50,7 +53,28 @@ def observe_job(cluster: ClusterView, job: Job, *, autoscaled: bool = False) -> 
     if any(lacks_room(answer.value.evaluations) for answer in answers):
         # A user's own ClusterView need not know.
         growth = "an autoscaler may add clients" if autoscaled else getattr(cluster, "growth", str)()
-    return JobView(job.id, tuple(sorted(job.groups.items())), answers, job.version, growth)
+    return JobView(
+        job.id, tuple(sorted(job.groups.items())), answers, job.version, growth, has_consul=not unmet(cluster, "consul")
+    )
+
+
+def on_hosts(cluster: ClusterView, view: JobView, keep: Sequence[str] = ()) -> JobView:
+    """Replace the node of each allocation by the instance id of its host, unless its name is one to `keep`."""
+    hosts = HostIndex.of(cluster)
+
+    def with_hosts(server: Host) -> JobState:
+        nodes = {node.id: node for node in map(Listed.of, server.nomad.nodes(stale=True))}
+        state = states[server.instance_id]
+        allocations = tuple(
+            replace(one, node=hosts.label(nodes.get(one.node_id) or Listed(one.node, id=one.node_id)))
+            if one.node not in keep
+            else one
+            for one in state.allocations
+        )
+        return replace(state, allocations=allocations)
+
+    states = {answer.host.instance_id: answer.value for answer in view.answers}
+    return replace(view, answers=ask_every(cluster.nomad_servers, with_hosts))
 
 
 _DOES: Mapping[Goal, str] = {"running": "run", "complete": "are complete"}
@@ -63,6 +87,7 @@ def judge_state(
     *,
     asked_version: int | None = None,
     growth: str = "",
+    has_consul: bool = False,
 ) -> Verdict:
     """Decide from one server's answer whether a job has reached its goal, may still reach it, or cannot.
 
@@ -79,6 +104,9 @@ def judge_state(
     if why := why_not_placed(state.evaluations, {needs.group: needs for needs in state.needs}, state.clients, settled):
         if growth and lacks_room(state.evaluations):
             return Pending(f"waits for room: {why}; {growth}")
+        # A client that has started before its Consul agent finds it at a later fingerprint.
+        if has_consul and "${attr.consul.version}" in why:
+            return Pending(f"waits for clients to find their Consul agent: {why}")
         return Broken(f"cannot be placed: {why}")
     if state.everywhere:
         if any(evaluation.unfinished for evaluation in state.evaluations):
@@ -127,7 +155,15 @@ def _judge(view: JobView, goal: Goal) -> Verdict:
     """Combine the servers' answers; Broken only if all say so, since one that lags may report an earlier state."""
     verdicts = [
         Answer(
-            answer.host, judge_state(answer.value, goal, view.groups, asked_version=view.version, growth=view.growth)
+            answer.host,
+            judge_state(
+                answer.value,
+                goal,
+                view.groups,
+                asked_version=view.version,
+                growth=view.growth,
+                has_consul=view.has_consul,
+            ),
         )
         for answer in view.answers
     ]
@@ -230,7 +266,10 @@ class Spread(JobCheck):
     def observe(self, cluster: ClusterView) -> JobView:
         """Ask every Nomad server; once all allocations run, look for their processes on every client."""
         view = super().observe(cluster)
-        if not all(host.has_ssh for host in cluster.nomad_clients) or not isinstance(judge_running(view), Ok):
+        if not isinstance(judge_running(view), Ok):
+            return view
+        view = on_hosts(cluster, view)
+        if not all(host.has_ssh for host in cluster.nomad_clients):
             return view
         return replace(view, processes=ask_every(cluster.nomad_clients, allocations_on))
 

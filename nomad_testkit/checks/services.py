@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from typing import Any
 
+from nomad_testkit.checks.consul_dns import ConsulDns
 from nomad_testkit.checks.failing_checks import check_text
-from nomad_testkit.checks.per_agent import agents_of
+from nomad_testkit.checks.per_agent import agents_of, own_hosts
 from nomad_testkit.checks.registration import (
     Registered,
     ServiceInstance,
@@ -19,31 +21,32 @@ from nomad_testkit.cluster.check import (
     Answer,
     Check,
     ClusterView,
-    Unanswered,
     Verdict,
     ask_every,
-    host_refs,
-    is_connected,
+    is_shared,
     merged,
 )
-from nomad_testkit.cluster.clients.nomad import NomadClient
-from nomad_testkit.cluster.clients.session import in_path
-from nomad_testkit.cluster.host import CONSUL_DNS_PORT, Host
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
+from nomad_testkit.nodes.clients.nomad import NomadClient
+from nomad_testkit.nodes.clients.session import in_path
 from nomad_testkit.wait import Ok, Pending
 
 
-def _unknown(cluster: ClusterView) -> tuple[Answer[tuple[ServiceInstance, ...]], ...]:
-    """Return the answers of Nomad's servers about a service that none of them knows."""
-    return tuple(Answer(host, ()) for host in host_refs(cluster.nomad_servers))
-
-
 def _observe_native(cluster: ClusterView, service: str) -> tuple[Answer[tuple[ServiceInstance, ...]], ...]:
-    """Ask every Nomad server for a service; return nothing if none knows it. Raises Unanswered."""
-    if not cluster.nomad_servers:
+    """Ask every Nomad server for a service, if the cluster has Nomad or no Consul either. Raises Unanswered."""
+    if not cluster.nomad_servers and "consul" in agents_of(cluster):
         return ()
-    answers = ask_every(cluster.nomad_servers, lambda host: _instances(host, service))
-    return answers if any(answer.value for answer in answers) else ()
+    return ask_every(cluster.nomad_servers, lambda host: _instances(host, service))
+
+
+def _is_known(answers: tuple[Answer[tuple[ServiceInstance, ...]], ...]) -> bool:
+    return any(answer.value for answer in answers)
+
+
+def _dns_of(cluster: ClusterView, server: Host) -> ConsulDns:
+    dns = ConsulDns.of(server, may_log_in=server.has_ssh and server in own_hosts(cluster))
+    return replace(dns, shared=is_shared(cluster))
 
 
 def _instances(host: Host, service: str) -> tuple[ServiceInstance, ...]:
@@ -87,18 +90,20 @@ class ServiceHealthy(Registered):
 
     @property
     def wanted(self) -> str:
-        return f"{self.count} instances of service {self.service}, every check passing, asked on every server"
+        count = "one or more" if self.count is None else self.count
+        return f"{count} instances of service {self.service}, every check passing, asked on every server"
 
     required_agents = ()
 
     def observe(self, cluster: ClusterView) -> ServiceView:
         """Ask every Consul server (GET /v1/health/service/:service), and Nomad's if none knows the service."""
         if "consul" not in agents_of(cluster):
-            return ServiceView(None, _observe_native(cluster, self.service) or _unknown(cluster))
+            return ServiceView(None, _observe_native(cluster, self.service))
         view = observe_service(cluster, self.service, None)
-        if any(answer.value for answer in view.answers):
+        if _is_known(view.answers):
             return view
-        return ServiceView(None, _observe_native(cluster, self.service) or view.answers)
+        native = _observe_native(cluster, self.service)
+        return ServiceView(None, native) if _is_known(native) else view
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,21 +116,26 @@ class DnsView:
     passing: tuple[ServiceInstance, ...]
     source: str = "DNS"
     """Who gives them: Consul's DNS or, for its own services, Nomad."""
+    name: str = ""
+    """The name that was looked up in DNS."""
+    hidden: bool = False
+    """Whether the agent does not resolve a service with passing instances, and its ACLs deny by default."""
+    role: str = "servers"
+    """The kind of hosts that were queried."""
 
 
-def _resolve(host: Host, service: str) -> DnsView:
-    from nomad_testkit.cluster.clients.dns import ask
-
-    name = f"{service}.service.consul"
-    addresses = ask(host.address, CONSUL_DNS_PORT, name)
+def _resolve(dns: ConsulDns, service: str) -> DnsView:
+    passing = service_instances(dns.host.consul.health(service, passing=True, stale=True))
+    addresses = dns.ask(service, "AAAA" if passing and all(":" in one.address for one in passing) else "A")
     # Over UDP Consul omits instances (udp_answer_limit, 3); over TCP it lists them all.
-    ports = ask(host.address, CONSUL_DNS_PORT, name, "SRV", tcp=True)
-    passing = service_instances(host.consul.health(service, passing=True, stale=True))
+    ports = dns.ask(service, "SRV", tcp=True)
     return DnsView(
         addresses.code,
         addresses.values,
         tuple(sorted(int(value.partition(" ")[0]) for value in ports.values)),
         passing,
+        name=dns.name(service),
+        hidden=dns.needs_token and bool(passing) and addresses.code == "NXDOMAIN",
     )
 
 
@@ -143,6 +153,8 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
 
     Addresses are asked over UDP, as programs do, and may be some of the instances'; ports (SRV) over TCP, and
     are all of them. A service that Nomad has registered itself has no such name: Nomad's servers are asked for it.
+    The port and the domain are those that each server is configured with. If ACLs hide the service from the DNS of
+    all servers, it must resolve on the hosts of Nomad's clients, where tasks look it up.
 
     >>> ServiceResolves("web").wanted
     'web.service.consul resolves to the passing instances on every Consul server'
@@ -159,26 +171,34 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
         answers: tuple[Answer[DnsView], ...] = ()
         if "consul" in agents_of(cluster):
             try:
-                answers = ask_every(cluster.consul_servers, lambda host: _resolve(host, self.service))
-            except Unanswered as error:
-                if is_connected(cluster) and "DNS at" in str(error):  # it often listens on 127.0.0.1 alone
-                    raise NeedsAccess(f"service {self.service}", "Consul's DNS port") from error
-                raise
+                servers = cluster.consul_servers
+                answers = self._resolve_on(cluster, servers)
+                if answers and all(answer.value.hidden for answer in answers):
+                    clients = self._resolve_on(cluster, cluster.nomad_clients)
+                    answers = tuple(Answer(one.host, replace(one.value, role="clients")) for one in clients) or answers
+            except NeedsAccess:
+                if not _is_known(_observe_native(cluster, self.service)):
+                    raise
         if any(answer.value.addresses for answer in answers):
             return answers
         native = _observe_native(cluster, self.service)
-        if answers and not native:
+        if answers and not _is_known(native):
             return answers
-        return tuple(Answer(answer.host, _listed(answer.value)) for answer in native or _unknown(cluster))
+        return tuple(Answer(answer.host, _listed(answer.value)) for answer in native)
+
+    def _resolve_on(self, cluster: ClusterView, hosts: Sequence[Host]) -> tuple[Answer[DnsView], ...]:
+        return ask_every(hosts, lambda host: _resolve(_dns_of(cluster, host), self.service))
 
     def judge(self, observed: tuple[Answer[DnsView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
         if wrong:
             return Pending("; ".join(wrong))
-        name = f"{self.service}.service.consul" if observed[0].value.source == "DNS" else f"service {self.service}"
-        return Ok(f"{name} resolves on {len(observed)} servers")
+        name = next((answer.value.name for answer in observed if answer.value.name), f"service {self.service}")
+        return Ok(f"{name} resolves on {len(observed)} {observed[0].value.role if observed else 'servers'}")
 
     def _faults(self, view: DnsView) -> list[str]:
+        if view.hidden:
+            return ["DNS answers NXDOMAIN; ACLs deny by default, so the agent needs a DNS or default token to read it"]
         if view.code != "NOERROR" or not view.addresses:
             return [f"{view.source} answers {view.code} with {len(view.addresses)} addresses"]
         known = {instance.address for instance in view.passing}
@@ -197,16 +217,16 @@ class GoneView:
     instances: tuple[ServiceInstance, ...]
     in_catalog: bool
     dns_code: str
+    """Empty if DNS was not queried."""
+    domain: str = "consul"
 
 
-def _leftovers(host: Host, service: str, *, dns: bool) -> GoneView:
-    from nomad_testkit.cluster.clients.dns import ask
-
-    return GoneView(
-        service_instances(host.consul.health(service, stale=True)),
-        service in host.consul.services(stale=True),
-        ask(host.address, CONSUL_DNS_PORT, f"{service}.service.consul").code if dns else "NXDOMAIN",
-    )
+def _leftovers(cluster: ClusterView, host: Host, service: str) -> GoneView:
+    known = service_instances(host.consul.health(service, stale=True)), service in host.consul.services(stale=True)
+    with suppress(NeedsAccess):
+        dns = _dns_of(cluster, host)
+        return GoneView(*known, dns.ask(service).code, dns.domain)
+    return GoneView(*known, "")
 
 
 @dataclass(frozen=True)
@@ -226,11 +246,9 @@ class ServiceGone(Check[tuple[Answer[GoneView], ...]]):
     def observe(self, cluster: ClusterView) -> tuple[Answer[GoneView], ...]:
         """Ask every Consul server's catalog, health endpoint and DNS, and every Nomad server."""
         native = _observe_native(cluster, self.service)
-        left = tuple(Answer(answer.host, GoneView(answer.value, False, "NXDOMAIN")) for answer in native)
-        if left or "consul" not in agents_of(cluster):
-            return left
-        dns = not is_connected(cluster)  # there it often listens on 127.0.0.1 alone
-        return ask_every(cluster.consul_servers, lambda host: _leftovers(host, self.service, dns=dns))
+        if _is_known(native) or "consul" not in agents_of(cluster):
+            return tuple(Answer(answer.host, GoneView(answer.value, False, "")) for answer in native)
+        return ask_every(cluster.consul_servers, lambda host: _leftovers(cluster, host, self.service))
 
     def judge(self, observed: tuple[Answer[GoneView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
@@ -242,6 +260,6 @@ class ServiceGone(Check[tuple[Answer[GoneView], ...]]):
             return [f"service {self.service} is still on {nodes}"]
         if view.in_catalog:
             return [f"service {self.service} is still in the catalog"]
-        if view.dns_code != "NXDOMAIN":
-            return [f"DNS still answers {view.dns_code} for {self.service}.service.consul"]
+        if view.dns_code not in ("NXDOMAIN", ""):
+            return [f"DNS still answers {view.dns_code} for {self.service}.service.{view.domain}"]
         return []

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from nomad_testkit.checks.per_agent import relied_on
 from nomad_testkit.checks.raft import RaftView, observe_raft, out_of_date
-from nomad_testkit.cluster.agents import AGENTS, serf_status
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, host_refs, merged
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.nodes.agents import AGENTS, serf_status
 from nomad_testkit.wait import Broken, Ok, Pending
 
 _REPLACED = ": its servers were all replaced, and it looks for others when it starts; restart consul and nomad there"
@@ -16,7 +18,7 @@ _KINDS = {"consul": "server", "node": "client"}
 
 @dataclass(frozen=True, slots=True)
 class ConsulAgentsView:
-    """The role of each Consul member that runs, as every server sees it: ``consul`` (a server) or ``node``."""
+    """The role of the Consul member on each host, as every server sees it: ``consul`` (a server) or ``node``."""
 
     hosts: tuple[HostRef, ...]
     servers: tuple[HostRef, ...]
@@ -34,10 +36,10 @@ def _left_behind(cluster: ClusterView) -> tuple[HostRef, ...]:
     return host_refs(host for host in cluster.hosts if host.instance.launched < first)
 
 
-def _roles(host: Host) -> dict[str, str]:
+def _roles(host: Host, hosts: HostIndex) -> dict[str, str]:
     # A member that leaves still runs; NoFailedMembers names it.
     running = (member for member in host.consul.members() if serf_status(member) in ("alive", "leaving"))
-    return {str(member["Name"]): str(member["Tags"]["role"]) for member in running}
+    return {instance_id: str(member["Tags"]["role"]) for instance_id, member in hosts.current(running).items()}
 
 
 @dataclass(frozen=True)
@@ -60,9 +62,9 @@ class ConsulAgents(Check[ConsulAgentsView]):
 
     def observe(self, cluster: ClusterView) -> ConsulAgentsView:
         """Ask every Consul server for the members and their tag `role` (GET /v1/agent/members)."""
-        servers = cluster.consul_servers
-        answers = ask_every(servers, _roles)
-        return ConsulAgentsView(host_refs(cluster.hosts), host_refs(servers), answers, _left_behind(cluster))
+        servers, hosts = cluster.consul_servers, HostIndex.of(cluster)
+        answers = ask_every(servers, lambda host: _roles(host, hosts))
+        return ConsulAgentsView(host_refs(relied_on(cluster)), host_refs(servers), answers, _left_behind(cluster))
 
     def judge(self, observed: ConsulAgentsView) -> Verdict:
         kinds = {host: "server" if host in observed.servers else "client" for host in observed.hosts}
@@ -72,7 +74,7 @@ class ConsulAgents(Check[ConsulAgentsView]):
             return [f"a Consul {kind} on {host}" for host, kind in seen.items() if kind not in (None, kinds[host])]
 
         def missing(roles: dict[str, str]) -> list[str]:
-            known = [name for name, role in roles.items() if role in _KINDS]
+            known = {name for name, role in roles.items() if role in _KINDS}
             return [
                 f"no Consul {kind} on {host}{_REPLACED if host in observed.left_behind else ''}"
                 for host, kind in kinds.items()
@@ -106,7 +108,7 @@ class SeparateServers(Check[tuple[RaftView, ...]]):
     def judge(self, observed: tuple[RaftView, ...]) -> Verdict:
         """Compare the addresses; a host in both is Broken, since agents do not move to other hosts."""
         consul, nomad = (
-            {peer.rpartition(":")[0] for answer in view.peers for peer in answer.value} for view in observed
+            {peer.rpartition(":")[0].strip("[]") for answer in view.peers for peer in answer.value} for view in observed
         )
         if both := consul & nomad:
             names = {place.private_ip: str(place) for view in observed for place in view.servers}

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 from weakref import WeakKeyDictionary
 
-from nomad_testkit.checks.per_agent import agents_of, hosts_of
-from nomad_testkit.cluster.agents import serf_status
+from nomad_testkit.checks.per_agent import agents_of, hosts_of, own_hosts
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host, UnitState
-from nomad_testkit.cluster.state import found_on
+from nomad_testkit.cluster.matching import HostIndex, Row
 from nomad_testkit.errors import NeedsSsh
+from nomad_testkit.nodes.agents import AGENTS, serf_status
 from nomad_testkit.wait import Broken, Ok, Pending
 
 AGENT_UNITS = ("consul", "nomad")
@@ -43,14 +42,14 @@ def _observe(host: Host, units: tuple[str, ...]) -> UnitsView:
     return UnitsView(states, tuple((unit, host.journal(unit, JOURNAL_LINES)) for unit in failed), before)
 
 
-def _told(host: Host, unit: str, agents: Sequence[Mapping[str, Any]]) -> UnitState:
+def _told(host: Host, unit: str, agents: Mapping[str, Row]) -> UnitState:
     """Return the state of an agent that only the servers can tell: one that they hear from runs."""
-    state = serf_status(found_on(host, agents) or {"Status": "unknown"})
+    state = serf_status(agents.get(host.instance_id) or {"Status": "unknown"})
     active = "active" if state in ("alive", "ready", "initializing") else "inactive"
     return UnitState(unit, active, f"{state}, according to the servers", "success", 0, 0)
 
 
-def _known(cluster: ClusterView, unit: str) -> Sequence[Mapping[str, Any]]:
+def _known(cluster: ClusterView, unit: str) -> Sequence[Row]:
     """List the agents of a kind that the servers know. Raises NeedsSsh for any other unit."""
     if unit == "consul":
         return ask_every(cluster.consul_servers, lambda host: host.consul.members())[0].value
@@ -72,10 +71,11 @@ def _unsteady(state: UnitState, before: int | None) -> str | None:
 class UnitsActive(Check[tuple[Answer[UnitsView], ...]]):
     """The units are active on all of their hosts; a failed one is Broken, with the end of its journal.
 
-    ``nomad`` belongs on the Nomad servers and clients, every other unit on all hosts. The check runs `systemctl show`
-    over SSH, so it also covers agents that do not answer their API. A unit that has been active for less than
-    STEADY_SECONDS, or that was restarted since the last look, does not count: it may be flapping. Without SSH the
-    servers are asked which agents they hear from.
+    ``consul`` and ``nomad`` stand for the agents' units, of any name. ``nomad`` belongs on the Nomad servers and
+    clients and wherever it is enabled, every other unit on all hosts. The check runs `systemctl show` over SSH, so it
+    also covers agents that do not answer their API. A unit that has been active for less than STEADY_SECONDS, or that
+    was restarted since the last look, does not count: it may be flapping. Without SSH, and for a connected cluster's
+    hosts without Nomad, the servers are asked which agents they hear from.
 
     >>> UnitsActive(("consul",)).wanted
     'units consul active on all of their hosts'
@@ -89,17 +89,24 @@ class UnitsActive(Check[tuple[Answer[UnitsView], ...]]):
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[UnitsView], ...]:
         """Ask systemd on every host, and read the journals of failed units."""
-        homes = {"nomad": hosts_of(cluster, "nomad"), "consul": cluster.hosts if "consul" in agents_of(cluster) else ()}
-        units = {
-            host: tuple(unit for unit in self.units if host in homes.get(unit, cluster.hosts)) for host in cluster.hosts
-        }
-        units = {host: own for host, own in units.items() if own}
-        if all(host.has_ssh for host in units):
-            return ask_every(list(units), lambda host: _observe(host, units[host]))
-        known = {unit: _known(cluster, unit) for unit in self.units if any(unit in own for own in units.values())}
-        return tuple(
-            Answer(HostRef.of(host), UnitsView(tuple(_told(host, unit, known[unit]) for unit in own), ()))
-            for host, own in units.items()
+        homes: Mapping[str, set[Host]]
+        homes = {agent: set(hosts_of(cluster, agent) if agent in agents_of(cluster) else ()) for agent in AGENTS}
+        own = dict.fromkeys(own_hosts(cluster))
+        units = {host: tuple(unit for unit in self.units if host in homes.get(unit, own)) for host in cluster.hosts}
+        # An agent that is enabled on a host has to run there, whatever the host's role.
+        for host in own:
+            enabled = [name for name, agent in getattr(host, "known_agents", {}).items() if agent.enabled]
+            units[host] = tuple(unit for unit in self.units if unit in units[host] or unit in enabled)
+        units = {host: wanted for host, wanted in units.items() if wanted}
+        asked = [host for host in own if host in units and host.has_ssh]
+        told = {host: units[host] for host in units.keys() - set(asked)}
+        hosts, unasked = HostIndex(cluster.hosts), {unit for wanted in told.values() for unit in wanted}
+        known = {unit: hosts.current(_known(cluster, unit)) for unit in self.units if unit in unasked}
+        answers = ask_every(asked, lambda host: _observe(host, units[host])) if asked or not told else ()
+        return answers + tuple(
+            Answer(HostRef.of(host), UnitsView(tuple(_told(host, unit, known[unit]) for unit in wanted), ()))
+            for host, wanted in units.items()
+            if host in told
         )
 
     def judge(self, observed: tuple[Answer[UnitsView], ...]) -> Verdict:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ from nomad_testkit.cli.lookup import opened_target
 from nomad_testkit.cli.options import AGENTS, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
+from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.embedded.built_amis import built_amis
 
@@ -22,31 +25,77 @@ def ami() -> None:
     """Build, import, list and delete AMIs."""
 
 
+def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Parse NAME=VALUE; an error shows nothing of it, since it may be a secret."""
+    parts = [value.partition("=") for value in values]
+    if wrong := [number for number, (name, sign, _) in enumerate(parts, 1) if not (name and sign)]:
+        raise click.BadParameter(f"expected NAME=VALUE, found no name in --var number {wrong[0]}", ctx, param)
+    remember(*(value for _, _, value in parts))  # also for the evidence of a failure
+    return {name: value for name, _, value in parts}
+
+
 @ami.command("build", short_help="Build an AMI with Packer.")
 @click.option(
     "--template",
     type=click.Path(exists=True, path_type=Path),
-    help="A Packer template with the variables of nomad-consul-ami, the bundled default.",
+    help="A Packer template in HCL2 or JSON, or its folder (default: the bundled nomad-consul-ami).",
 )
-@click.option("--only", metavar="GLOB", help="The build of the template to run (default: *.debian-12).")
-@settings_options("target", "region", "egress", "cached_releases", *AGENTS)
+@click.option("--only", metavar="GLOB", help="The build to run, if the template has several (default: *.debian-12).")
+@click.option(
+    "--var",
+    "variables",
+    metavar="NAME=VALUE",
+    multiple=True,
+    callback=_assignments,
+    help="Set a variable of the template; can be repeated.",
+)
+@click.option(
+    "--var-file",
+    "var_files",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="A file with variables of the template, in HCL2 or JSON; can be repeated.",
+)
+@settings_options("target", "region", "machine_ports", "egress", "cached_releases", "unlimited", *AGENTS)
 @json_option
-def build(template: Path | None, only: str | None, as_json: bool, **given: Any) -> None:
+def build(
+    template: Path | None,
+    only: str | None,
+    variables: dict[str, str],
+    var_files: tuple[Path, ...],
+    as_json: bool,
+    **given: Any,
+) -> None:
     """Build an AMI with Packer, and print its id for `nomad-testkit up EXAMPLE --ami ID`.
 
-    On the embedded target the AMI has an embedded EC2 of its own, which ends with `nomad-testkit ami delete ID`.
+    On the embedded target the AMI is stored on this machine, and every embedded EC2 has it until
+    `nomad-testkit ami delete ID`.
     """
-    from nomad_testkit.deployment.amis import BUILD, built
+    from nomad_testkit.deployment.amis import built
     from nomad_testkit.targets import open_target
+    from nomad_testkit.targets.embedded.export import exported
+    from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     settings = settings_of(given)
+    if settings.target == EmbeddedTarget.name:  # NOMAD_TESTKIT_AMI could select the cloud of an earlier release
+        settings = replace(settings, ami=None)
+    inputs: dict[str, Any] = {
+        "template": template,
+        "only": only or None,
+        "variables": variables,
+        "var_files": var_files,
+    }
     with (
+        ExitStack() as stored,
         left_up() as leave,
         progress() as shown,
         open_target(settings, progress=shown) as target,
-        built(settings, target=target, progress=shown, template=template, only=only or BUILD) as made,
+        built(settings, target=target, progress=shown, **inputs) as made,
     ):
-        leave(made.run_id)
+        if isinstance(target, EmbeddedTarget):
+            stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=shown))
+        else:
+            leave(made.run_id)
     answer({"ami": made.ami_id, "run_id": made.run_id}, made.ami_id, as_json=as_json)
 
 
@@ -54,13 +103,15 @@ def build(template: Path | None, only: str | None, as_json: bool, **given: Any) 
 @click.argument("source", type=click.Path(path_type=Path))
 @click.option("--name", required=True, help="The AMI's name in DescribeImages.")
 @click.option("--owner", default="", metavar="ACCOUNT", help="The account that owns the AMI (default: the EC2's).")
-@click.option("--user", default="admin", show_default=True, help="The user that cloud-init creates for the key pair.")
+@click.option(
+    "--user", default="admin", show_default=True, help="The login: the user for whom cloud-init installs the key pair."
+)
 @json_option
 def import_(source: Path, name: str, owner: str, user: str, as_json: bool) -> None:
     """Import SOURCE, an image with systemd, sshd and cloud-init, and print the id of the AMI.
 
     SOURCE is a root folder, a tar, an OCI layout or archive, or a raw or qcow2 disk, whose root partition is imported.
-    Every embedded EC2 that starts later has the AMI, until `nomad-testkit ami delete ID`.
+    Every embedded EC2 has the AMI, also those that are running, until `nomad-testkit ami delete ID`.
     """
     from nomad_testkit.targets.embedded.imported import describe_image, import_image
 
@@ -99,8 +150,7 @@ def delete(ami_id: str, as_json: bool) -> None:
     if run := built_amis().get(ami_id):
         outcome = destroy_run(run)
     elif image := imported_image(ami_id):
-        delete_image(image)
-        outcome = f"{ami_id} is deleted"
+        outcome = f"{ami_id} is deleted" + ("" if delete_image(image) else "; its files stay while hosts may need them")
     else:
         hint = near_miss(ami_id, _every_ami())
         raise UsageError(f"found no AMI {ami_id!r} that was built or imported on this machine; {hint}")

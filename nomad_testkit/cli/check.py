@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -16,7 +17,7 @@ from nomad_testkit.cli.options import Seconds
 from nomad_testkit.cli.watching import show, watch_option
 from nomad_testkit.cluster.check import DEFAULT_WITHIN, NotLookedAt, brief, count_unseen, explained
 from nomad_testkit.cluster.discovery import with_names
-from nomad_testkit.errors import UsageError, WaitTimeout, near_miss
+from nomad_testkit.errors import AgentApiError, UsageError, WaitTimeout, near_miss
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from nomad_testkit.checks.results import EarlierResults
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.runs.run import Run
+
+_REFRESH_SECONDS = 5.0
 
 
 def _every_name() -> Sequence[str]:
@@ -81,6 +84,7 @@ def check(
         answer({"checks": every}, "\n".join(every), as_json=as_json)
         return
     earlier = _read_earlier(against, checks) if against else None
+    gc.set_threshold(50_000)  # the default spends a quarter of the time on a large cluster's responses
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
         names = _chosen(checks, cluster, earlier)
@@ -195,10 +199,15 @@ def wait_for_checks(
     """
     from nomad_testkit.checks.diagnosis import in_order, look
 
-    cluster.refresh()
     last: list[Judged] = []
+    refresh = Deadline.after(0)
 
     def probe() -> Ok[None] | Pending:
+        nonlocal refresh
+        if refresh.passed:  # hosts come and go while it waits
+            with suppress(*([AgentApiError] if last else [])):  # the checks report it
+                cluster.refresh()
+            refresh = Deadline.after(_REFRESH_SECONDS)
         last[:] = look(cluster, names)
         failed = [result for result in _counted(in_order(last), earlier) if result.failed]
         if not failed or failed[0].word == "broken":

@@ -14,6 +14,7 @@ import click
 from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
 from nomad_testkit.cli.options import AGENTS, settings_of, settings_options
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
+from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.base import find_instances
 
@@ -36,7 +37,9 @@ def up(as_json: bool, **given: Any) -> None:
     \b
     eval "$(nomad-testkit cloud up)"       in sh, bash or zsh
 
-    It has the base image, the one with Consul and Nomad, and those that `nomad-testkit ami import` imported.
+    It has the base image, the one with Consul and Nomad, and those of `nomad-testkit ami list`.
+
+    A program that ignores AWS_ENDPOINT_URL still calls AWS: start it with `nomad-testkit cloud run`.
     """
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -85,6 +88,8 @@ def env(name: str | None, as_json: bool) -> None:
 
     \b
     eval "$(nomad-testkit cloud env)"      in sh, bash or zsh
+
+    A program that ignores AWS_ENDPOINT_URL still calls AWS: start it with `nomad-testkit cloud run`.
     """
     with _attached(name) as ec2:
         environment = _environment(ec2)
@@ -109,14 +114,15 @@ def run_(name: str | None, command: tuple[str, ...]) -> None:
     \b
     nomad-testkit cloud run -- packer build template.json
 
-    Packer 1.6 and other programs ignore AWS_ENDPOINT_URL. This command also leads what they ask of AWS's own addresses
-    to the embedded EC2, by a proxy.
+    Packer 1.6, version 4 of Terraform's AWS provider and other programs ignore AWS_ENDPOINT_URL. This command also
+    leads what they ask of AWS's own addresses to the embedded EC2, by a proxy.
     """
     with _attached(name) as ec2, ec2.in_place_of_aws() as variables:
         lines = f'{_environment(ec2)}\nexec "$@"'
-        # If this process is killed, the program is ended too: it would go on without the proxy.
-        shell = ["setpriv", "--pdeathsig", "TERM", "/bin/sh", "-c", lines, "sh"]
-        with subprocess.Popen([*shell, *command], env={**os.environ, **variables}) as process:
+        with (
+            subprocess.Popen(["/bin/sh", "-c", lines, "sh", *command], env={**os.environ, **variables}) as process,
+            terminated_if_orphaned(process.pid),  # it would go on without the proxy
+        ):
             while process.returncode is None:
                 with suppress(KeyboardInterrupt):  # the program gets it too, and may have to clean up
                     process.wait()

@@ -10,13 +10,13 @@ import click
 from nomad_testkit.cli.group import answer, json_option, main
 from nomad_testkit.cli.options import Whole
 from nomad_testkit.cli.up import checked_name
-from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.source import is_connected
 
 
 def _name(ctx: click.Context, param: click.Parameter, value: str) -> str | None:
     """Refuse a name as `up` does, unless it is that of a connected cluster, which is then found anew."""
-    if any(run.name == value and is_connected(facts) for run, facts in Run.described()):
+    from nomad_testkit.deployment.connect import connected_run
+
+    if connected_run(value):
         return value
     return checked_name(ctx, param, value)
 
@@ -24,7 +24,7 @@ def _name(ctx: click.Context, param: click.Parameter, value: str) -> str | None:
 @main.command(short_help="Use a cluster that is there already.")
 @click.argument("name", callback=_name)
 @click.option("--servers", type=Whole(min=1), metavar="N", help="How many Nomad servers there should be.")
-@click.option("--clients", type=Whole(min=0), metavar="N", help="How many Nomad clients there should be.")
+@click.option("--clients", type=Whole(min=0), metavar="N", help="How many eligible Nomad clients there should be.")
 @click.option("--ssh", is_flag=True, help="Look into the hosts too, as your own `ssh` reaches them.")
 @click.option(
     "--ssh-config",
@@ -50,9 +50,9 @@ def connect(
     nomad-testkit connect staging --servers 3 --clients 12
     nomad-testkit check
 
-    Tokens and certificates are read from the variables of `nomad` and `consul` at each use, and never stored. Without
-    --servers and --clients there should be as many as there are now. `nomad-testkit down NAME` only forgets the
-    cluster.
+    Tokens and certificates are read from the variables of `nomad` and `consul` at each use, and never stored. A token
+    is sent only to its own cluster. Without --servers and --clients there should be at least as many as now.
+    `nomad-testkit down NAME` only forgets the cluster.
     """
     from nomad_testkit.deployment.connect import connect as connect_to
 
@@ -60,6 +60,7 @@ def connect(
     run = connect_to(name, servers=servers, clients=clients, ssh_config=config, allow_faults=allow_faults)
     description = run.description()
     facts = {"run_id": run.run_id, "name": name, **{key: description[key] for key in ("target", "hosts", "sizes")}}
+    facts["target"] = {key: value for key, value in description["target"].items() if key != "fingerprints"}
     answer(facts, "\n".join(_described(name, description)), as_json=as_json)
 
 

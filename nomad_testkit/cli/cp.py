@@ -10,6 +10,7 @@ from nomad_testkit.cli.group import main
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster, running_host
 from nomad_testkit.cli.ssh import OPTIONS, replace_process, ssh_arguments
 from nomad_testkit.errors import UsageError
+from nomad_testkit.targets.connected.shell import OpenSsh
 
 _ON_HOST = re.compile(r"(?P<host>[\w.-]+):(?P<path>.*)", re.DOTALL)
 
@@ -22,7 +23,7 @@ def cp(paths: tuple[str, ...], name: str | None, quiet: bool) -> None:
     """Copy each SOURCE, a file or folder, to TARGET. HOST:PATH names a path on a host.
 
     \b
-    nomad-testkit cp servers-0:/opt/consul/config .
+    nomad-testkit cp servers-0:/var/log/cloud-init.log .
     nomad-testkit cp app.tar.gz clients-0:/tmp/
 
     HOST is named as for `ssh`. Both SOURCE and TARGET may be on hosts. The copy has the rights of the run's SSH user;
@@ -32,6 +33,8 @@ def cp(paths: tuple[str, ...], name: str | None, quiet: bool) -> None:
         raise UsageError(f"found only {paths[0]}, expected SOURCE... TARGET, such as servers-0:/etc/hosts .")
     if not any(_ON_HOST.fullmatch(path) for path in paths):
         raise UsageError(f"found no host in {' '.join(paths)}, expected a HOST:PATH, such as servers-0:/tmp/")
+    from nomad_testkit.targets.login.connection import FindingSsh
+
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
         hosts: dict[str, str] = {}
@@ -42,7 +45,8 @@ def cp(paths: tuple[str, ...], name: str | None, quiet: bool) -> None:
                 host = running_host(run, cluster, match["host"])
                 command = ssh_arguments(host)
                 hosts[match["host"]] = command[-1]
-                own = command[1:-1] if cluster.is_connected else own
+                own = command[1:-1] if isinstance(host.ssh, OpenSsh) else own
+                own = [*command[1:-1], *own] if isinstance(host.ssh, FindingSsh) else own
                 ports |= {host.ssh.port}
         words = [
             f"{hosts[match['host']]}:{match['path']}" if (match := _ON_HOST.fullmatch(path)) else path for path in paths

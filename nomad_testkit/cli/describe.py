@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 import click
 
@@ -22,7 +23,7 @@ from nomad_testkit.cli.lookup import (
 )
 from nomad_testkit.cluster.state import found_on
 from nomad_testkit.errors import AgentApiError, DeployError, HostError, NeedsAccess
-from nomad_testkit.targets import has_ec2
+from nomad_testkit.nodes.agents import healthy_drivers
 from nomad_testkit.targets.base import find_instances
 
 if TYPE_CHECKING:
@@ -53,10 +54,10 @@ def _facts(cluster: Cluster, host: Host) -> dict[str, Any]:
     facts: dict[str, Any] = {**host_facts(host), "image_id": host.instance.image_id, **_of_instance(cluster, host)}
     facts |= {"ended": None, "units": [], "machine": None, "node": None, "allocations": [], "services": []}
     if not runs(host):
-        facts["ended"] = fate(cluster.target, host.instance)
+        facts["ended"] = fate(cluster, host.instance)
         return facts
     try:
-        facts["units"] = [str(state) for state in host.unit_states("consul", "nomad")]
+        facts["units"] = [str(state) for state in host.unit_states(*cluster.agents)]
         facts["machine"] = _machine(host)
     except NeedsAccess as error:
         facts["machine"] = {"error": f"not looked at: needs {error.needs}"}
@@ -65,12 +66,12 @@ def _facts(cluster: Cluster, host: Host) -> dict[str, Any]:
     with suppress(AgentApiError, DeployError):  # no Nomad server may run
         facts |= _of_nomad(cluster, host)
     with suppress(AgentApiError, DeployError):
-        facts["services"] = _services(cluster, host.instance_id)
+        facts["services"] = _services(cluster, host)
     return facts
 
 
 def _of_instance(cluster: Cluster, host: Host) -> dict[str, Any]:
-    if host.instance.state == GONE or not has_ec2(cluster.target):
+    if host.instance.state == GONE or not cluster.has("ec2"):
         return {"launched": None, "instance_type": None, "security_groups": []}
     facts = find_instances(cluster.target.client("ec2"), ids=[host.instance_id])[host.instance_id]
     return {
@@ -104,7 +105,7 @@ def _of_nomad(cluster: Cluster, host: Host) -> dict[str, Any]:
             "eligibility": node["SchedulingEligibility"],
             "draining": bool(node.get("DrainStrategy")),
             "version": stub["Version"],
-            "drivers": sorted(name for name, facts in (stub.get("Drivers") or {}).items() if facts.get("Healthy")),
+            "drivers": healthy_drivers(stub),
             "cpu_mhz": resources.get("Cpu", {}).get("CpuShares"),
             "memory_mib": resources.get("Memory", {}).get("MemoryMB"),
         },
@@ -115,16 +116,17 @@ def _of_nomad(cluster: Cluster, host: Host) -> dict[str, Any]:
     }
 
 
-def _services(cluster: Cluster, instance_id: str) -> list[dict[str, Any]]:
+def _services(cluster: Cluster, host: Host) -> list[dict[str, Any]]:
     consul = cluster.consul
-    node = consul.node(instance_id) or {}
-    checks = consul.get(f"/v1/health/node/{instance_id}")
+    name = found_on(host, consul.members()).get("Name", host.instance_id)
+    node = consul.node(name) or {}
+    checks = consul.get(f"/v1/health/node/{quote(name, safe='')}")
     worst: dict[str, str] = {}
     for check in checks:
         states = (worst.get(check["ServiceID"], "passing"), check["Status"])
         worst[check["ServiceID"]] = max(states, key=lambda state: _HEALTH.index(state) if state in _HEALTH else 2)
     return [
-        {"name": service["Service"], "port": service["Port"], "health": worst.get(service["ID"], "no check")}
+        {"name": service["Service"], "port": service.get("Port", 0), "health": worst.get(service["ID"], "no check")}
         for service in (node.get("Services") or {}).values()
     ]
 

@@ -6,8 +6,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from nomad_testkit.cli.group import answer, json_option, main, say
-from nomad_testkit.cli.lookup import named_run, opened_cluster, the_only
+from nomad_testkit.cli.lookup import named_run, the_only
 from nomad_testkit.errors import Ec2Error, TestkitError
 from nomad_testkit.modules.steps import RUN_TAG
 from nomad_testkit.runs.run import Run
@@ -19,21 +21,36 @@ if TYPE_CHECKING:
 
 @main.command(short_help="Destroy a cluster.")
 @named_run
+@click.option("--force", is_flag=True, help="Forget a connected cluster even if a fault on it cannot be undone.")
 @json_option
-def down(name: str | None, as_json: bool) -> None:
+def down(name: str | None, force: bool, as_json: bool) -> None:
     """Destroy a run and everything that belongs to it.
 
     NAME is the name or id of the run, and can be left out if there is only one; `--name NAME` means the same. A run
     that tests or another command are using is not destroyed. A cluster that `nomad-testkit connect` found is only
-    forgotten.
+    forgotten, after the faults that a killed process left on it are undone.
     """
+    if name and (outcome := _delete_built(name)):
+        answer({"run_id": name, "name": None, "outcome": outcome}, outcome, as_json=as_json)
+        return
     run = Run.find(name) if name else the_only(Run.every())
     called = run.name or None  # the name is gone with the run
-    outcome = destroy_run(run)
+    outcome = destroy_run(run, force=force)
     answer({"run_id": run.run_id, "name": called, "outcome": outcome}, outcome, as_json=as_json)
 
 
-def destroy_run(run: Run) -> str:
+def _delete_built(run_id: str) -> str:
+    """Delete the stored AMI that a finished run has built, and say so; empty if there is none."""
+    from nomad_testkit.targets.embedded.imported import delete_image, imported_images
+
+    for image in imported_images():
+        if image.run_id == run_id and Run.by_id(run_id) is None:
+            delete_image(image)
+            return f"{run_id} is destroyed: {image.ami_id} is deleted"
+    return ""
+
+
+def destroy_run(run: Run, *, force: bool = False) -> str:
     """Destroy a run, and its embedded EC2 if no other run uses it; return a line that says what happened.
 
     Raises TestkitError if the run is in use, and TeardownError.
@@ -41,15 +58,15 @@ def destroy_run(run: Run) -> str:
     if (lock := run.held()) is None:
         raise TestkitError(f"{run} is in use: tests are attached to it, or a process deploys it; wait until they end")
     try:
-        return _destroy(run)
+        return _destroy(run, force=force)
     finally:
         lock.release()
 
 
-def _destroy(run: Run) -> str:
+def _destroy(run: Run, *, force: bool) -> str:
     from nomad_testkit.cli.cloud import contents
-    from nomad_testkit.cluster.left_jobs import left_jobs
     from nomad_testkit.deployment.lifecycle import destroy, forget_lost
+    from nomad_testkit.deployment.provisioners import provisioner_of
     from nomad_testkit.ec2.cut_off import end_cut_off, is_cut_off, living_warden
     from nomad_testkit.targets import attach_target
     from nomad_testkit.targets.aws.errors import AWS_ERRORS
@@ -63,9 +80,8 @@ def _destroy(run: Run) -> str:
         return f"{run.run_id} had created nothing"
     if is_connected(description):
         called = str(run)
-        with suppress(TestkitError), opened_cluster(run) as cluster:  # it may be gone, or the token
-            for line in left_jobs(cluster):
-                say(line)
+        with suppress(*[TestkitError] * force), attach_target(description["target"]) as target:
+            provisioner_of(run, target).destroy(say)
         run.forget()
         return f"forgot {called}; the cluster itself runs on: nothing was destroyed"
     gone = None

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
-from nomad_testkit.cli.group import answer, json_option, main
+from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.nodes.access import SHELL
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.nodes.agents import AgentName
 
 
 @main.command(short_help="Print the environment of nomad, consul and aws.")
@@ -41,8 +45,14 @@ def env(name: str | None, as_json: bool) -> None:
 def leading_servers(cluster: Cluster) -> dict[str, str]:
     """Return the URL of each agent's leader, or of its first running server if there is no leader."""
     cluster.refresh()
-    agents = [agent for agent in ("nomad", "consul") if getattr(cluster, f"{agent}_servers")]
-    return {agent: getattr(cluster, agent).address for agent in agents}
+    agents: list[AgentName] = [agent for agent in ("nomad", "consul") if getattr(cluster, f"{agent}_servers")]
+    urls: dict[str, str] = {agent: getattr(cluster, agent).address for agent in agents}
+    for agent, host in product(agents, cluster.hosts):
+        known, url = host.known_agents.get(agent), urlsplit(urls[agent])
+        if known and known.route == SHELL and url.hostname == host.address:
+            forward = f"nomad-testkit port-forward {host.name} {url.port}"
+            say(f"{urls[agent]} answers only through SSH; `{forward}` brings it to 127.0.0.1")
+    return urls
 
 
 def cached_programs(cluster: Cluster) -> tuple[Path, ...]:

@@ -16,7 +16,6 @@ from nomad_testkit.cli.options import Age
 from nomad_testkit.cli.watching import LOOK_SECONDS
 from nomad_testkit.cluster.discovery import group_activities, with_names
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.targets import has_ec2
 from nomad_testkit.targets.base import find_instances
 
 if TYPE_CHECKING:
@@ -75,7 +74,7 @@ def described(one: LoggedEvent) -> str:
 
 def _logged_events(cluster: Cluster) -> list[LoggedEvent]:
     hosts = every_host(cluster)
-    logged = [*_of_ec2(cluster, hosts), *_of_groups(cluster)] if has_ec2(cluster.target) else []
+    logged = [*_of_ec2(cluster, hosts), *_of_groups(cluster)] if cluster.has("ec2") else []
     try:
         if cluster.nomad_servers:
             logged += _of_nodes(cluster.nomad, cluster.names)
@@ -111,7 +110,7 @@ def _of_nodes(nomad: Any, names: dict[str, str]) -> Iterator[LoggedEvent]:
     for stub in nomad.nodes():
         about = with_names(stub["Name"], names)
         for event in nomad.node(stub["ID"]).get("Events") or ():
-            at = datetime.fromisoformat(str(event["Timestamp"]).replace("Z", "+00:00")[:32]).timestamp()
+            at = datetime.fromisoformat(event["Timestamp"]).timestamp()
             yield LoggedEvent(at, "node", about, f"{event['Subsystem']}: {event['Message']}")
 
 

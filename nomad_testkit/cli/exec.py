@@ -33,7 +33,8 @@ def exec_(name: str | None, sudo: bool, tty: bool, host: str, command: tuple[str
         raise click.UsageError(f"expected COMMAND after {host}, found {words[0]}: options come before HOST")
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
-        arguments = ssh_arguments(running_host(run, cluster, host))
-        root = ["sudo", "-n", "--"] if sudo and cluster.ssh_user != "root" else []
+        chosen = running_host(run, cluster, host)
+        arguments = ssh_arguments(chosen)
+        root = ["sudo", "-n", "--"] if sudo and chosen.ssh.user != "root" else []
     terminal = ["-t"] if tty and sys.stdin.isatty() else []
     replace_process([arguments[0], *terminal, *arguments[1:], "--", shlex.join([*root, *words])])

@@ -41,7 +41,7 @@ def with_own_options(text: str) -> str:
     '--aws-account, --aws-max-time'
     """
     text = re.sub(r"\bnomad_aws_\w+", lambda key: f"--{key[0].replace('_', '-')}", text)
-    return re.sub(r"--nomad-(?=(?:aws-|ami\b|region\b|target\b))", "--", text)
+    return re.sub(r"--nomad-(?=(?:aws-|(?:ami|region|target|var|allow-outside|provider-version)\b))", "--", text)
 
 
 def _shown(error: BaseException, text: str = "") -> str:

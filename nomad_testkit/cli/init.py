@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from nomad_testkit.cli.group import answer, json_option, main
+from nomad_testkit.cli.own_requirement import own_requirement
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 
@@ -43,13 +44,20 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     """Create the files for your own tests in FOLDER, by default the current one.
 
     These are a copy of a bundled example in my-cluster, a conftest.py that deploys it with one server and two clients,
-    a test, requirements.txt and a CI workflow. If one of them exists, nothing is written.
+    a test and a CI workflow. If one of them exists, nothing is written. Unless FOLDER has a requirements.txt, it gets
+    one with the source that this copy of nomad-testkit was installed from.
     """
     written = scaffold(folder, example, ci)
     names = [str(path.relative_to(folder)) for path in written]
     text = [f"created in {folder.resolve()}:", *(f"  {name}" for name in names)]
+    requirement = own_requirement()
+    if "requirements.txt" not in names:
+        text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
+    if requirement.warning:
+        click.echo(f"warning: requirements.txt: {requirement.warning}", err=True)
     text += [f"next: cd {shlex.quote(str(folder))} && pytest" if folder != Path() else "next: pytest"]
-    answer({"folder": str(folder.resolve()), "files": names}, "\n".join(text), as_json=as_json)
+    facts = {"folder": str(folder.resolve()), "files": names, "requirement": requirement.line}
+    answer(facts, "\n".join(text), as_json=as_json)
 
 
 def scaffold(folder: Path, example: str, ci: str) -> list[Path]:
@@ -79,7 +87,7 @@ def scaffold(folder: Path, example: str, ci: str) -> list[Path]:
         written.append(cluster)
         shutil.copytree(bundled[example], cluster)
         if not (folder / "requirements.txt").exists():
-            files[folder / "requirements.txt"] = "nomad-testkit\n"
+            files[folder / "requirements.txt"] = own_requirement().text()
         for path, text in files.items():
             path.parent.mkdir(parents=True, exist_ok=True)
             written.append(path)

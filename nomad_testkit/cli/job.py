@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say, say_json
+from nomad_testkit.cli.job_scope import find_job, job_to_run, list_jobs, namespace_option
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.cli.options import Seconds, Whole
 from nomad_testkit.cluster.discovery import with_names
@@ -21,8 +22,8 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 if TYPE_CHECKING:
     from nomad_testkit.checks.scheduling import Allocation, JobState
     from nomad_testkit.cluster.check import Verdict
-    from nomad_testkit.cluster.clients.nomad import NomadClient
     from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 Json = dict[str, Any]
 _LEAST_READ = 1 << 16
@@ -48,6 +49,7 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
 @job.command(short_help="Submit a job, and wait until it runs.")
 @click.argument("file", type=click.Path())
 @name_option
+@namespace_option
 @click.option(
     "--var",
     "variables",
@@ -72,14 +74,21 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
     help="How long to wait for the job.",
 )
 @click.option("--detach", is_flag=True, help="Do not wait for the job.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="On a connected cluster, allow it to replace or preempt a job of others, or to join their service.",
+)
 @json_option
 def run(
     file: str,
     name: str | None,
+    namespace: str | None,
     variables: Sequence[tuple[str, Any]],
     var_files: Sequence[str],
     timeout: float,
     detach: bool,
+    force: bool,
     as_json: bool,
 ) -> None:
     """Submit the job in FILE, and wait until it is deployed, or until a batch job is complete.
@@ -94,8 +103,8 @@ def run(
     with opened_cluster(chosen_run(name)) as cluster:
         cluster.refresh()
         spec = parse(cluster.nomad, file, var_files=var_files, **dict(variables))
-        submitted = Job(cluster.nomad, spec)
-        registered = submitted.nomad.register(spec)
+        submitted = job_to_run(cluster.nomad, spec, namespace, force=force)
+        registered = submitted.nomad.register(submitted.spec)
         failure = None
         if not (detach or not registered.get("EvalID")):  # a periodic or parameterized job has none
             try:
@@ -104,15 +113,18 @@ def run(
                 failure = with_names(str(error), cluster.names)
         shown = _allocations(submitted)
         answer(_described(submitted, shown, failure), _text(submitted, shown, cluster.names), as_json=as_json)
+        scope = [f"--name {name}"] * bool(name)
+        scope += [f"--namespace {submitted.namespace}"] * (submitted.namespace != cluster.nomad.namespace)
     if failure is not None:
-        raise TestkitError(f"{failure}\nthe job stays registered; `nomad-testkit job stop {submitted.id}` stops it")
+        stop = " ".join(["nomad-testkit job stop", *scope, submitted.id])
+        raise TestkitError(f"{failure}\nthe job stays registered; `{stop}` stops it")
 
 
 def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Complete the jobs of the cluster, if it answers."""
     try:
         with opened_cluster(chosen_run(ctx.params.get("name"))) as cluster:
-            return [name for name in _namespaces(cluster.nomad) if name.startswith(incomplete)]
+            return sorted({stub["ID"] for stub in list_jobs(cluster.nomad) if stub["ID"].startswith(incomplete)})
     except TestkitError:
         return []
 
@@ -120,9 +132,10 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
 @job.command(short_help="List the jobs, or the allocations of one.")
 @click.argument("job_id", metavar="[JOB]", required=False, shell_complete=_complete)
 @name_option
+@namespace_option
 @json_option
 @click.pass_context
-def status(ctx: click.Context, job_id: str | None, name: str | None, as_json: bool) -> None:
+def status(ctx: click.Context, job_id: str | None, name: str | None, namespace: str | None, as_json: bool) -> None:
     """List the jobs, or the allocations of JOB with their nodes and last task events.
 
     The exit code is 1 if an allocation of JOB cannot be placed or does not run.
@@ -130,13 +143,13 @@ def status(ctx: click.Context, job_id: str | None, name: str | None, as_json: bo
     with opened_cluster(chosen_run(name)) as cluster:
         cluster.refresh()
         if job_id is None:
-            rows = [_summary(stub) for stub in cluster.nomad.get("/v1/jobs", namespace="*")]
-            head = ["JOB", "TYPE", "STATUS", "RUNNING", "WANTED"]
+            rows = [_summary(stub) for stub in list_jobs(cluster.nomad, namespace)]
+            head = ["JOB", "TYPE", "STATUS", "RUNNING", "WANTED", "NAMESPACE"]
             table = columns([head, *([str(value) for value in row.values()] for row in rows)])
             nothing = "found no job; run one with `nomad-testkit job run FILE`"
             answer({"jobs": rows}, table if rows else nothing, as_json=as_json)
             return
-        found = _find(cluster.nomad, job_id)
+        found = find_job(cluster.nomad, job_id, namespace)
         shown = _allocations(found)
         blocked = _reasons(found)
         down = [alloc for alloc in shown if alloc.desired == "run" and alloc.status not in ("running", "complete")]
@@ -150,18 +163,21 @@ def status(ctx: click.Context, job_id: str | None, name: str | None, as_json: bo
 @job.command(short_help="Show the output of a job's tasks.")
 @click.argument("job_id", metavar="JOB", shell_complete=_complete)
 @name_option
+@namespace_option
 @click.option("--task", metavar="TASK", help="Show only this task.")
 @click.option("--stderr", is_flag=True, help="Show standard error instead of standard output.")
 @click.option(
     "-n", "--lines", type=Whole(min=0), default=100, show_default=True, help="How many lines to show of each task."
 )
 @json_option
-def logs(job_id: str, name: str | None, task: str | None, stderr: bool, lines: int, as_json: bool) -> None:
+def logs(
+    job_id: str, name: str | None, namespace: str | None, task: str | None, stderr: bool, lines: int, as_json: bool
+) -> None:
     """Show the last output of JOB's tasks, with the allocation's name before each line if there are several."""
     stream = "stderr" if stderr else "stdout"
     with opened_cluster(chosen_run(name)) as cluster:
         cluster.refresh()
-        found = _find(cluster.nomad, job_id)
+        found = find_job(cluster.nomad, job_id, namespace)
         tasks = {str(group["Name"]): [str(one["Name"]) for one in group["Tasks"]] for group in found.spec["TaskGroups"]}
         every = sorted({one for names in tasks.values() for one in names})
         if task is not None and task not in every:
@@ -204,20 +220,6 @@ def _last_lines(nomad: NomadClient, alloc_id: str, task: str, stream: str, lines
         size *= 8
 
 
-def _namespaces(nomad: NomadClient) -> dict[str, str]:
-    """Map the ids of all jobs to their namespaces."""
-    return {str(stub["ID"]): str(stub["Namespace"]) for stub in nomad.get("/v1/jobs", namespace="*")}
-
-
-def _find(nomad: NomadClient, job_id: str) -> Job:
-    """Return a job of any namespace. Raises UsageError that suggests the nearest job."""
-    namespaces = _namespaces(nomad)
-    if job_id not in namespaces:
-        hint = near_miss(job_id, namespaces) if namespaces else "no job is registered"
-        raise UsageError(f"there is no job {job_id!r}; {hint}")
-    return Job(nomad, nomad.in_namespace(namespaces[job_id]).job(job_id))
-
-
 def _summary(facts: Json) -> Json:
     groups = ((facts.get("JobSummary") or {}).get("Summary") or {}).values()
     counts = {key: sum(group.get(key, 0) for group in groups) for key in ("Running", "Queued", "Starting")}
@@ -227,6 +229,7 @@ def _summary(facts: Json) -> Json:
         "status": facts["Status"] if not facts.get("Stop") else "stopped",
         "running": counts["Running"],
         "wanted": sum(counts.values()),
+        "namespace": facts["Namespace"],
     }
 
 
@@ -248,14 +251,18 @@ def _reasons(found: Job) -> list[str]:
 @job.command(short_help="Stop a job.")
 @click.argument("job_id", metavar="JOB", shell_complete=_complete)
 @name_option
+@namespace_option
 @click.option("--purge", is_flag=True, help="Also remove the job from Nomad's state.")
 @json_option
-def stop(job_id: str, name: str | None, purge: bool, as_json: bool) -> None:
+def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_json: bool) -> None:
     """Stop JOB and its child jobs, and wait until their allocations have ended."""
     with opened_cluster(chosen_run(name)) as cluster:
         cluster.refresh()
-        _find(cluster.nomad, job_id).stop(purge=purge)
-    answer({"job": job_id, "stopped": True, "purged": purge}, f"{job_id} is stopped", as_json=as_json)
+        found = find_job(cluster.nomad, job_id, namespace, to_change=True)
+        found.stop(purge=purge)
+    facts = {"job": job_id, "namespace": found.namespace, "stopped": True, "purged": purge}
+    where = "" if found.namespace == "default" else f" in the namespace {found.namespace}"
+    answer(facts, f"{job_id}{where} is stopped", as_json=as_json)
 
 
 def _await(submitted: Job, timeout: float, cluster: Cluster) -> None:
@@ -315,6 +322,7 @@ def _allocations(found: Job) -> list[Allocation]:
 def _described(found: Job, shown: Sequence[Allocation], failure: str | None) -> Json:
     return {
         "job": found.id,
+        "namespace": found.namespace,
         "type": found.spec["Type"],
         "failure": failure,
         "allocations": [

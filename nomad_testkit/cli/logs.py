@@ -5,6 +5,7 @@ from __future__ import annotations
 import heapq
 import queue
 import re
+import shlex
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -28,10 +29,10 @@ from nomad_testkit.cli.lookup import (
 from nomad_testkit.cli.options import Age, Whole
 from nomad_testkit.cli.watching import LOOK_SECONDS
 from nomad_testkit.cluster.agent_logs import new_lines
-from nomad_testkit.cluster.agents import AGENTS, AgentName
 from nomad_testkit.cluster.discovery import instances
-from nomad_testkit.cluster.host_watch import USER_DATA_LOG
+from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
 from nomad_testkit.errors import AgentApiError, NeedsAccess, TestkitError, UsageError
+from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
@@ -40,10 +41,10 @@ if TYPE_CHECKING:
     from nomad_testkit.runs.run import Run
 
 LOGS = ("agents", "consul", "nomad", "user-data", "console")
-_UNITS: Mapping[str, str] = {"consul": "-u consul", "nomad": "-u nomad", "agents": "-u consul -u nomad"}
 _AGENTS: Mapping[str, Sequence[AgentName]] = {"consul": ["consul"], "nomad": ["nomad"], "agents": AGENTS}
 MONITOR_SECONDS = 5.0
 _THREADS = 16
+_MOST_MONITORED = 50
 _STAMP = re.compile(r"^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:[.,]\d+)?)")
 
 
@@ -79,7 +80,14 @@ def logs(
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
         hosts = every_host(cluster)
-        chosen = [chosen_host(run, hosts, word) for word in wanted] or [host for host in hosts if runs(host)]
+        own = {host.instance_id for host in cluster.own_hosts}
+        chosen = [chosen_host(run, hosts, word) for word in wanted]
+        chosen = chosen or [host for host in hosts if runs(host) and (host.instance_id in own or not host.has_ssh)]
+        if follow and (monitored := sum(not host.has_ssh for host in chosen)) > _MOST_MONITORED:
+            raise UsageError(
+                f"--follow: expected at most {_MOST_MONITORED} hosts without SSH, found {monitored}; name some. Each "
+                "takes one of the 100 connections that Nomad allows this machine"
+            )
         streams = [_stream(run, cluster, host, log, lines, since, follow=follow) for host in chosen]
         if not follow and streams:
             with ThreadPoolExecutor(min(_THREADS, len(streams))) as pool:
@@ -171,11 +179,14 @@ def _followed(titles: Sequence[str], streams: Sequence[Iterator[str]]) -> Iterat
 
 def _logged(host: Host, log: str, lines: int, since: float | None, *, follow: bool) -> Iterator[str]:
     if log == "user-data":
-        program = f"tail -n {lines} {'-F ' if follow else ''}{USER_DATA_LOG}"
+        # Only the user data of the bundled examples has a log of its own.
+        path = f'"$(ls {USER_DATA_LOG} 2>/dev/null || echo {CLOUD_INIT_LOG})"'
+        program = f"tail -n {lines} {'-F ' if follow else ''}{path}"
     else:
         how = [f"--since=-{since:.0f}s"] if since is not None else []
         how += ["-f"] if follow else []
-        program = " ".join(["journalctl", _UNITS[log], "--no-pager -q -o short-iso-precise", f"-n {lines}", *how])
+        units = [f"-u {shlex.quote(unit)}" for unit in host.units(*_AGENTS[log])]
+        program = " ".join(["journalctl", *units, "--no-pager -q -o short-iso-precise", f"-n {lines}", *how])
     if follow:
         for line in host.ssh.follow(program, sudo=True):
             yield redact(line)
@@ -187,7 +198,7 @@ def _console(run: Run, cluster: Cluster, one: Host, lines: int, *, follow: bool)
     """Yield the console's last lines, and with `follow` new ones while the instance runs."""
     text = _console_text(cluster, one)
     if not text and not runs(one):
-        raise TestkitError(f"{one.name} of {run} {fate(cluster.target, one.instance)}; its console is gone")
+        raise TestkitError(f"{one.name} of {run} {fate(cluster, one.instance)}; its console is gone")
     yield from redact(text).splitlines()[-lines or len(text) :]
     while follow:
         time.sleep(LOOK_SECONDS)

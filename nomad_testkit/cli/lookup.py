@@ -15,7 +15,6 @@ from nomad_testkit.cluster.discovery import group_names
 from nomad_testkit.errors import DeployError, Ec2Error, TestkitError, UsageError, did_you_mean
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.base import find_instances
-from nomad_testkit.targets.source import has_ec2, is_connected
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -40,7 +39,10 @@ def complete_hosts(ctx: click.Context, param: click.Parameter, incomplete: str) 
     except TestkitError:
         return []
     hosts = [(host["instance_id"], host["group"]) for host in description.get("hosts", ())]
-    names = {instance_id: instance_id for instance_id, _ in hosts} if is_connected(description) else group_names(hosts)
+    # Only the hosts of an example are numbered; the others have the names of their agents.
+    names = (
+        group_names(hosts) if description.get("ssh_user") else {instance_id: instance_id for instance_id, _ in hosts}
+    )
     choices = [*names.values(), *(names if incomplete else ())]
     return [name for name in choices if name.startswith(incomplete)]
 
@@ -195,16 +197,16 @@ def running_host(run: Run, cluster: Cluster, wanted: str) -> Host:
 def require_running(run: Run, cluster: Cluster, host: Host) -> Host:
     """Return the host, if it runs. Raises TestkitError as `running_host`."""
     if not runs(host):
-        raise TestkitError(f"{host.name} ({host.instance_id}) of {run} {fate(cluster.target, host.instance)}")
+        raise TestkitError(f"{host.name} ({host.instance_id}) of {run} {fate(cluster, host.instance)}")
     return host
 
 
-def fate(target: Target, instance: Instance) -> str:
+def fate(cluster: Cluster, instance: Instance) -> str:
     """Return the state of an instance that does not run, and the reason."""
     if instance.state == GONE:
         return "is gone: the API forgets an instance some time after its termination"
-    if not has_ec2(target):
+    if not cluster.has("ec2"):
         return f"is {instance.state}, according to the other agents"
-    facts = find_instances(target.client("ec2"), ids=[instance.instance_id])[instance.instance_id]
+    facts = find_instances(cluster.target.client("ec2"), ids=[instance.instance_id])[instance.instance_id]
     reason = facts.get("StateTransitionReason") or facts.get("StateReason", {}).get("Message")
     return f"is {instance.state}" + (f": {reason}" if reason else "")

@@ -13,6 +13,7 @@ import click
 from nomad_testkit.cli.group import with_own_options
 from nomad_testkit.settings import Settings, table
 from nomad_testkit.settings.setting import ENV_PREFIX, Setting
+from nomad_testkit.settings.values import shown
 
 AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 _NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
@@ -29,7 +30,7 @@ class _Value(click.ParamType):  # type: ignore[type-arg]
         try:
             self.setting.parse(str(value))
         except ValueError as expected:
-            self.fail(f"found {value!r}, expected {expected}", param, ctx)
+            self.fail(f"found {shown(str(value))}, expected {expected}", param, ctx)
         return str(value)
 
 

@@ -23,7 +23,6 @@ from nomad_testkit.cli.lookup import (
 )
 from nomad_testkit.errors import HostError, NeedsSsh, UsageError
 from nomad_testkit.targets.base import find_instances
-from nomad_testkit.targets.source import has_ec2
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -127,7 +126,7 @@ def _rules(cluster: Cluster, sender: Host, receiver: Host | None, to: str, port:
 
     A cluster that `connect` found has no rules that could be read.
     """
-    if not has_ec2(cluster.target):
+    if not cluster.has("ec2"):
         return []
     from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
     from nomad_testkit.modules.security_group_rules import Port

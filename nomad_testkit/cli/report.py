@@ -32,7 +32,7 @@ def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
     """Show the last pytest run on this machine that deployed a cluster, and how it differs from the one before.
 
     With --trend, show how long clusters took to boot, form and heal in the last runs. Each phase is timed from the end
-    of the phase before it; `ready` is their sum.
+    of the phase before it; `ready` is their sum. A STEP is a lasting change of a figure.
 
     For a page about a run, use `pytest --nomad-report FILE.html`.
     """
@@ -85,4 +85,10 @@ def _text(group: Mapping[str, Any]) -> str:
         shown = (seconds[-1], figure["median"], min(seconds), max(seconds))
         rows.append([figure["name"], *map(format_duration, shown), sparkline(seconds)])
     latest = f"{last['run_id']} at {format_time(last['began'], '%Y-%m-%d %H:%M')}"
-    return "\n".join([f"{head}, the latest {latest}", columns(rows, indent="  ")])
+    steps = [
+        f"  STEP  {figure['name']}: {format_duration(step['before'])} before, {format_duration(step['after'])} since "
+        + "; ".join([step["run_id"], *step["changes"]])
+        for figure in group["figures"]
+        for step in figure["steps"]
+    ]
+    return "\n".join([f"{head}, the latest {latest}", columns(rows, indent="  "), *steps])

@@ -11,18 +11,13 @@ import click
 from nomad_testkit.cli.group import main
 from nomad_testkit.cli.lookup import chosen_run, complete_hosts, name_option, opened_cluster, running_host
 from nomad_testkit.errors import NeedsSsh, TestkitError
+from nomad_testkit.ssh_keys import OPENSSH_OPTIONS
 from nomad_testkit.targets.connected.shell import OpenSsh
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
 
-OPTIONS = (
-    "-F", "none",  # the user's configuration is for other hosts
-    "-o", "IdentitiesOnly=yes",
-    "-o", "StrictHostKeyChecking=no",  # new hosts get the addresses of old ones
-    "-o", "UserKnownHostsFile=/dev/null",
-    "-o", "LogLevel=ERROR",
-)  # fmt: skip
+OPTIONS = OPENSSH_OPTIONS
 
 
 @main.command(
@@ -46,6 +41,10 @@ def ssh(name: str | None, host: str, command: tuple[str, ...]) -> None:
 
 def ssh_arguments(host: Host) -> list[str]:
     """Return the ssh command that logs in to a host. Raises NeedsSsh if this machine has no access."""
+    from nomad_testkit.targets.login.connection import FindingSsh
+
+    if isinstance(host.ssh, FindingSsh):
+        return ["ssh", *host.ssh.openssh_arguments()]
     if isinstance(host.ssh, OpenSsh):
         return ["ssh", *host.ssh.arguments, host.instance_id]
     if not host.has_ssh:

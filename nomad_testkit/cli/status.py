@@ -12,8 +12,9 @@ from nomad_testkit.cli.group import FAILED, fit_columns, json_option, main
 from nomad_testkit.cli.lookup import every_host, fate, host_facts, named_run, opened_cluster, opened_target, runs
 from nomad_testkit.cli.watching import show, watch_option
 from nomad_testkit.cluster.left_jobs import left_jobs
-from nomad_testkit.cluster.state import ClusterState, roles_of, state_of
+from nomad_testkit.cluster.state import ClusterState, HostState, roles_of, state_of
 from nomad_testkit.errors import Ec2Error, TestkitError
+from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 
 if TYPE_CHECKING:
@@ -66,6 +67,10 @@ def describe_run(run: Run) -> dict[str, Any]:
     except TestkitError as error:  # a later release may have written it; the other runs are shown all the same
         return _found(run, {}, UNREADABLE) | {"meaning": str(error), "down": [str(error)]}
     facts = _found(run, description, _state(run, description))
+    if facts["target"] == "embedded":
+        from nomad_testkit.deployment.terraform.recorded import recorded_in
+
+        facts["only_recorded"] = recorded_in(run.folder)
     try:
         if description.get("hosts"):
             from nomad_testkit.faults.recovery import recover
@@ -74,9 +79,10 @@ def describe_run(run: Run) -> dict[str, Any]:
                 # Repair only a cluster that was left up on purpose; the others will be destroyed.
                 facts["faults"] = [fault.describe() for fault in recover(cluster, dry_run=not description.get("kept"))]
                 hosts = every_host(cluster)
-                state = state_of(cluster, units=True)
+                state = state_of(cluster, units=True, allocations=False)
                 facts["leaders"] = {agent: state.leader(agent) for agent in cluster.agents}
-                facts["hosts"] = [_host(host, cluster, state) for host in hosts]
+                seen = {host.instance_id: host for host in state.hosts}
+                facts["hosts"] = [_host(host, cluster, seen.get(host.instance_id)) for host in hosts]
                 facts["down"] = _down(facts, cluster, state)
                 facts["left_jobs"] = left_jobs(cluster)
         elif "target" in description:
@@ -85,7 +91,7 @@ def describe_run(run: Run) -> dict[str, Any]:
     except Ec2Error as error:
         facts |= {"state": GONE, "meaning": str(error), "down": ["its embedded EC2 is gone"]}
     except TestkitError as error:  # for example, an account that does not answer
-        facts |= {"meaning": str(error), "down": [str(error)]}
+        facts |= {"meaning": redact(str(error)), "down": [redact(str(error))]}
     return facts
 
 
@@ -104,6 +110,7 @@ def _found(run: Run, description: Mapping[str, Any], state: str) -> dict[str, An
         "hosts": [],
         "faults": [],
         "left_jobs": [],
+        "only_recorded": [],
         "down": [],
     }
 
@@ -127,14 +134,13 @@ def _state(run: Run, description: dict[str, Any]) -> str:
     return LEFT_BEHIND
 
 
-def _host(host: Host, cluster: Cluster, state: ClusterState) -> dict[str, Any]:
-    seen = next((known for known in state.hosts if known.instance_id == host.instance_id), None)
+def _host(host: Host, cluster: Cluster, seen: HostState | None) -> dict[str, Any]:
     return {
         **host_facts(host),
         "roles": [role.lower() for role in roles_of(cluster.roles, host.instance.group)],
         "leads": [agent.lower() for agent in seen.leads] if seen else [],
         "does": list(seen.agents) if seen else [],
-        "ended": None if runs(host) else fate(cluster.target, host.instance),
+        "ended": None if runs(host) else fate(cluster, host.instance),
     }
 
 
@@ -147,6 +153,7 @@ def _text(run: dict[str, Any]) -> str:
         head += f", until {run['expires']}"
     if not run["hosts"]:
         return head
+    from nomad_testkit.deployment.terraform.recorded import summary
     from nomad_testkit.faults.recovery import FoundFault
 
     rows = [["HOST", "STATE", "AGENTS", "ADDRESS", "PRIVATE IP", "INSTANCE", "ZONE"]]
@@ -157,5 +164,6 @@ def _text(run: dict[str, Any]) -> str:
     lines = [head, fit_columns(rows, indent="  ")]
     lines += [f"  {FoundFault(**fault)}" for fault in run["faults"]]
     lines += [f"  {job}" for job in run["left_jobs"]]
+    lines += [f"  {summary(run['only_recorded'])}"] if run["only_recorded"] else []
     lines += [click.style(f"  DOWN  {line}", fg="red") for line in run["down"]]
     return "\n".join(lines)

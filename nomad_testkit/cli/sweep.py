@@ -48,7 +48,7 @@ from nomad_testkit.targets.source import is_connected
     envvar="NOMAD_TESTKIT_AWS_ACCOUNT",
     metavar="ID",
     help="The only account in which --older-than and --expired may destroy anything. Without it, the account of the "
-    "credentials is swept, with a warning; release 0.4 will require it.",
+    "credentials is swept, with a warning.",
 )
 @json_option
 def sweep(
@@ -121,8 +121,8 @@ def _look_at_account(named: str | None, *, dry_run: bool, region: str | None) ->
     elif not dry_run:  # as cron jobs of release 0.1 do
         account = identity.account
         say(
-            f"warning: found no --aws-account; sweeping {account}, the account of these credentials. Release 0.4 will "
-            f"refuse this: add --aws-account {account}, or set NOMAD_TESTKIT_AWS_ACCOUNT"
+            f"warning: found no --aws-account; sweeping {account}, the account of these credentials. To protect "
+            f"other accounts, add --aws-account {account}, or set NOMAD_TESTKIT_AWS_ACCOUNT"
         )
     say(f"searching account {identity.account} as {identity.arn}")
 

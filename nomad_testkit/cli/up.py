@@ -55,11 +55,13 @@ def up(example: str, name: str | None, as_json: bool, **given: Any) -> None:
     """
     from nomad_testkit.cli.status import describe_run
     from nomad_testkit.deployment.lifecycle import deployed
-    from nomad_testkit.examples.settings import chosen_example
+    from nomad_testkit.deployment.terraform.preflight import preflight
+    from nomad_testkit.examples.settings import chosen_example, with_region
     from nomad_testkit.targets import open_target
 
-    settings = settings_of(given, example=example)
+    settings = with_region(settings_of(given, example=example))
     wanted = chosen_example(settings, example)
+    preflight(wanted, settings)
     with (
         left_up() as leave,
         progress() as shown,

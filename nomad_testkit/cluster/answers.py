@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from nomad_testkit.cluster.host import Host
@@ -30,11 +30,19 @@ class HostRef:
     instance_id: str
     private_ip: str
     address: str
+    aliases: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+    """The node names and ids that its agents are known to have."""
+    addresses: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+    """All addresses that it is known to have or to advertise."""
 
     @classmethod
     def of(cls, host: Host) -> HostRef:
         """Return the reference to a host."""
-        return cls(host.instance_id, host.private_ip, host.address)
+        known = (frozenset(getattr(host, facts, ())) for facts in ("aliases", "addresses"))
+        return cls(host.instance_id, host.private_ip, host.address, *known)
+
+    def __hash__(self) -> int:
+        return hash(self.instance_id)
 
     def __str__(self) -> str:
         return f"{self.instance_id} ({self.address})"
@@ -64,6 +72,20 @@ def merged(answers: Sequence[Answer[T]], faults: Callable[[T], Iterable[str]]) -
         text if len(by) == len(answers) else f"{text} (asked on {', '.join(map(str, by))})"
         for text, by in hosts.items()
     ]
+
+
+def is_empty(observed: object) -> bool:
+    """Return whether an observation contains no answer of any host, and no other fact.
+
+    >>> host = HostRef("i-4", "172.31.0.4", "127.31.0.4")
+    >>> [is_empty(observed) for observed in ((), {"consul": {}}, (Answer(host, ()),), {"consul": {"i-4": "9f2c"}})]
+    [True, True, False, False]
+    """
+    if isinstance(observed, Mapping):
+        return all(map(is_empty, observed.values()))
+    if isinstance(observed, tuple | list | set | frozenset):
+        return all(map(is_empty, observed))
+    return hasattr(observed, "answers") and not observed.answers
 
 
 class Unanswered(TestkitError):

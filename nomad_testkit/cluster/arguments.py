@@ -47,7 +47,7 @@ def check_arguments(made: Any) -> None:
 def _converted(value: object, hint: Any) -> object:
     if isinstance(value, list) and get_origin(hint) is tuple:
         return tuple(value)
-    return int(value) if isinstance(value, float) and hint is int and value.is_integer() else value
+    return int(value) if isinstance(value, float) and hint in (int, int | None) and value.is_integer() else value
 
 
 @cache

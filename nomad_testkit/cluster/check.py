@@ -11,11 +11,22 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
-from nomad_testkit.cluster.agents import AgentName
-from nomad_testkit.cluster.answers import FORBIDDEN, Answer, HostRef, T, T_co, Unanswered, ask_every, host_refs, merged
+from nomad_testkit.cluster.answers import (
+    FORBIDDEN,
+    Answer,
+    HostRef,
+    T,
+    T_co,
+    Unanswered,
+    ask_every,
+    host_refs,
+    is_empty,
+    merged,
+)
 from nomad_testkit.cluster.arguments import check_arguments
 from nomad_testkit.cluster.discovery import names_alone, with_names
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import (
     AgentApiError,
     BrokenError,
@@ -28,6 +39,7 @@ from nomad_testkit.errors import (
     full_message,
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
+from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -61,8 +73,12 @@ class NotLookedAt:
 Verdict = Ok[str] | Pending | Broken
 """Ok says what was seen, Pending what is still missing and where, Broken why waiting longer cannot help."""
 
+UNNAMED = {"nomad_testkit": "unnamed"}
+"""The metadata of an optional field whose value is shown without its name."""
+
 DEFAULT_WITHIN = 60.0
 _THREADS = 16
+_HOSTS_AT_ONCE = 8000
 
 
 class ClusterView(Protocol):
@@ -101,6 +117,9 @@ class Check(ABC, Generic[ObservationT]):
     survives_lost_hosts: ClassVar[bool] = False
     """Whether the check may hold while hosts of the example are missing."""
 
+    cluster_needs: ClassVar[tuple[str, ...]] = ()
+    """What a cluster must have for the check to be made, such as ``shell`` or ``driver:docker``; else it is skipped."""
+
     only_deployed: ClassVar[bool] = False
     """Whether the check is about how nomad_testkit deploys, so that a connected cluster need not pass it."""
 
@@ -119,7 +138,9 @@ class Check(ABC, Generic[ObservationT]):
             (field, getattr(made, field.name)) for field in (fields(made) if is_dataclass(made) else ()) if field.repr
         ]
         shown = [
-            repr(value) if field.default is field.default_factory is MISSING else f"{field.name}={value!r}"
+            repr(value)
+            if field.default is field.default_factory is MISSING or field.metadata == UNNAMED
+            else f"{field.name}={value!r}"
             for field, value in given
             if value != field.default
         ]
@@ -144,14 +165,8 @@ class Check(ABC, Generic[ObservationT]):
         A check that `survives_lost_hosts` is the exception: it may hold while hosts are missing.
         """
         missing = () if self.survives_lost_hosts else tuple(getattr(cluster, "missing_hosts", ()))
-        # The example of a deployed cluster says which agents it has: without them its tests have to fail.
-        if is_connected(cluster):
-            if self.only_deployed:
-                return NotLookedAt("a cluster that nomad_testkit deployed")
-            if lacking := [agent.capitalize() for agent in self.required_agents if agent not in cluster.agents]:
-                return NotLookedAt(f"a cluster with {' and '.join(lacking)}")
         try:
-            verdict = self._look(cluster)
+            verdict = self._look(cluster) if not (lacking := _unmet_by(cluster, self)) else NotLookedAt(lacking)
         except (AgentApiError, HostError, Unanswered) as error:
             verdict = Pending(str(error))
         if not missing or isinstance(verdict, Broken | NotLookedAt):
@@ -160,12 +175,29 @@ class Check(ABC, Generic[ObservationT]):
 
     def _look(self, cluster: ClusterView) -> Verdict | NotLookedAt:
         observed = observed_or_not(cluster, lambda: self.observe(cluster))
-        return observed if isinstance(observed, NotLookedAt) else self.judge(observed)
+        if isinstance(observed, NotLookedAt):
+            return observed
+        verdict = self.judge(observed)
+        # In a user's check an empty observation may be the list of what is wrong.
+        if isinstance(verdict, Ok) and type(self).__module__.startswith("nomad_testkit.") and is_empty(observed):
+            return Pending("nothing was read: there is no host to ask")
+        return verdict
 
 
-def is_connected(cluster: object) -> bool:
-    """Return whether nomad_testkit found a cluster that was there before, instead of deploying it."""
-    return bool(getattr(cluster, "is_connected", False))
+def needs_of(check: Check[Any]) -> tuple[str, ...]:
+    """Return all that a check needs of a cluster."""
+    return (*["dedicated"] * check.only_deployed, *check.required_agents, *check.cluster_needs)
+
+
+def _unmet_by(cluster: ClusterView, check: Check[Any]) -> str:
+    # The example of a dedicated cluster says which agents it has: a test that expects another one has to fail.
+    needs = needs_of(check)
+    return unmet(cluster, *(need for need in needs if need not in AGENTS or is_shared(cluster)))
+
+
+def is_shared(cluster: object) -> bool:
+    """Return whether others use a cluster, so that it has more in it than the checks know of."""
+    return bool(unmet(cluster, "dedicated"))
 
 
 def observed_or_not(cluster: ClusterView, observe: Callable[[], T]) -> T | NotLookedAt:
@@ -178,7 +210,7 @@ def observed_or_not(cluster: ClusterView, observe: Callable[[], T]) -> T | NotLo
     except NeedsAccess as error:
         return NotLookedAt(error.needs)
     except (AgentApiError, Unanswered) as error:
-        if is_connected(cluster) and (getattr(error, "status", None) == FORBIDDEN or getattr(error, "refused", False)):
+        if is_shared(cluster) and (getattr(error, "status", None) == FORBIDDEN or getattr(error, "refused", False)):
             return NotLookedAt(f"a token with more rights ({error})")
         raise
 
@@ -260,7 +292,9 @@ def require(
 
 def verdicts(cluster: ClusterView, checks: Sequence[Check[Any]]) -> list[Verdict | NotLookedAt]:
     """Ask each check once, in parallel: a host that is not up yet costs each a time-out."""
-    with ThreadPoolExecutor(min(_THREADS, len(checks)), thread_name_prefix="nomad-testkit-require") as pool:
+    # Each check holds every server's list of all hosts, which is many megabytes in a large cluster.
+    threads = min(_THREADS, len(checks), max(1, _HOSTS_AT_ONCE // (len(getattr(cluster, "hosts", ())) or 1)))
+    with ThreadPoolExecutor(threads, thread_name_prefix="nomad-testkit-require") as pool:
         return list(pool.map(lambda check: check.verdict(cluster), checks))
 
 

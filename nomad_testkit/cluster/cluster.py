@@ -7,26 +7,28 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from nomad_testkit.cluster import discovery
-from nomad_testkit.cluster.agents import AgentName
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.timeline import HostTimeline
-from nomad_testkit.errors import AgentApiError, DeployError, UsageError
+from nomad_testkit.errors import AgentApiError, DeployError, Lacking
 from nomad_testkit.examples.example import AgentCounts, Roles
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.agents import Agent, AgentName
 from nomad_testkit.old_names import OldCluster
 from nomad_testkit.targets.source import CONNECTED, has_ec2
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.check import Check
-    from nomad_testkit.cluster.clients.consul import ConsulClient
-    from nomad_testkit.cluster.clients.nomad import NomadClient
     from nomad_testkit.cluster.jobs import Job
     from nomad_testkit.examples.example import Example
+    from nomad_testkit.nodes.clients.consul import ConsulClient
+    from nomad_testkit.nodes.clients.nomad import NomadClient
     from nomad_testkit.targets.base import Target
+    from nomad_testkit.targets.connected.source import ConnectedSource
     from nomad_testkit.targets.source import Source
     from nomad_testkit.wait import Deadline
 
@@ -67,8 +69,15 @@ class Cluster(OldCluster):
     """By instance id, the name of every host that it has had, such as ``clients-0``."""
     stopped: Sequence[Instance] = field(default=(), repr=False, compare=False)
     """The instances that were not running at the last `refresh`, terminated ones included."""
+    former_hosts: dict[str, Host] = field(default_factory=dict, repr=False, compare=False)
+    """By instance id, the hosts that `refresh` has dropped: the servers may still list their agents."""
+    other_groups: Sequence[str] = field(default=(), repr=False)
+    """The groups of a Terraform configuration that are not part of the cluster, such as a bastion."""
+
+    _ssh_ports: dict[str, int] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
+        self._ssh_ports.update({host.instance.group: host.ssh.port for host in self.hosts})
         if not self.sizes:
             counts = Counter(host.instance.group for host in self.hosts)
             object.__setattr__(self, "sizes", dict(counts))
@@ -85,13 +94,26 @@ class Cluster(OldCluster):
         """Whether `nomad-testkit connect` found it, so that nomad_testkit never ends it."""
         return getattr(self.target, "name", "") == CONNECTED
 
+    def has(self, *needs: str) -> bool:
+        """Return whether it meets some needs, such as ``consul``, ``shell`` or ``driver:docker``."""
+        return not unmet(self, *needs)
+
+    def needs(self, *needs: str) -> None:
+        """Raise Lacking unless it meets some needs."""
+        if missing := unmet(self, *needs):
+            raise Lacking(f"expected {missing}, found {self.target if self.is_connected else self.run_id}")
+
     def require_faults_allowed(self) -> None:
         """Raise UsageError if nobody may disturb it: `connect` found it, and was not given --allow-faults."""
-        if self.is_connected and not self.target.describe()["allows_faults"]:
-            raise UsageError(
-                f"expected a cluster that may be disturbed, found {self.target}; "
-                "`nomad-testkit connect --allow-faults` allows it"
-            )
+        if self.is_connected:
+            cast("ConnectedSource", self.target).writes.require_faults_allowed()
+
+    @property
+    def own_hosts(self) -> Sequence[Host]:
+        """The hosts that may be logged in to unasked: a connected cluster may share its Consul with other teams."""
+        if not self.is_connected:
+            return self.hosts
+        return self.in_groups(*self.roles.nomad_servers, *self.roles.nomad_clients)
 
     def in_groups(self, *groups: str) -> Sequence[Host]:
         """List the hosts of some of the example's groups."""
@@ -99,7 +121,7 @@ class Cluster(OldCluster):
 
     @property
     def agents(self) -> tuple[AgentName, ...]:
-        """The agents that the example runs: both, or Consul alone."""
+        """The agents that the example runs: both, or one of them alone."""
         return self.roles.agents
 
     @property
@@ -127,7 +149,7 @@ class Cluster(OldCluster):
         """The Nomad clients; in a cluster without Nomad, the hosts with Consul clients."""
         if self.roles.nomad_servers:
             return self.nomad_clients
-        return [host for host in self.hosts if host not in self.consul_servers]
+        return [host for host in self.hosts if host.instance.group not in self.roles.consul_servers]
 
     @property
     def nomad(self) -> NomadClient:
@@ -178,7 +200,7 @@ class Cluster(OldCluster):
     def refresh(self) -> None:
         """Update `hosts` to the instances that run now: an auto scaling group may have replaced some."""
         known = {host.instance_id: host for host in self.hosts}
-        instances = self.target.instances(self.run_id)
+        instances = [one for one in self.target.instances(self.run_id) if one.group not in self.other_groups]
         self._name(sorted(instances, key=lambda instance: instance.launched))
         hosts = []
         for instance in (one for one in instances if one.state == "running"):
@@ -189,6 +211,7 @@ class Cluster(OldCluster):
             hosts.append(host)
         for host in known.values():
             host.close()
+        self.former_hosts.update(known)
         # Only `refresh` and `resize` change a cluster.
         object.__setattr__(self, "hosts", hosts)
         object.__setattr__(self, "stopped", [instance for instance in instances if instance.state != "running"])
@@ -207,18 +230,22 @@ class Cluster(OldCluster):
 
     def make_host(self, instance: Instance) -> Host:
         """Return a new host for an instance of this cluster that `hosts` lacks, such as a stopped one."""
-        ports = {host.instance.group: host.ssh.port for host in self.hosts}
         host = Host(
             instance,
             address=self.target.address(instance) if instance.private_ip else "",
-            ssh_user=self.ssh_user,
+            ssh_user=self._login(instance.image_id),
             key_path=self.key_path,
-            ssh_port=ports.get(instance.group, 22),
+            ssh_port=self._ssh_ports.get(instance.group, 22),
             secrets=self.secrets,
             access=self.target.access(instance),
         )
         host.rename(self.names.get(instance.instance_id, ""))
         return host
+
+    def _login(self, image_id: str) -> str:
+        """Return the user of the hosts with an AMI; groups may have different ones, and a rollout brings a new one."""
+        known = next((host.ssh.user for host in self.hosts if host.instance.image_id == image_id), None)
+        return known or (image_id and self.target.login_user(image_id)) or self.ssh_user
 
     def resize(self, group: str, count: int) -> None:
         """Record a group's new number of hosts, for checks and for other processes."""
@@ -243,9 +270,16 @@ class Cluster(OldCluster):
 
     @property
     def wanted_agents(self) -> AgentCounts:
-        """How many servers and clients it should have."""
-        roles = self.roles
-        return AgentCounts(*map(self.wanted, (roles.consul_servers, roles.nomad_servers, roles.nomad_clients)))
+        """How many servers and clients it should have; those of `unsized_roles` may have become more."""
+        counts = {role: self.wanted(groups) for role, groups in asdict(self.roles).items()}
+        return AgentCounts(
+            **counts | {role: max(counts[role], len(getattr(self, role))) for role in self.unsized_roles}
+        )
+
+    @property
+    def unsized_roles(self) -> Sequence[str]:
+        """The roles, such as ``nomad_clients``, whose number of hosts nobody gave: `connect` counted them."""
+        return cast("ConnectedSource", self.target).connection.unsized if self.is_connected else ()
 
     def growth(self) -> str:
         """Say why more Nomad clients may come: some are missing, or a group has not its maximum size; else empty."""
@@ -260,7 +294,7 @@ class Cluster(OldCluster):
         """List the security group rules that its agents need and lack; none where there are no security groups."""
         if not has_ec2(self.target):
             return []
-        from nomad_testkit.cluster.missing_rules import missing_rules
+        from nomad_testkit.cluster.missing_rules import missing_rules, unused_ports
 
         return missing_rules(
             self.target.client,
@@ -268,6 +302,7 @@ class Cluster(OldCluster):
             self.roles,
             machine_cidrs=self.target.inbound_cidrs,
             https=self.secrets is not None and self.secrets.access.ca_path is not None,
+            unused=unused_ports(agent for host in self.hosts for agent in host.known_agents.values()),
         )
 
     def submitted(self, job: str | Path, **overrides: Any) -> AbstractContextManager[Job]:
@@ -284,14 +319,22 @@ class Cluster(OldCluster):
             "hosts": [
                 {"address": host.address, "ssh_port": host.ssh.port, **asdict(host.instance)} for host in self.hosts
             ],
+            "agents": {
+                host.instance_id: [agent.describe() for agent in host.known_agents.values()]
+                for host in (self.hosts if self.has("dedicated") else ())  # the others' agents tell whenever asked
+            },
             "roles": asdict(self.roles),
             "ssh_user": self.ssh_user,
+            "ssh_users": {
+                host.instance.image_id: host.ssh.user for host in self.hosts if host.ssh.user != self.ssh_user
+            },
             "key_path": str(self.key_path),
             "secrets_path": str(self.secrets.folder) if self.secrets else None,
             "outputs": dict(self.outputs),
             "timings": dict(self.timings),
             "expires": self.expires,
             "sizes": dict(self.sizes),
+            **({"other_groups": list(self.other_groups)} if self.other_groups else {}),
             "timeline": [asdict(host) for host in self.timeline],
         }
 
@@ -302,23 +345,33 @@ class Cluster(OldCluster):
         """Create a cluster from the result of `describe`, on this process's own connection to the target."""
         ssh_user, key_path = description["ssh_user"], Path(description["key_path"])
         secrets = RunSecrets.load(Path(path)) if (path := description.get("secrets_path")) else None
+        agents, users = description.get("agents", {}), description.get("ssh_users", {})
+        roles = Roles(**{role: tuple(groups) for role, groups in description["roles"].items()})
         return cls(
             run_id=description["run_id"],
             target=target,
             hosts=[
-                _host(target, ssh_user=ssh_user, key_path=key_path, secrets=secrets, **facts)
+                _host(
+                    target,
+                    agents,
+                    ssh_user=users.get(facts["image_id"], ssh_user),
+                    key_path=key_path,
+                    secrets=secrets,
+                    **facts,
+                )
                 for facts in description["hosts"]
             ],
-            roles=Roles(**{role: tuple(groups) for role, groups in description["roles"].items()}),
+            roles=roles,
             ssh_user=ssh_user,
             key_path=key_path,
-            example=example.deployed(description["outputs"]) if example else None,
+            example=example.deployed(description["outputs"], roles) if example else None,
             secrets=secrets,
             outputs=description["outputs"],
             timings=description["timings"],
             expires=description.get("expires"),
             timeline=[HostTimeline(**host) for host in description.get("timeline", ())],
             sizes=description.get("sizes", {}),
+            other_groups=tuple(description.get("other_groups", ())),
         )
 
     def close(self) -> None:
@@ -327,7 +380,8 @@ class Cluster(OldCluster):
             host.close()
 
 
-def _host(target: Source, *, address: str, **facts: Any) -> Host:
+def _host(target: Source, agents: Mapping[str, Any], *, address: str, **facts: Any) -> Host:
     how = {name: facts.pop(name) for name in ("ssh_port", "ssh_user", "key_path", "secrets")}
     instance = Instance(**facts)
-    return Host(instance, address=address, access=target.access(instance), **how)
+    known = map(Agent.from_description, agents.get(instance.instance_id, ()))
+    return Host(instance, address=address, access=target.access(instance), agents=known, **how)

@@ -17,6 +17,7 @@ __all__ = [
     "instances",
     "largest_sizes",
     "names_alone",
+    "scaling_groups",
     "with_names",
 ]
 
@@ -65,7 +66,8 @@ def names_alone(text: str) -> str:
     return re.sub(r"(-\d+) \(i-[0-9a-f]{8,17}(?:, [\d.]+)?\)", r"\1", text)
 
 
-def _groups(autoscaling: Any, run_id: str) -> Iterator[Mapping[str, Any]]:
+def scaling_groups(autoscaling: Any, run_id: str) -> Iterator[Mapping[str, Any]]:
+    """Yield the auto scaling groups of a run. Raises AWS_ERRORS."""
     filters = [{"Name": f"tag:{RUN_TAG}", "Values": [checked_run_id(run_id)]}]
     for page in autoscaling.get_paginator("describe_auto_scaling_groups").paginate(Filters=filters):
         yield from page["AutoScalingGroups"]
@@ -76,7 +78,7 @@ def largest_sizes(client: Callable[[str], Any], run_id: str) -> dict[str, int]:
     from nomad_testkit.targets.aws.errors import AWS_ERRORS
 
     try:
-        return {group_of(group): int(group["MaxSize"]) for group in _groups(client("autoscaling"), run_id)}
+        return {group_of(group): int(group["MaxSize"]) for group in scaling_groups(client("autoscaling"), run_id)}
     except AWS_ERRORS:
         return {}
 
@@ -84,7 +86,7 @@ def largest_sizes(client: Callable[[str], Any], run_id: str) -> dict[str, int]:
 def group_activities(client: Callable[[str], Any], run_id: str) -> Iterator[tuple[str, Mapping[str, Any]]]:
     """Yield the scaling activities of a run, each with the example's name of its group. Raises AWS_ERRORS."""
     autoscaling = client("autoscaling")
-    for group in _groups(autoscaling, run_id):
+    for group in scaling_groups(autoscaling, run_id):
         name = group["AutoScalingGroupName"]
         for activity in autoscaling.describe_scaling_activities(AutoScalingGroupName=name)["Activities"]:
             yield group_of(group) or name, activity

@@ -4,26 +4,27 @@ from __future__ import annotations
 
 import shlex
 import threading
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nomad_testkit.cluster.agents import RPC_PORTS, AgentName
-from nomad_testkit.cluster.clients.access import AgentAccess, ApiAccess, HostAccess
 from nomad_testkit.errors import CommandFailed, HostError
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.access import Access
+from nomad_testkit.nodes.agents import AGENTS, RPC_PORTS, Agent, AgentName
+from nomad_testkit.nodes.inventory import Inventory, with_port
 from nomad_testkit.old_names import OldHost
 from nomad_testkit.redaction import hide_known, redact
-from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult, SshConnection
-from nomad_testkit.targets.connected.shell import NoSsh
+from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult, NoSsh, SshConnection
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
     import testinfra.host
 
-    from nomad_testkit.cluster.clients.consul import ConsulClient
-    from nomad_testkit.cluster.clients.nomad import NomadClient
     from nomad_testkit.cluster.secrets import RunSecrets
+    from nomad_testkit.nodes.clients.consul import ConsulClient
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 CONSUL_DNS_PORT = 8600
 _UNIT_PROPERTIES = "ActiveState,SubState,Result,ExecMainStatus,NRestarts,ActiveEnterTimestampMonotonic"
@@ -61,7 +62,8 @@ class Host(OldHost):
     """One instance and its connections, which are opened on first use. Thread-safe.
 
     `address` is the one that this machine uses: 127.31.A.B on the embedded target. `secrets` are the run's, if its
-    agents require any. `access` is for a host that was not deployed with the run's key and secrets.
+    agents require any. `access` is for a host that was not deployed with the run's key and secrets. `agents`
+    are those that an earlier look has found.
 
     >>> host.run("uptime")  # doctest: +SKIP
     >>> host.nomad.leader()  # doctest: +SKIP
@@ -77,25 +79,35 @@ class Host(OldHost):
         key_path: Path,
         ssh_port: int = 22,
         secrets: RunSecrets | None = None,
-        access: HostAccess | None = None,
+        access: Access | None = None,
+        agents: Iterable[Agent] = (),
     ) -> None:
-        self.instance, self.address, self._secrets, self._own_access = instance, address, secrets, access
-        self._access: AgentAccess = access or (secrets.access if secrets else ApiAccess())
-        self.ssh = access.ssh if access else SshConnection(address, ssh_user, key_path, port=ssh_port)
+        self.instance, self.address, self._secrets, self._moves = instance, address, secrets, access is None
+        self.ssh = access.ssh if access else self._connection(ssh_user, key_path, ssh_port)
+        api, login = (secrets.access_to(instance), secrets.login) if secrets else (None, None)
+        self._access = access or Access(self.ssh, api, agents, is_local=bool(login and login.warden_pid))
+        self._inventory: Inventory = getattr(self._access, "inventory", None) or Inventory()
         self.rename("")
         self._lock = threading.Lock()
         self._nomad: NomadClient | None = None
         self._consul: ConsulClient | None = None
         self._testinfra: testinfra.host.Host | None = None
 
+    def _connection(self, user: str, key_path: Path, port: int) -> SshConnection:
+        if self._secrets is None or self._secrets.login is None:
+            return SshConnection(self.address, user, key_path, port=port)
+        from nomad_testkit.targets.login.connection import FindingSsh
+
+        return FindingSsh(self._secrets.login, self.instance, self.address, user, key_path, port=port)
+
     @property
     def instance_id(self) -> str:
-        """The instance id, which is also the node's name in Consul and Nomad."""
+        """The instance id. Its agents may have other names: see `agents`."""
         return self.instance.instance_id
 
     @property
     def private_ip(self) -> str:
-        """The address that the host's agents advertise."""
+        """The host's address in its network, which its agents normally advertise."""
         return self.instance.private_ip
 
     @property
@@ -105,8 +117,63 @@ class Host(OldHost):
 
     def rpc_address(self, agent: AgentName) -> str:
         """Return the address and port by which Raft knows the server of an agent on this host."""
-        own = self._own_access.rpc_address(agent) if self._own_access else ""
-        return own or f"{self.private_ip}:{RPC_PORTS[agent]}"
+        return self._access.rpc_address(agent) or with_port(self.private_ip, RPC_PORTS[agent])
+
+    @property
+    def agents(self) -> Mapping[AgentName, Agent]:
+        """The agents that are installed here, running or not; discovered on first use. Raises HostError.
+
+        >>> host.agents["nomad"].config_paths  # doctest: +SKIP
+        ('/etc/nomad.d',)
+        """
+        return self.known_agents if self._inventory.complete else self.discover()
+
+    @property
+    def known_agents(self) -> Mapping[AgentName, Agent]:
+        """What is known of `agents` without asking the host."""
+        return self._inventory.known
+
+    def discover(self) -> Mapping[AgentName, Agent]:
+        """Look at the host and query its agents again, and return `agents`. Raises HostError."""
+        self._access.discover()
+        return self.known_agents
+
+    def survey(self, *, timeout: float = COMMAND_TIMEOUT) -> Mapping[AgentName, Agent]:
+        """Look at the host's processes and units again, without a request to an agent. Raises HostError."""
+        self._inventory.survey(self.ssh, timeout=timeout)
+        return self.known_agents
+
+    def agent(self, name: AgentName) -> Agent:
+        """Return one of `agents`. Raises HostError if it is not installed."""
+        if agent := self.agents.get(name) or self.discover().get(name):
+            return agent
+        raise HostError(f"{self}: expected {name} as a process, in a systemd unit or in PATH, found none")
+
+    def unit_of(self, name: AgentName) -> str:
+        """Return the name of an agent's systemd unit. Raises HostError if it has none."""
+        if unit := self._installed(name).unit:
+            return unit
+        raise HostError(f"{self}: expected a systemd unit that runs `{name} agent`, found none")
+
+    def units(self, *names: str) -> list[str]:
+        """Replace ``consul`` and ``nomad`` by the names of their units, where they have one. Raises HostError."""
+        return [self._installed(name).unit or name if name in AGENTS else name for name in names]
+
+    def _installed(self, name: AgentName) -> Agent:
+        known = self.known_agents.get(name)
+        return known if known and known.unit else self.survey().get(name) or Agent(name)
+
+    @property
+    def aliases(self) -> frozenset[str]:
+        """Its instance id, and the node names and ids of its agents, as far as they are known."""
+        names = (name for agent in self.known_agents.values() for name in (agent.node_name, agent.node_id))
+        return frozenset(filter(None, (self.instance_id, *names, *getattr(self._access, "aliases", ()))))
+
+    @property
+    def addresses(self) -> frozenset[str]:
+        """Its private and public address, and those that its agents are known to advertise."""
+        advertised = (agent.address for agent in self.known_agents.values())
+        return frozenset(filter(None, (self.private_ip, self.instance.public_ip, *advertised)))
 
     def __str__(self) -> str:
         if self.name in ("", self.instance_id):  # a node has the name that Nomad knows
@@ -145,6 +212,20 @@ class Host(OldHost):
         """
         return self.consul if agent == "consul" else self.nomad
 
+    def api_with(self, agent: AgentName, token: str | None) -> NomadClient | ConsulClient:
+        """Create a client of an agent with another ACL token, or none, through SSH; the caller closes it."""
+        return self._access.with_token(agent, token)
+
+    def adopt_secrets(self) -> None:
+        """Use the tokens and certificates that have been added to the run's secrets."""
+        if self._secrets is not None:
+            self._access.use(self._secrets.access_to(self.instance))
+            self._close_clients()
+
+    def connect_through_shell(self, agent: AgentName) -> NomadClient | ConsulClient:
+        """Create another client of an agent, which connects from the host itself; the caller closes it."""
+        return self._access.through_shell(agent)
+
     def connect_consul(self, *, timeout: float) -> ConsulClient:
         """Create another client of this host's Consul agent, with a time-out in seconds; the caller closes it."""
         return self._access.consul(self.address, timeout=timeout)
@@ -155,7 +236,7 @@ class Host(OldHost):
 
         Its commands run as the SSH user; as root within ``with host.testinfra.sudo():``.
 
-        >>> host.testinfra.file("/opt/consul/bin/consul").user  # doctest: +SKIP
+        >>> host.testinfra.file(host.agents["consul"].data_dir).user  # doctest: +SKIP
         'consul'
         """
         from nomad_testkit.cluster.testinfra import testinfra_host
@@ -190,30 +271,37 @@ class Host(OldHost):
         return self.ssh.read(remote, sudo=sudo)
 
     def journal(self, unit: str, lines: int = 50) -> str:
-        """Return the last lines of a unit's journal, with secrets masked. Raises HostError."""
-        command = f"journalctl -u {shlex.quote(unit)} --no-pager -o cat -n {int(lines)}"
+        """Return the last lines of the journal of a unit or an agent, with secrets masked. Raises HostError."""
+        command = f"journalctl -u {shlex.join(self.units(unit))} --no-pager -o cat -n {int(lines)}"
         return redact(self.run(command, sudo=True).stdout)
 
     def unit_state(self, unit: str) -> UnitState:
-        """Return a systemd unit's state; a unit that does not exist is ``inactive``. Raises HostError."""
+        """Return the state of a unit or an agent; one that does not exist is ``inactive``. Raises HostError."""
         return self.unit_states(unit)[0]
 
     def unit_states(self, *units: str) -> tuple[UnitState, ...]:
         """Return several units' states, with a single command. Raises HostError."""
-        named = " ".join(shlex.quote(unit) for unit in units)
+        named = shlex.join(self.units(*units))
         shown = self.run(f"systemctl show -p {_UNIT_PROPERTIES} {named} && echo && cat /proc/uptime").stdout
         # One paragraph a unit, in the given order, then the current time on the clock of their time stamps.
         *paragraphs, uptime = shown.strip().split("\n\n")
         if len(paragraphs) != len(units):
             raise HostError(f"{self}: expected the states of {named}, found {shown[:500]!r}")
-        return tuple(_unit_state(unit, text, uptime) for unit, text in zip(units, paragraphs, strict=True))
+        states = (_unit_state(unit, text, uptime) for unit, text in zip(units, paragraphs, strict=True))
+        loose: dict[str, int] = {name: it.pid for name, it in self.known_agents.items() if it.pid and not it.unit}
+        return tuple(
+            replace(state, active="active", sub=f"process {loose[state.unit]}, without a unit", result="success")
+            if state.unit in loose
+            else state
+            for state in states
+        )
 
     def move(self, instance: Instance, address: str) -> None:
         """Change its address: on AWS an instance gets another public address when it is stopped and started."""
-        if address != self.address and self._own_access is None:
+        if address != self.address and self._moves:
             self.close()
-            self.address = address
-            self.ssh = SshConnection(address, self.ssh.user, self.ssh.key_path, port=self.ssh.port)
+            self.instance, self.address = instance, address
+            self.ssh = self._access.ssh = self._connection(self.ssh.user, self.ssh.key_path, self.ssh.port)
             self.rename(self.name)
             self._testinfra = None
         self.instance = instance
@@ -221,6 +309,9 @@ class Host(OldHost):
     def close(self) -> None:
         """Close all open connections."""
         self.ssh.close()
+        self._close_clients()
+
+    def _close_clients(self) -> None:
         with self._lock:
             opened, self._nomad, self._consul = (self._nomad, self._consul), None, None
         for client in opened:

@@ -15,15 +15,20 @@ from collections.abc import Callable
 from nomad_testkit.cluster import node_ids
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError, TestkitError
+from nomad_testkit.nodes.agents import AGENTS
 from nomad_testkit.redaction import redact
+from nomad_testkit.ssh import SshConnection
 from nomad_testkit.wait import Deadline, Ok, Pending
 
-UNITS = ("consul.service", "nomad.service")
 USER_DATA_UNIT = "cloud-final.service"
 """The unit of cloud-init that runs the user data; it fails if that exits with a status other than 0."""
 USER_DATA_LOG = "/var/log/user-data.log"
 CLOUD_INIT_LOG = "/var/log/cloud-init-output.log"
 LINES = 20
+USER_DATA_SECONDS = 120.0
+"""How long a failed agent is tolerated while the user data still runs."""
+CRASHES = 5
+"""Restarts that count as a failure: with a long RestartSec, systemd never gives up on a unit."""
 
 _LOOKS, _LOOK_INTERVAL = 2, 3
 _FIRST_LOOK = 6
@@ -35,8 +40,8 @@ UTF-8; its unit succeeds all the same."""
 _WARNED = f"grep -E -m 3 '{UNHANDLED}' /var/log/cloud-init.log"
 _POLL = (
     f"{_WARNED} >/dev/null 2>&1 && exit {_FAILED}; n=0; while [ $n -lt {_LOOKS} ]; do "
-    f"systemctl is-failed --quiet {' '.join((*UNITS, USER_DATA_UNIT))} && exit {_FAILED}; "
-    f"n=$((n+1)); sleep {_LOOK_INTERVAL}; done; {node_ids.READ}"
+    f"systemctl is-failed --quiet {{units}} {USER_DATA_UNIT} && exit {_FAILED}; "
+    f"n=$((n+1)); sleep {_LOOK_INTERVAL}; done"
 )
 _POLL_TIMEOUT = 60.0
 _SSH_INTERVAL = 2.0
@@ -99,10 +104,12 @@ class HostWatch:
                 except TestkitError as error:
                     self._is_broken(host, f"{host}: {error}")
                     return
+            restarts: dict[str, int] = {}
+            patient_until = self._deadline.clock() + USER_DATA_SECONDS
             self._stop.wait(_FIRST_LOOK)
             while not self._stop.is_set() and not self._deadline.passed:
                 host.ssh.ensure(self._deadline, interval=_SSH_INTERVAL)
-                if self._failed(host):
+                if self._failed(host, restarts, patient_until):
                     self._is_broken(host, explain(host))
                     return
         except TestkitError:
@@ -139,39 +146,76 @@ class HostWatch:
         with self._lock:
             self._broken[host.instance_id] = found
 
-    def _failed(self, host: Host) -> bool:
+    def _failed(self, host: Host, restarts: dict[str, int], patient_until: float) -> bool:
+        """Watch for some seconds. `restarts` are those of each unit when it first counted."""
         try:
+            ids = node_ids.read(host)
+            with self._lock:
+                self._node_ids[host.instance_id] = ids
+            user_data, *agents = host.unit_states(USER_DATA_UNIT, *agent_units(host).values())
+            # An agent that starts at boot may fail until the user data has configured it.
+            waits = user_data.active != "active" and self._deadline.clock() < patient_until
+            if not waits and any(it.restarts - restarts.setdefault(it.unit, it.restarts) >= CRASHES for it in agents):
+                return True
+            watched = [] if waits else [state.unit for state in agents]
             # As root systemctl asks systemd itself; for other users the host would have to start D-Bus.
-            done = host.run(_POLL, sudo=True, check=False, timeout=_POLL_TIMEOUT)
+            poll = _POLL.format(units=shlex.join(watched))
+            return host.run(poll, sudo=True, check=False, timeout=_POLL_TIMEOUT).status == _FAILED
         except HostError:
             return False  # it reboots, perhaps
-        if done.status != _FAILED:
-            with self._lock:
-                self._node_ids[host.instance_id] = node_ids.parse(done.stdout)
-        return done.status == _FAILED
+
+
+def agent_units(host: Host) -> dict[str, str]:
+    """Map both agents to their units as far as they are known; user data may still create one with the usual name."""
+    known = host.known_agents
+    return {name: (name in known and known[name].unit) or f"{name}.service" for name in AGENTS}
+
+
+def is_configured(host: Host) -> bool:
+    """Return whether no agent still runs as the image started it, before the user data. Never raises."""
+    try:
+        units = shlex.join([USER_DATA_UNIT, *host.units(*AGENTS)])
+        shown = host.run(f"systemctl show -p ActiveState,InactiveExitTimestampMonotonic {units}", sudo=True).stdout
+    except HostError:
+        return False
+    states = re.findall(r"ActiveState=(\S+)", shown)
+    starts = [int(start) for start in re.findall(r"Monotonic=(\d+)", shown)]
+    if not states or states[0] in ("active", "failed"):
+        return bool(states)
+    running = [
+        start for state, start in zip(states[1:], starts[1:], strict=False) if state not in ("inactive", "failed")
+    ]
+    return starts[0] > 0 and all(start > starts[0] for start in running)
 
 
 def _not_let_in(host: Host) -> str:
-    user = "the user of its image, whose authorized keys contain the instance's key pair (the variable ssh_user)"
-    return f"{host} is up, but {host.ssh.refused}; expected {user}"
+    return f"{host} is up, but {host.ssh.refused}; expected {host.ssh.expected}"
 
 
-def answers(address: str, port: int = 22) -> Ok[bool] | Pending:
-    """Whether sshd answers, which it does with a banner."""
+def answers(address: str, port: int = 22, route: SshConnection | None = None) -> Ok[bool] | Pending:
+    """Whether sshd answers, which it does with a banner; with `route`, on the way of that connection."""
     try:
-        with socket.create_connection((address, port), timeout=2) as connection:
+        with route.open_socket(2) if route else socket.create_connection((address, port), timeout=2) as connection:
             connection.settimeout(2)
             return Ok(True) if connection.recv(4) == b"SSH-" else Pending("it sends no banner")
     except OSError as error:
         return Pending(str(error))
 
 
+def sshd_answers(host: Host) -> Ok[bool] | Pending:
+    """Whether a host's sshd answers on the route of its login."""
+    return answers(host.address, host.ssh.port, host.ssh)
+
+
 def explain(host: Host) -> str:
     """Describe what has failed on a host, with the logs of the unit or of the user data. Never raises."""
     parts: list[str] = []
     try:
-        failed = [state for state in map(host.unit_state, UNITS) if state.failed]
-        parts += [f"{state}; its journal ends:\n{_indented(host.journal(state.unit, LINES))}" for state in failed]
+        parts += [
+            f"{state}; its journal ends:\n{_indented(last_failure(host.journal(state.unit, 500)))}"
+            for state in host.unit_states(*agent_units(host).values())
+            if state.failed or state.restarts or state.result != "success"
+        ]
         if host.unit_state(USER_DATA_UNIT).failed:
             log, text = user_data_log(host)
             parts.append(f"the user data failed; {log} ends:\n{_indented(text)}")
@@ -180,6 +224,19 @@ def explain(host: Host) -> str:
     except HostError as error:
         parts.append(str(error))
     return f"{host}: " + "\n".join(parts)
+
+
+def last_failure(journal: str) -> str:
+    r"""Return the first and last lines of a unit's last failed start: an agent may print its usage after the cause.
+
+    >>> last_failure("a\nFailed with result 'signal'.\nb\nFailed with result 'exit-code'.\nStarted")
+    "b\nFailed with result 'exit-code'."
+    """
+    starts = re.findall(r"(?s).*?Failed with result [^\n]*", journal) or [journal]
+    # The attempt that systemd refuses after too many has no line of the agent's.
+    real = [start for start in starts if "repeated too quickly" not in start] or starts
+    lines = [line for line in real[-1].splitlines() if line.strip()]
+    return "\n".join(lines if len(lines) <= LINES else [*lines[:8], "...", *lines[9 - LINES :]])
 
 
 def user_data_log(host: Host) -> tuple[str, str]:

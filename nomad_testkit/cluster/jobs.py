@@ -11,14 +11,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.cluster import local_nomad
+from nomad_testkit.cluster.job_copies import isolate
 from nomad_testkit.cluster.job_files import explain_files, inline_files, needs_program, read_source, variables_of
 from nomad_testkit.cluster.left_jobs import OWNER, Owner
 from nomad_testkit.errors import AgentApiError, UsageError
+from nomad_testkit.nodes.job_services import services_of
 from nomad_testkit.old_names import OldJob
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.clients.nomad import NomadClient
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 Json = dict[str, Any]
 
@@ -83,20 +85,7 @@ class Job(OldJob):
     @property
     def services(self) -> tuple[str, ...]:
         """The names of its services in Consul, with ``${JOB}`` and similar references filled in."""
-        return tuple(
-            self._fill(str(service["Name"]), str(group["Name"]), task)
-            for group in self.spec["TaskGroups"]
-            for owner, task in [(group, None), *((facts, str(facts["Name"])) for facts in group["Tasks"])]
-            for service in owner.get("Services") or ()
-        )
-
-    def _fill(self, name: str, group: str, task: str | None) -> str:
-        """Fill in the references that Nomad allows in a service's name."""
-        job = str(self.spec["Name"])
-        base = "-".join(part for part in (job, group, task) if part)
-        for key, value in {"JOB": job, "TASKGROUP": group, "TASK": task or "", "BASE": base}.items():
-            name = name.replace(f"${{{key}}}", value)
-        return name
+        return tuple(name for name, _ in services_of(self.spec))
 
     def evaluations(self) -> list[Json]:
         """List its evaluations. Raises AgentApiError."""
@@ -125,6 +114,8 @@ class Job(OldJob):
 
     def _family(self) -> list[Json]:
         """List the job, if Nomad has it, and its children."""
+        if not self.launches:  # a list would need the capability list-jobs
+            return [job] if (job := self.nomad.find_job(self.id)) else []
         jobs = self.nomad.get("/v1/jobs", prefix=self.id)
         return [job for job in jobs if self.id in (job["ID"], job.get("ParentID"))]
 
@@ -145,8 +136,7 @@ class Job(OldJob):
         try:
             self.nomad.deregister(job_id, purge=purge)
         except AgentApiError as error:
-            # Without a leader, or while the server restarts, it is worth another try; a refusal is final.
-            if error.status is None or error.status >= 500:
+            if error.is_transient:
                 return Pending(str(error))
             if error.status != 404:
                 raise
@@ -179,6 +169,8 @@ class Job(OldJob):
             ):
                 return Pending("Nomad has not evaluated its end")
         except AgentApiError as error:
+            if not error.is_transient:
+                raise
             return Pending(str(error))
         if not left:
             # Their allocations are only known at the next look.
@@ -210,7 +202,7 @@ def submitted(
     group. `datacenters` replace those in the file; without either, Nomad chooses. All other arguments are
     variables of the job. They take precedence over `var_files`, and these over NOMAD_VAR_name in the environment, as
     with Nomad's own command line. `stop_within` is in seconds. The children of a periodic or parameterized job are
-    stopped too.
+    stopped too. On a connected cluster the job is kept apart from those of others; see `job_copies.isolate`.
 
     Raises UsageError for a job that Nomad cannot parse or a variable that it does not declare, AgentApiError if Nomad
     rejects the job, and WaitTimeout if it does not stop. An error while stopping never hides one from the block.
@@ -253,11 +245,11 @@ def prepare(
     if count is not None:
         for group in spec["TaskGroups"]:
             group["Count"] = count
-    spec["ID"] = spec["Name"] = f"{nomad.job_prefix}{name or spec['ID']}-{secrets.token_hex(3)}"
+    original = str(spec["ID"])
+    spec["ID"] = spec["Name"] = f"{nomad.job_prefix}{name or original}-{secrets.token_hex(3)}"
     if nomad.job_prefix:  # others use this cluster too
         spec["Meta"] = {**(spec.get("Meta") or {}), OWNER: str(Owner.this())}
-        if spec.get("Namespace") in (None, "", "default"):
-            spec["Namespace"] = nomad.namespace
+        isolate(spec, original, nomad)
     return spec
 
 

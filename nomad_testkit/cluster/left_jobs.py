@@ -6,17 +6,19 @@ A test purges its jobs at its end. If its process was killed, the next command n
 from __future__ import annotations
 
 import os
+import shlex
 import socket
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import AgentApiError
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.clients.nomad import NomadClient
     from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 OWNER = "nomad_testkit_owner"
 """The key in a job's meta block."""
@@ -76,7 +78,7 @@ def left_jobs(cluster: Cluster) -> list[str]:
 
     Those of processes on other machines are named too, since nobody here knows whether they still run.
     """
-    if not cluster.is_connected or "nomad" not in cluster.agents:
+    if not unmet(cluster, "dedicated") or unmet(cluster, "nomad"):
         return []
     try:
         listed = cluster.nomad.get("/v1/jobs", prefix=cluster.nomad.job_prefix, namespace="*")
@@ -92,5 +94,6 @@ def _described(cluster: Cluster, job: Mapping[str, Any]) -> str:
     if OWNER not in meta or (owner := Owner.parse(meta[OWNER])).alive:
         return ""
     whose = "of a killed process" if owner.alive is False else f"of process {owner.process} on {owner.host}"
-    remedy = f"nomad job stop -purge -namespace {job['Namespace']} {job['ID']}"
+    scope = ["-region", cluster.target.region, "-namespace", job["Namespace"]]
+    remedy = shlex.join(["nomad", "job", "stop", "-purge", *scope, job["ID"]])
     return f"job {job['ID']} {whose} is left; `{remedy}` removes it"

@@ -15,7 +15,7 @@ from nomad_testkit.cluster.job_files import JobSource, Json, Text, canonical, li
 from nomad_testkit.errors import AgentApiError, AgentSourceError, UsageError
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.clients.nomad import NomadClient
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 _SECONDS = 60.0
 
@@ -59,8 +59,9 @@ def convert(program: Path, source: JobSource, variables: Mapping[str, Any], var_
 
 
 def _run(command: Sequence[str], source: JobSource, folder: Path) -> subprocess.CompletedProcess[str]:
-    # The user's other NOMAD_* variables are for another cluster.
-    kept = {name: value for name, value in os.environ.items() if not name.startswith("NOMAD_") or "_VAR_" in name}
+    # The user's other variables are for another cluster; before 1.10 Nomad would copy Consul's token into the job.
+    foreign = ("NOMAD_", "CONSUL_")
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign) or "_VAR_" in name}
     try:
         return subprocess.run(
             command,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,6 +18,8 @@ from nomad_testkit.examples.example import Roles
 from nomad_testkit.modules import ports
 from nomad_testkit.modules.security_group_rules import Port
 from nomad_testkit.modules.steps import RUN_TAG, checked_run_id
+from nomad_testkit.nodes.access import SHELL
+from nomad_testkit.nodes.agents import RPC_PORTS, Agent
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import find_instances
 
@@ -30,7 +32,6 @@ CONSUL_RPC, CONSUL_HTTP = (
     Port("tcp", ports.CONSUL_HTTP, "Consul HTTP API"),
 )
 CONSUL_HTTPS = Port("tcp", ports.CONSUL_HTTPS, "Consul HTTPS API")
-CONSUL_DNS = Port("tcp", 8600, "Consul DNS"), Port("udp", 8600, "Consul DNS")
 CONSUL_SERF = Port("tcp", 8301, "Consul Serf LAN"), Port("udp", 8301, "Consul Serf LAN")
 
 
@@ -56,11 +57,18 @@ _PROTOCOL_NUMBERS = {"tcp": "6", "udp": "17"}
 
 
 def missing_rules(
-    client: Callable[[str], Any], run_id: str, roles: Roles, *, machine_cidrs: Sequence[str] = (), https: bool = False
+    client: Callable[[str], Any],
+    run_id: str,
+    roles: Roles,
+    *,
+    machine_cidrs: Sequence[str] = (),
+    https: bool = False,
+    unused: Container[int] = (),
 ) -> list[str]:
     """Describe each connection between a run's agents that is not allowed, one line for each port and pair of groups.
 
-    It is part of error messages, and so never raises: if the API refuses, the list is empty.
+    It is part of error messages, and so never raises: if the API refuses, the list is empty. `unused` are the
+    default ports that this cluster does without.
     """
     ec2 = client("ec2")
     filters = {f"tag:{RUN_TAG}": [checked_run_id(run_id)], "instance-state-name": ["pending", "running"]}
@@ -83,12 +91,26 @@ def missing_rules(
         dict.fromkeys(
             f"{sender.name} cannot reach {receiver.name} on {port.protocol} {port.number} ({port.purpose}): {reason}"
             for senders, receivers, port in _ways(parties, roles, machine, https=https)
+            if port.number not in unused
             for sender in senders
             for receiver in receivers
             if sender != receiver
             and (reason := missing_rule(groups, sender, receiver, port) or dropped_by(acls, sender, receiver, port))
         )
     )
+
+
+def unused_ports(agents: Iterable[Agent]) -> set[int]:
+    """List the default ports that agents have moved, or that this machine reaches through SSH."""
+    unused = set()
+    for agent in agents:
+        api = {NOMAD_HTTP.number} if agent.name == "nomad" else {CONSUL_HTTP.number, CONSUL_HTTPS.number}
+        own = {agent.http_port, agent.https_port} - {0}
+        if agent.server and (agent.route == SHELL or (own and not own & api)):
+            unused |= api
+        if agent.rpc_address and not agent.rpc_address.endswith(f":{RPC_PORTS[agent.name]}"):
+            unused.add(RPC_PORTS[agent.name])
+    return unused
 
 
 def _ways(
@@ -101,12 +123,10 @@ def _ways(
     yield servers, servers, NOMAD_RPC
     yield servers, servers, NOMAD_SERF
     yield parties, consul, CONSUL_RPC
-    for port in CONSUL_SERF:
+    for port in CONSUL_SERF if consul else ():
         yield parties, parties, port
     yield machine, servers, NOMAD_HTTP
     yield machine, consul, CONSUL_HTTPS if https else CONSUL_HTTP
-    for port in CONSUL_DNS:
-        yield machine, consul, port
 
 
 def missing_rule(groups: Mapping[str, Mapping[str, Any]], sender: Party, receiver: Party, port: Port) -> str | None:

@@ -2,37 +2,51 @@
 
 from __future__ import annotations
 
-import re
+import shlex
 from collections.abc import Mapping
 
-_KINDS = {"client/client-id": "Nomad client", "server/node-id": "Nomad server"}
-# The data folders are found by the agents' arguments, because the API of Consul clients is closed to other machines.
-READ = (
-    "for folder in $(cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' '\\n' | sed -n '/^-data-dir$/{n;p}'); do "
-    'grep -sH . "$folder/node-id" "$folder/client/client-id" "$folder/server/node-id"; done; true'
-)
-"""A shell command for root that prints the files with the ids of the host's running agents, each with its path."""
+from nomad_testkit.cluster.host import Host
+
+CONSUL, NOMAD_SERVER, NOMAD_CLIENT = "Consul", "Nomad server", "Nomad client"
+FILES = {
+    CONSUL: ("consul", "node-id"),
+    NOMAD_SERVER: ("nomad", "server/node-id"),
+    NOMAD_CLIENT: ("nomad", "client/client-id"),
+}
+"""Each kind of id, with the agent that has it and its file in the data directory."""
 
 
-def parse(output: str) -> dict[str, str]:
-    """Map the kinds of agents to their ids in the output of `READ`.
+def read(host: Host) -> dict[str, str]:
+    """Map the kinds of agents on a host to their ids: those they report, or else those in their files.
 
-    >>> parse("/opt/consul/data/node-id:5b2c\\n/opt/nomad/data/client/client-id:77aa\\n")
-    {'Consul': '5b2c', 'Nomad client': '77aa'}
+    Raises HostError.
     """
-    pairs = re.findall(r"^/.*/(client/client-id|server/node-id|[^/]+/node-id):(\S+)$", output, re.MULTILINE)
-    return {_KINDS.get(name, "Consul"): node_id for name, node_id in pairs}
+    agents = {str(name): agent for name, agent in host.discover().items()}
+    paths = {
+        f"{agents[name].data_dir}/{file}": kind
+        for kind, (name, file) in FILES.items()
+        if name in agents and agents[name].data_dir
+    }
+    lines = host.run(f"grep -sH . {shlex.join(paths)}", sudo=True, check=False).stdout if paths else ""
+    ids = {
+        paths[path]: text for path, _, text in (line.rpartition(":") for line in lines.splitlines()) if path in paths
+    }
+    for agent in agents.values():
+        if agent.node_id and agent.pid:  # Consul's configuration may set it, and no file is written then
+            ids[CONSUL if agent.name == "consul" else NOMAD_CLIENT if agent.client else NOMAD_SERVER] = agent.node_id
+    return ids
 
 
 def shared(ids: Mapping[str, Mapping[str, str]]) -> str | None:
-    """Name the hosts that have an id in common; `ids` maps each host to the result of `parse`.
+    """Name the hosts that have an id in common; `ids` maps each host to the result of `read`.
 
     >>> shared({"i-1": {"Consul": "5b2c"}, "i-2": {"Consul": "77aa"}})
     """
     owners: dict[tuple[str, str], list[str]] = {}
     for host, own in ids.items():
-        for identity in own.items():
-            owners.setdefault(identity, []).append(host)
+        for kind, node_id in own.items():
+            if node_id:
+                owners.setdefault((kind, node_id), []).append(host)
     same = [f"{', '.join(hosts)} have the same {kind} node id" for (kind, _), hosts in owners.items() if len(hosts) > 1]
     if not same:
         return None

@@ -7,19 +7,20 @@ from __future__ import annotations
 
 import base64
 import io
+import json
 import secrets
 import tarfile
 import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nomad_testkit.cluster.clients.access import ApiAccess
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.private import create_private
+from nomad_testkit.files.private import create_private, write_private
+from nomad_testkit.nodes.clients.access import ApiAccess, Https
 from nomad_testkit.redaction import HIDDEN, remember
+from nomad_testkit.targets.login.description import Login
 
 if TYPE_CHECKING:
     from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
@@ -33,9 +34,19 @@ CONSUL_GOSSIP, NOMAD_GOSSIP = "consul-gossip.key", "nomad-gossip.key"
 CONSUL_MANAGEMENT, CONSUL_AGENT = "consul-management.token", "consul-agent.token"
 CONSUL_DEFAULT, CONSUL_NOMAD = "consul-default.token", "consul-nomad.token"
 NOMAD_MANAGEMENT = "nomad-management.token"
+LOGIN = "login.json"
+SERVER_NAMES = "server-names.json"
+"""By agent, then by group and by instance id: the name in the certificate of agents that the run did not set up."""
 
 _GOSSIP_KEY_BYTES = 32  # AES-256, the longest key that Serf accepts
-_PUBLIC = (CA, KIT_CERT)
+
+
+def tls_files(agent: str) -> tuple[str, str, str]:
+    """Return the names of the CA, the client certificate and its key that a run has found for one agent."""
+    return f"{agent}-ca.pem", f"{agent}-client.pem", f"{agent}-client-key.pem"
+
+
+_PUBLIC = (CA, KIT_CERT, LOGIN, SERVER_NAMES, *tls_files("consul")[:2], *tls_files("nomad")[:2])
 
 
 class Secret(str):
@@ -56,10 +67,12 @@ class RunSecrets:
     """The files in a run's folder ``secrets``, by name; only the instance that created them can issue certificates."""
 
     folder: Path
-    values: Mapping[str, Secret] = field(repr=False)
+    values: dict[str, Secret] = field(repr=False)
     _authority: CertificateAuthority | None = field(default=None, repr=False, compare=False)
     _datacenter: str = ""
     _region: str = ""
+    login: Login | None = None
+    """None if the run's key pair lets this machine log in to every host."""
 
     def __post_init__(self) -> None:
         remember(*(value for name, value in self.values.items() if name not in _PUBLIC))
@@ -89,30 +102,64 @@ class RunSecrets:
                 create_private(folder / name, value)
         except OSError as error:
             raise TestkitError(f"the run's secrets cannot be written: {error}") from error
-        datacenter = security.consul_datacenter or region
+        datacenter, region = security.consul_datacenter or region, security.nomad_region or region
         return cls(folder, {name: Secret(value) for name, value in values.items()}, authority, datacenter, region)
 
     @classmethod
     def load(cls, folder: Path) -> RunSecrets:
         """Read the secrets that another process created. Raises TestkitError if they cannot be read."""
         try:
-            return cls(folder, {path.name: Secret(path.read_text()) for path in sorted(folder.iterdir())})
-        except OSError as error:
+            values = {path.name: Secret(path.read_text()) for path in sorted(folder.iterdir())}
+            return cls(folder, values, login=Login.from_json(values[LOGIN]) if LOGIN in values else None)
+        except (OSError, ValueError, TypeError) as error:
             raise TestkitError(f"the run's secrets cannot be read: {error}") from error
+
+    @classmethod
+    def empty(cls, folder: Path) -> RunSecrets:
+        """Create the folder for secrets that the run finds. Raises OSError."""
+        folder.mkdir(mode=0o700)
+        return cls(folder, {})
+
+    def add(self, name: str, value: str) -> None:
+        """Store a secret that the run has found, and mask it from now on. Raises OSError."""
+        if name not in _PUBLIC:
+            remember(value)
+        write_private(self.folder / name, value)
+        self.values[name] = Secret(value)
+
+    def remove(self, name: str) -> None:
+        """Delete a secret. Raises OSError."""
+        (self.folder / name).unlink()
+        del self.values[name]
 
     def __getitem__(self, name: str) -> Secret:
         return self.values[name]
 
-    @cached_property
+    @property
     def access(self) -> ApiAccess:
-        """How this machine reaches the agents' APIs."""
-        tls = CA in self.values
+        """How this machine reaches the agents' APIs; where hosts differ, those of the first server."""
+        return self.access_to(None)
+
+    def access_to(self, instance: Instance | None) -> ApiAccess:
+        """Return how this machine reaches the APIs of one host's agents."""
+        tls, https = CA in self.values, {}
+        for agent, names in json.loads(self.values.get(SERVER_NAMES, "{}")).items():
+            keys = (instance.instance_id, instance.group) if instance else names
+            if name := next(filter(None, map(names.get, keys)), None):
+                ca, cert, key = (self.folder / file for file in tls_files(agent))
+                https[agent] = Https(ca, (cert, key) if key.name in self.values else None, name)
         return ApiAccess(
             ca_path=self.folder / CA if tls else None,
             cert_paths=(self.folder / KIT_CERT, self.folder / KIT_KEY) if tls else None,
             consul_token=self.values.get(CONSUL_MANAGEMENT),
             nomad_token=self.values.get(NOMAD_MANAGEMENT),
+            https=https,
         )
+
+    @property
+    def protect_agents(self) -> bool:
+        """Whether any of them is for the agents, and not only for the login."""
+        return any(name != LOGIN and not name.startswith("ssh-") for name in self.values)
 
     def environment(self) -> dict[str, str]:
         """Return the variables for the agents' own command lines: paths of files, no secrets.
@@ -126,7 +173,12 @@ class RunSecrets:
             for kind, file in (("CACERT", CA), ("CLIENT_CERT", KIT_CERT), ("CLIENT_KEY", KIT_KEY))
         }
         names["CONSUL_HTTP_TOKEN_FILE"] = CONSUL_MANAGEMENT
-        return {name: str(self.folder / file) for name, file in names.items() if file in self.values}
+        server_names = {}
+        for agent, https in self.access.https.items():
+            kinds = (f"{agent.upper()}_{kind}" for kind in ("CACERT", "CLIENT_CERT", "CLIENT_KEY"))
+            names |= zip(kinds, tls_files(agent), strict=True)
+            server_names[f"{agent.upper()}_TLS_SERVER_NAME"] = https.server_name
+        return {name: str(self.folder / file) for name, file in names.items() if file in self.values} | server_names
 
     def environment_files(self) -> dict[str, Path]:
         """Return the variables whose value is in a file, since Nomad cannot read its token from one."""

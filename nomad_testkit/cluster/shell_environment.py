@@ -9,9 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.cluster.clients.access import ApiAccess
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.ec2.access_key import SECRET_KEY
+from nomad_testkit.ec2.aws_variables import ENFORCING, bypassing
+from nomad_testkit.nodes.agents import AGENTS
+from nomad_testkit.nodes.clients.access import ApiAccess
 from nomad_testkit.targets.source import CONNECTED
 
 _REDIRECTING = (
@@ -102,17 +104,27 @@ def shell_environment(
     if access_key_id := target.get("access_key_id"):
         values["AWS_ACCESS_KEY_ID"] = access_key_id
         files = {**files, "AWS_SECRET_ACCESS_KEY": Path(target["state_dir"], SECRET_KEY)}
-        moot += _REDIRECTING_AWS
+        values |= ENFORCING
+        moot += [*_REDIRECTING_AWS, *bypassing(os.environ)]
     unset = tuple(name for name in moot if name in os.environ and name not in values and name not in files)
     return ShellEnvironment(values, files, unset)
 
 
 def _connected(target: Mapping[str, Any]) -> ShellEnvironment:
-    """Return the addresses of a cluster that `connect` found; tokens and certificates stay where the user has them."""
-    names = {
-        "NOMAD_ADDR": "nomad_url",
-        "NOMAD_REGION": "region",
-        "NOMAD_NAMESPACE": "namespace",
-        "CONSUL_HTTP_ADDR": "consul_url",
-    }
-    return ShellEnvironment({name: str(target[key]) for name, key in names.items() if target.get(key)}, {})
+    """Return the addresses of a cluster that `connect` found; its own credentials stay where the user has them."""
+    from nomad_testkit.targets.connected.connection import Connection
+    from nomad_testkit.targets.connected.credentials import foreign_variables
+    from nomad_testkit.targets.connected.environment import ADDRESS, LOGIN, TOKEN, address_of, options_of
+
+    connection = Connection.from_description(target)
+    values = {"NOMAD_REGION": connection.region, "NOMAD_NAMESPACE": connection.namespace}
+    unset: list[str] = []
+    for agent in AGENTS:
+        if (url := connection.url(agent)) is None:
+            unset += filter(os.environ.get, (ADDRESS[agent], *TOKEN[agent], LOGIN[agent]))
+            continue
+        unset += (name for name, _ in foreign_variables(connection, agent, options_of(agent)))
+        # An address with a login is not printed, and stays as it is.
+        if "@" not in os.environ.get(ADDRESS[agent], "") or address_of(agent) != url:
+            values[ADDRESS[agent]] = url
+    return ShellEnvironment(values, {}, tuple(unset))

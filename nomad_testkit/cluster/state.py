@@ -14,8 +14,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.cluster.agents import AgentName, node_name, serf_status
+from nomad_testkit.cluster.matching import HostIndex, Row
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.nodes.agents import AGENTS, AgentName, serf_status
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
@@ -85,6 +86,8 @@ class ClusterState:
 
 
 _MEMBERS, _SERVERS, _NODES = "Consul's members", "Nomad's servers", "Nomad's nodes"
+_ALLOCATIONS = "Nomad's allocations"
+_THREADS = 256
 _QUESTIONS: Mapping[AgentName, Mapping[str, Callable[[Any], Any]]] = {
     "consul": {
         "Consul's leader": lambda consul: consul.leader(),
@@ -94,33 +97,39 @@ _QUESTIONS: Mapping[AgentName, Mapping[str, Callable[[Any], Any]]] = {
         "Nomad's leader": lambda nomad: nomad.leader(),
         _SERVERS: lambda nomad: nomad.members(),
         _NODES: lambda nomad: nomad.nodes(),
-        "Nomad's allocations": lambda nomad: nomad.get("/v1/allocations"),
+        _ALLOCATIONS: lambda nomad: nomad.get("/v1/allocations"),
     },
 }
 _ROLES = {"consul_servers": "Consul server", "nomad_servers": "Nomad server", "nomad_clients": "Nomad client"}
 
 
-def state_of(cluster: Cluster, *, within: float = BOUND_SECONDS, units: bool = False) -> ClusterState:
+def state_of(
+    cluster: Cluster, *, within: float = BOUND_SECONDS, units: bool = False, allocations: bool = True
+) -> ClusterState:
     """Ask the leaders for a cluster's state, in parallel and for at most `within` seconds. Never raises.
 
     The servers notice a stopped agent only after some seconds. With `units`, each host is asked too: its systemd, or
-    without SSH the servers on it.
+    without SSH the servers on it. A large cluster has many megabytes of `allocations`.
     """
     questions: dict[str, Callable[[], Any]] = {
         what: partial(_ask, cluster, agent, question)
         for agent in cluster.agents
         for what, question in _QUESTIONS[agent].items()
+        if allocations or what != _ALLOCATIONS
     }
-    for host in cluster.hosts if units else ():
-        ask = partial(_stopped_units, host, within) if host.has_ssh else partial(_silent_servers, cluster, host)
-        questions[f"agents on {host}"] = ask
+    if units:
+        servers: Mapping[AgentName, Sequence[Host]] = {"consul": cluster.consul_servers, "nomad": cluster.nomad_servers}
+        for host in (*servers["consul"], *servers["nomad"]):
+            questions[f"agents on {host}"] = partial(_silent_servers, servers, host)
+        for host in (host for host in cluster.own_hosts if host.has_ssh):
+            questions[f"agents on {host}"] = partial(_stopped_units, host, within)
     return _state(cluster, *ask_within(within, questions))
 
 
 def ask_within(seconds: float, questions: Mapping[str, Callable[[], Any]]) -> tuple[dict[str, Any], list[str]]:
     """Ask questions in parallel. Return the answers that came in time, and why the others are missing."""
     # Without `with`, which would wait for late answers.
-    pool = ThreadPoolExecutor(max(1, len(questions)), thread_name_prefix="nomad-testkit-state")
+    pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-state")
     asked = {what: pool.submit(question) for what, question in questions.items()}
     done, _ = wait(asked.values(), timeout=seconds)
     pool.shutdown(wait=False, cancel_futures=True)
@@ -138,11 +147,13 @@ def ask_within(seconds: float, questions: Mapping[str, Callable[[], Any]]) -> tu
 
 def _state(cluster: Cluster, answers: Mapping[str, Any], problems: Sequence[str]) -> ClusterState:
     members, servers, nodes = (answers.get(what) or () for what in (_MEMBERS, _SERVERS, _NODES))
-    allocations = sorted(answers.get("Nomad's allocations") or (), key=lambda alloc: alloc.get("CreateTime", 0))
+    allocations = sorted(answers.get(_ALLOCATIONS) or (), key=lambda alloc: alloc.get("CreateTime", 0))
     nomad = [*(_build(server) for server in servers), *(str(node.get("Version", "")) for node in nodes)]
+    hosts = HostIndex(cluster.hosts)
+    listed = [hosts.current(rows) for rows in (members, servers, nodes)]
     return ClusterState(
         at=time.time(),
-        hosts=tuple(_host_state(cluster, host, answers) for host in cluster.hosts),
+        hosts=tuple(_host_state(cluster, host, answers, listed) for host in cluster.hosts),
         allocations=tuple(
             AllocationState(str(alloc["ID"]), str(alloc["Name"]), str(alloc["NodeName"]), str(alloc["ClientStatus"]))
             for alloc in allocations
@@ -152,17 +163,18 @@ def _state(cluster: Cluster, answers: Mapping[str, Any], problems: Sequence[str]
     )
 
 
-def _host_state(cluster: Cluster, host: Host, answers: Mapping[str, Any]) -> HostState:
+def _host_state(
+    cluster: Cluster, host: Host, answers: Mapping[str, Any], listed: Sequence[Mapping[str, Row]]
+) -> HostState:
     roles = roles_of(cluster.roles, host.instance.group)
     leads = tuple(
         agent.capitalize()
         for agent in cluster.agents
-        if answers.get(f"{agent.capitalize()}'s leader") == host.rpc_address(agent)
+        if f"{agent.capitalize()} server" in roles
+        and answers.get(f"{agent.capitalize()}'s leader") == host.rpc_address(agent)
     )
     stopped = answers.get(f"agents on {host}") or {}
-    consul, server, client = (
-        _status(found_on(host, answers.get(question) or ())) for question in (_MEMBERS, _SERVERS, _NODES)
-    )
+    consul, server, client = (_status(rows.get(host.instance_id, {})) for rows in listed)
 
     def line(role: str, question: str, status: str) -> str:
         agent = role.partition(" ")[0]
@@ -209,12 +221,9 @@ def roles_of(roles: Roles, group: str) -> tuple[str, ...]:
 def found_on(host: Host, agents: Iterable[Mapping[str, Any]]) -> Mapping[str, Any]:
     """Return what a server knows of the agent on a host, from its list of members or nodes; empty if nothing.
 
-    Agents have the instance id as their name, unless an image names them otherwise. A host whose agent got a new id has
-    two nodes: the one that is not down is current, or else the one that changed last.
+    For more than a few hosts, use one `HostIndex`.
     """
-    named = [agent for agent in agents if (node_name(agent) if "Tags" in agent else agent["Name"]) == host.instance_id]
-    own = named or [agent for agent in agents if host.private_ip in (agent.get("Addr"), agent.get("Address"))]
-    return max(own, key=lambda agent: (agent["Status"] != "down", int(agent.get("ModifyIndex") or 0)), default={})
+    return HostIndex([host]).current(agents).get(host.instance_id, {})
 
 
 def _status(agent: Mapping[str, Any]) -> str:
@@ -232,13 +241,13 @@ def _stopped_units(host: Host, within: float) -> dict[str, str]:
     """Map the agents that systemd does not run to their state."""
     host.connect(Deadline.after(within))
     words = {"inactive": "stopped", "active": ""}
-    return {state.unit: words.get(state.active, state.active) for state in host.unit_states("consul", "nomad")}
+    states = zip(AGENTS, host.unit_states(*AGENTS), strict=True)
+    return {agent: words.get(state.active, state.active) for agent, state in states}
 
 
-def _silent_servers(cluster: Cluster, host: Host) -> dict[str, str]:
+def _silent_servers(servers: Mapping[AgentName, Sequence[Host]], host: Host) -> dict[str, str]:
     """Map the agents whose server on a host does not answer to these words."""
     silent: dict[str, str] = {}
-    servers: Mapping[AgentName, Sequence[Host]] = {"consul": cluster.consul_servers, "nomad": cluster.nomad_servers}
     for agent in (agent for agent, hosts in servers.items() if host in hosts):
         try:
             host.api(agent).peers()
@@ -260,7 +269,7 @@ def ready_in_nomad(server: Host) -> Iterator[str]:
     if not server.nomad.leader():
         return
     for peer in server.nomad.peers():
-        yield peer.rpartition(":")[0]
+        yield peer.rpartition(":")[0].strip("[]")
     for node in server.nomad.nodes(stale=True):
         if node["Status"] == "ready":
             yield str(node["Address"])

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import os
+import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -16,8 +15,10 @@ from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.lifecycle import new_run
 from nomad_testkit.deployment.plan import instance_plan
+from nomad_testkit.deployment.provisioners import Modules
 from nomad_testkit.deployment.readiness import Readiness
-from nomad_testkit.errors import DeployError, PreflightError
+from nomad_testkit.deployment.template_inputs import INSTANCE_TYPES, TemplateInputs
+from nomad_testkit.errors import DeployError, PackerError, PreflightError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.images import packer
@@ -26,20 +27,18 @@ from nomad_testkit.images.agents.mirror import pack
 from nomad_testkit.images.packer import Template
 from nomad_testkit.modules.bundle import examples_dir, host_scripts
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.modules.steps import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, tag_list
+from nomad_testkit.modules.steps import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, tag_list, tag_value
 from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets import remedy_for_ami, without_stored_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import LaunchRequest, Target, find_image, snapshots_of
 from nomad_testkit.targets.key_pair import write_key_pair
 from nomad_testkit.wait import Deadline
 
 EXAMPLE = "nomad-consul-ami"
-BUILD = "*.debian-12"
-"""The build whose source image both targets have."""
 BUILD_SECONDS = 1800.0
 """For one image: on AWS its snapshot alone may take ten minutes."""
-INSTANCE_TYPES = {"x86_64": "t3.micro", "arm64": "t4g.micro"}
 
 
 def default_template() -> Path:
@@ -57,15 +56,23 @@ class BuiltAmi:
 
 @contextmanager
 def built(
-    settings: Settings, *, target: Target, progress: Progress, template: Path | None = None, only: str = BUILD
+    settings: Settings,
+    *,
+    target: Target,
+    progress: Progress,
+    template: Path | None = None,
+    only: str | None = None,
+    variables: Mapping[str, str] | None = None,
+    var_files: Sequence[Path] = (),
 ) -> Iterator[BuiltAmi]:
     """Build an AMI with Packer and yield it; delete it and its snapshot afterwards, on every exit.
 
-    `template` must declare the variables of the bundled one, which is the default; `only` is a glob that selects one of
-    its builds. With the setting `keep` nothing is deleted.
+    `template` is any Packer template, by default the bundled one; `only` is a glob that selects one of several builds.
+    `variables` and `var_files` are Packer's -var and -var-file. With the setting `keep` nothing is deleted.
 
-    Raise PreflightError if Packer is missing, PackerError with Packer's output if it rejects the template (before
-    anything is created) or the build fails, and TeardownError if something is left.
+    Raise PreflightError if Packer is missing, UsageError for a wrong variable or no choice among several builds,
+    PackerError with Packer's output if it rejects the template (before anything is created) or the build fails, and
+    TeardownError if something is left.
     """
     if missing := packer.preflight():
         raise PreflightError(missing)
@@ -73,19 +80,22 @@ def built(
         endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
     )
     path = template or default_template()
-    agents = get_agents(settings, progress=progress) if target.uploads_agents else []
-    scripts = host_scripts()[0].parent
-    packer.validate(Template(path, _variables("", scripts, settings, target, agents), only), environment)
+    # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
+    with target.in_place_of_aws() as more:
+        declared = packer.inspect(Template(path), {**environment, **more})
+        inputs = TemplateInputs.of(Template(path, variables or {}, only or "", var_files), declared, only is None)
+        agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
+        packer.validate(inputs.filled("", host_scripts()[0].parent, settings, target, agents), {**environment, **more})
+    for source in inputs.ignored(settings):
+        progress(f"{source} has no effect on the AMI: {path} declares no variable for it")
     with new_run(settings, (), target=target, progress=progress) as run:
         name = f"nomad-consul-{run.run_id}"
         progress(f"building an AMI with Packer as {run.run_id}")
         run.journal.record(IMAGE, name, template=str(path))
-        with _staged(run.folder / "upload", agents) as upload:
-            recipe = Template(path, _variables(run.run_id, upload, settings, target, agents), only)
-            deadline = Deadline.after(BUILD_SECONDS)
-            # For templates that ignore the variable ec2_endpoint.
-            with target.in_place_of_aws() as more:
-                ami = packer.build(recipe, {**environment, **more}, deadline=deadline, progress=progress)
+        with _staged(run.folder / "upload", agents) as upload, target.in_place_of_aws() as more:
+            recipe = inputs.filled(run.run_id, upload, settings, target, agents)
+            ami = _build(recipe, {**environment, **more}, target, progress)
+        _tag(target, ami, run.run_id)
         run.journal.created(IMAGE, name, ami)
         if template is None and target.time_limit is not None:
             _support_tokens(target.client("ec2"), ami, progress)
@@ -97,6 +107,37 @@ def built(
                 progress(
                     f"{ami} keeps the expiry of its run, and `sweep --expired` deletes it: {describe_error(error)}"
                 )
+
+
+def _build(template: Template, environment: Mapping[str, str], target: Target, progress: Progress) -> str:
+    """Run Packer. An AMI that an earlier build stored on this machine does not keep it from using the same name."""
+    deadline = Deadline.after(BUILD_SECONDS)
+    with ExitStack() as hidden:
+        while True:
+            try:
+                return packer.build(template, environment, deadline=deadline, progress=progress)
+            except PackerError as error:
+                other = re.search(r"existing AMI: (ami-\w+)", str(error))
+                if not (other and hidden.enter_context(without_stored_ami(target, other[1]))):
+                    raise
+
+
+def _tag(target: Target, ami: str, run_id: str) -> None:
+    """Give an AMI and its snapshots the tags of a run, unless the template did: the teardown finds them by these."""
+    ec2 = target.client("ec2")
+    try:
+        if (image := find_image(ec2, ami)) is None:
+            raise DeployError(
+                f"Packer built {ami} outside of {target.region} or this account, where it stays until you deregister "
+                "it; pass the template's region with --nomad-region"
+            )
+        if tag_value(image.get("Tags", ()), RUN_TAG) != run_id:
+            tags = tag_list({RUN_TAG: run_id, **expiry_tags(target.time_limit)})
+            ec2.create_tags(Resources=[ami, *snapshots_of(image)], Tags=tags)
+    except AWS_ERRORS as error:
+        raise DeployError(
+            f"{ami} cannot be tagged, and stays until you deregister it: {describe_error(error)}"
+        ) from error
 
 
 def keep_image(ec2: Any, image_id: str, run_id: str) -> None:
@@ -113,7 +154,7 @@ def launched(settings: Settings, ami: str, *, ssh_user: str, target: Target, pro
     Raise DeployError, BrokenError or WaitTimeout if SSH does not work, and TeardownError if something is left.
     """
     deadline = Deadline.after(settings.timeout)
-    facts = _image(target.client("ec2"), ami)
+    facts = _image(target, ami)
     hosts: list[Host] = []
     with new_run(settings, hosts, target=target, progress=progress) as run:
         progress(f"launching {ami} ({facts.get('Name', '')}) as {run.run_id}")
@@ -136,31 +177,11 @@ def launched(settings: Settings, ami: str, *, ssh_user: str, target: Target, pro
             return hosts[-1]
 
         boot = Boot(f"{ami} as {run.run_id}", deadline, say=progress)
-        with Readiness(target, run.run_id, boot, Roles(())) as readiness:
+        with Readiness(Modules(run, target), boot, Roles(())) as readiness:
             (host,) = readiness.await_hosts({"image": 1}, make)
         # Wait for cloud-init to set up users; its own failure is not this function's business.
         host.run("cloud-init status --wait", timeout=deadline.remaining(), check=False)
         yield host
-
-
-def _variables(
-    run_id: str, upload: Path, settings: Settings, target: Target, agents: Sequence[Agent]
-) -> dict[str, str]:
-    """Return the template's variables; those that are not strings are in HCL syntax."""
-    own = {f"{agent.name}_zip": f"{agent.name}.zip" for agent in agents}
-    if agents and os.uname().machine == "aarch64":  # these agents run only on hosts of this machine's architecture
-        own |= {"architecture": "arm64", "instance_type": INSTANCE_TYPES["arm64"]}
-    return {
-        "aws_region": target.region,
-        "ami_name_prefix": f"nomad-consul-{run_id or 'validated'}",
-        "consul_version": settings.consul_version,
-        "nomad_version": settings.nomad_version,
-        "host_scripts": str(upload),
-        "allowed_ssh_cidr_blocks": json.dumps(list(target.inbound_cidrs)),
-        "tags": json.dumps({RUN_TAG: run_id, **expiry_tags(target.time_limit)} if run_id else {}),
-        "ec2_endpoint": target.endpoint_url or "",
-        **own,
-    }
 
 
 @contextmanager
@@ -185,11 +206,12 @@ def _support_tokens(ec2: Any, ami: str, progress: Progress) -> None:
         progress(f"hosts of {ami} have both versions of the metadata service: {describe_error(error)}")
 
 
-def _image(ec2: Any, ami: str) -> Mapping[str, Any]:
+def _image(target: Target, ami: str) -> Mapping[str, Any]:
     try:
-        image = find_image(ec2, ami)
+        image = find_image(target.client("ec2"), ami)
     except AWS_ERRORS as error:
         raise DeployError(f"{ami} could not be described: {describe_error(error)}") from error
     if image is None:
-        raise DeployError(f"found no AMI {ami} in {ec2.meta.region_name}; expected one of that region (--nomad-ami)")
+        expected = f"expected one of that region (--nomad-ami){remedy_for_ami(target, ami)}"
+        raise DeployError(f"found no AMI {ami} in {target.region}; {expected}")
     return image

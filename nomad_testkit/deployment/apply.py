@@ -10,9 +10,10 @@ from typing import Any
 from nomad_testkit.deployment.interrupts import deferred
 from nomad_testkit.deployment.plan import Plan
 from nomad_testkit.deployment.retried_calls import earlier_result
+from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.events import Progress
-from nomad_testkit.examples.example import Example
+from nomad_testkit.examples.example import Example, Roles
 from nomad_testkit.modules.steps import Ref, Step, resolve
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
@@ -50,6 +51,14 @@ class Applied:
     """The SSH port of each group's hosts."""
     capacity_seconds: Mapping[str, float | None] = field(default_factory=dict)
     """Seconds until all hosts of a group must be up; None for the deployment's time-out alone."""
+    hints: Roles | None = None
+    """If the roles are still to be found: those that the outputs suggest."""
+    divisible: tuple[str, ...] = ()
+    """The groups of single instances, whose hosts may differ in their roles."""
+    others: tuple[str, ...] = ()
+    """The groups that are not part of the cluster, such as a bastion; `hosts` lacks them."""
+    state: State | None = field(default=None, repr=False)
+    """Terraform's; None for the bundled modules."""
 
 
 INTERVAL = 1.0

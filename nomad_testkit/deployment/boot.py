@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from nomad_testkit.cluster.timeline import BOOTING, CONSUL_JOINED, NOMAD_READY, PENDING, PHASES, USER_DATA, HostTimeline
@@ -69,7 +69,13 @@ class Boot:
         self._last: dict[str, str] = {}
         self._others_last = USER_DATA
         if roles is not None:
-            self._last |= dict.fromkeys(roles.consul_servers, CONSUL_JOINED)
+            self.assign(roles)
+
+    def assign(self, roles: Roles, others: Collection[str] = ()) -> None:
+        """Set the roles of the groups, and forget the hosts of `others`, which are not part of the cluster."""
+        with self._lock:
+            self._instances = {key: one for key, one in self._instances.items() if one.group not in others}
+            self._last = dict.fromkeys(roles.consul_servers, CONSUL_JOINED)
             self._last |= dict.fromkeys((*roles.nomad_servers, *roles.nomad_clients), NOMAD_READY)
             self._others_last = USER_DATA if roles.nomad_servers else CONSUL_JOINED
 

@@ -51,7 +51,8 @@ class Deletions:
             pairs = [pair for pair in permission.get("UserIdGroupPairs", ()) if pair.get("GroupId") in others]
             if pairs:
                 rule: Any = {key: permission[key] for key in ("IpProtocol", "FromPort", "ToPort") if key in permission}
-                rule["UserIdGroupPairs"] = [{"GroupId": pair["GroupId"]} for pair in pairs]
+                named = ("GroupId", "Description")  # the embedded EC2 finds a rule only with its description
+                rule["UserIdGroupPairs"] = [{k: v for k, v in pair.items() if k in named} for pair in pairs]
                 self.ec2.revoke_security_group_ingress(GroupId=group.id, IpPermissions=[rule])
 
     def _profile(self, name: str) -> None:

@@ -6,19 +6,25 @@ import contextlib
 import json
 import logging
 import re
+import shlex
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import requests
 
-from nomad_testkit.cluster.clients.session import AgentClient
+from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.discovery import group_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
+from nomad_testkit.deployment.api_evidence import save_api_failures
 from nomad_testkit.errors import HostError, WaitTimeout
 from nomad_testkit.files.private import private_folder, write_private
+from nomad_testkit.nodes.agents import AGENTS, AgentName
+from nomad_testkit.nodes.clients.session import AgentClient
+from nomad_testkit.nodes.configuration import read_files
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.targets.base import Target
@@ -33,6 +39,8 @@ LOG_BYTES = 1 << 18
 """The most that is read of a log: each megabyte takes a second to redact, and provisioning may write hundreds."""
 _THREADS = 4
 """Concurrent tasks for one host."""
+_MOST_LOGINS = 8
+"""Hosts of a connected cluster whose journals are read."""
 
 Task = tuple[str, Callable[[], str]]
 """A file's name, and the function that returns its text."""
@@ -65,19 +73,17 @@ def log_end(path: str) -> str:
 
 
 def _journal(unit: str) -> str:
-    return f"journalctl -u {unit} --no-pager -o short-iso-precise -n {_JOURNAL_LINES} | tail -c {LOG_BYTES}"
+    return (
+        f"journalctl -u {shlex.quote(unit)} --no-pager -o short-iso-precise -n {_JOURNAL_LINES} | tail -c {LOG_BYTES}"
+    )
 
 
 _COMMANDS: Mapping[str, str] = {
-    journal_file("consul"): _journal("consul"),
-    journal_file("nomad"): _journal("nomad"),
     "user-data.log": log_end(USER_DATA_LOG),
     "cloud-init-output.log": log_end(CLOUD_INIT_LOG),
     "cloud-init.log": f"tail -n {_JOURNAL_LINES} /var/log/cloud-init.log | tail -c {LOG_BYTES}",
-    "units.txt": "systemctl --no-pager --failed; systemctl --no-pager status consul nomad cloud-final",
-    "consul-config.json": "tail -n +1 /opt/consul/config/*",
-    "nomad-config.txt": "tail -n +1 /opt/nomad/config/*",
 }
+_CONFIG_FILES: Mapping[AgentName, str] = {"consul": "consul-config.json", "nomad": "nomad-config.txt"}
 _CONSUL_PATHS: Mapping[str, str] = {
     "members": "/v1/agent/members",
     "peers": "/v1/status/peers",
@@ -108,16 +114,19 @@ def collect(
     journal: Journal | None = None,
     deadline: Deadline | None = None,
     reachable: bool = True,
+    tasks_of: Callable[[Host, Deadline], Sequence[Task]] | None = None,
 ) -> Path:
     """Collect the evidence of a failure into `folder`, in parallel, by default within BOUND_SECONDS; never raise.
 
     A part that cannot be collected leaves a line in ``incomplete.txt``. If the hosts are not `reachable`, because they
-    are being destroyed, only their consoles are read.
+    are being destroyed, only their consoles are read. `tasks_of` returns what to collect of a host, in place of
+    everything.
     """
     deadline = deadline or Deadline.after(BOUND_SECONDS)
     try:
         private_folder(folder)
         folder.chmod(0o700)
+        save_api_failures(target, folder)
         instances = sorted((host.instance.group, host.instance.instance_id) for host in hosts)
         # Those of an interrupted deployment have no names yet.
         names = group_names([(instance_id, group) for group, instance_id in instances])
@@ -126,8 +135,9 @@ def collect(
         if journal is not None and journal.path.is_file():
             own.append(("journal.jsonl", lambda: journal.path.read_text(errors="replace")))
         lost = _lost(target, deadline) if target is not None else None
+        of_host = tasks_of or partial(_of_host, target=target, reachable=reachable)
         queues = [
-            _of_host(host, entry["folder"], target, reachable, deadline)
+            [(f"{entry['folder']}/{name}", task) for name, task in of_host(host, deadline)]
             for host, entry in zip(hosts, entries, strict=True)
             if lost is None
         ]
@@ -139,6 +149,35 @@ def collect(
     return folder
 
 
+def collect_connected(cluster: Cluster, folder: Path, failure: str) -> Path:
+    """Collect evidence from a cluster that others use, as `collect` does, without burdening it.
+
+    Its state is fetched once. SSH is used only on a few hosts with Nomad: those that the `failure` names, then servers.
+    """
+    own = [host for host in cluster.own_hosts if host.has_ssh]
+    words = set(re.findall(r"[\w.-]*\w", failure))
+    named = [host for host in own if words & {host.name, host.private_ip}]
+    logins = list(dict.fromkeys([*named, *(host for host in cluster.nomad_servers if host in own)]))[:_MOST_LOGINS]
+    states = {
+        "nomad": (cluster.nomad_servers[:1], _NOMAD_PATHS),
+        "consul": (cluster.consul_servers[:1], _CONSUL_PATHS),
+    }
+
+    def tasks_of(host: Host, deadline: Deadline) -> list[Task]:
+        tasks: list[Task] = [
+            (f"{agent}-api.json", partial(_dump_cluster, cluster, agent, paths, deadline))
+            for agent, (first, paths) in states.items()
+            if host in first
+        ]
+        return tasks + (_of_units(host, cluster.agents, deadline) if host in logins else [])
+
+    return collect(cluster.hosts, folder, tasks_of=tasks_of)
+
+
+def _dump_cluster(cluster: Cluster, agent: str, paths: Mapping[str, str], deadline: Deadline) -> str:
+    return _dump(getattr(cluster, agent), paths, deadline)
+
+
 def _host_entry(host: Host, name: str) -> dict[str, str]:
     instance = host.instance
     return {
@@ -147,7 +186,8 @@ def _host_entry(host: Host, name: str) -> dict[str, str]:
         "private_ip": instance.private_ip,
         "address": host.address,
         "name": name,
-        "folder": f"{name}-{instance.instance_id}",
+        # The nodes of a connected cluster may have any name.
+        "folder": f"{name}-{instance.instance_id}".replace("/", "_"),
     }
 
 
@@ -165,17 +205,37 @@ def _lost(target: Target, deadline: Deadline) -> str | None:
     return answer[0] if answer else None
 
 
-def _of_host(host: Host, folder: str, target: Target | None, reachable: bool, deadline: Deadline) -> list[Task]:
+def _of_host(host: Host, deadline: Deadline, *, target: Target | None, reachable: bool) -> list[Task]:
     tasks: list[Task] = []
     if target is not None:
-        tasks.append((f"{folder}/console.log", lambda: target.console(host.instance)))
+        tasks.append(("console.log", lambda: target.console(host.instance)))
     if reachable:
         # The agents' state first: it changes while the rest is read.
-        tasks.append((f"{folder}/nomad-api.json", lambda: _dump(host.nomad, _NOMAD_PATHS, deadline)))
-        tasks.append((f"{folder}/consul-api.json", lambda: _dump(host.consul, _CONSUL_PATHS, deadline)))
-        for name, command in _COMMANDS.items():
-            tasks.append((f"{folder}/{name}", lambda command=command: _output(host, command, deadline)))  # type: ignore[misc]
+        tasks.append(("nomad-api.json", lambda: _dump(host.nomad, _NOMAD_PATHS, deadline)))
+        tasks.append(("consul-api.json", lambda: _dump(host.consul, _CONSUL_PATHS, deadline)))
+        tasks += _of_units(host, AGENTS, deadline)
+        tasks += [(name, partial(_output, host, command, deadline)) for name, command in _COMMANDS.items()]
+        tasks += [(name, partial(_configuration, host, agent, deadline)) for agent, name in _CONFIG_FILES.items()]
+        tasks.append(("agents.json", lambda: json.dumps([one.describe() for one in host.agents.values()], indent=1)))
     return tasks
+
+
+def _of_units(host: Host, agents: Sequence[AgentName], deadline: Deadline) -> list[Task]:
+    def journal(agent: AgentName) -> str:
+        return _output(host, _journal(*host.units(agent)), deadline)
+
+    def status() -> str:
+        units = shlex.join([*host.units(*agents), "cloud-final"])
+        return _output(host, f"systemctl --no-pager --failed; systemctl --no-pager status {units}", deadline)
+
+    return [*((journal_file(agent), partial(journal, agent)) for agent in agents), ("units.txt", status)]
+
+
+def _configuration(host: Host, name: AgentName, deadline: Deadline) -> str:
+    agent = host.known_agents.get(name)
+    agent = agent if agent and agent.config_paths else host.survey(timeout=deadline.remaining()).get(name)
+    files = read_files(host.ssh, agent.config_paths if agent else (), timeout=deadline.remaining())
+    return "\n".join(f"==> {path} <==\n{text}" for path, text in files.items()) or "(no process or unit names any)\n"
 
 
 def _output(host: Host, command: str, deadline: Deadline) -> str:

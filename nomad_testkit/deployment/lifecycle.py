@@ -13,20 +13,23 @@ from functools import partial
 from nomad_testkit import targets
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.secrets import RunSecrets
+from nomad_testkit.cluster.secrets import LOGIN, RunSecrets
 from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.deployment import evidence
+from nomad_testkit.deployment.api_evidence import note_api_failures
 from nomad_testkit.deployment.apply import Context
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.delivery import deliver
 from nomad_testkit.deployment.evidence import evidence_note
 from nomad_testkit.deployment.interrupts import deferred, termination_raises, time_limit
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events
-from nomad_testkit.deployment.prepare import prepare
 from nomad_testkit.deployment.progress import show_boot
+from nomad_testkit.deployment.provisioners import provisioner_for, provisioner_of, seconds_for
 from nomad_testkit.deployment.readiness import Readiness
-from nomad_testkit.deployment.sweep import sweep
-from nomad_testkit.deployment.terraform.deploy import applied_elsewhere, destroy_terraform, made_by_terraform, save_log
+from nomad_testkit.deployment.terraform.credentials import await_credentials
+from nomad_testkit.deployment.terraform.deploy import applied_elsewhere, made_by_terraform, save_log
+from nomad_testkit.deployment.terraform.login import with_login
+from nomad_testkit.deployment.terraform.roles import await_roles
 from nomad_testkit.ec2.cut_off import living_warden
 from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, TestkitError, UsageError
 from nomad_testkit.events import ClusterEvent, Progress, emit
@@ -59,7 +62,7 @@ def deployed(
     >>> with deployed(settings, example, target=target, progress=print) as cluster:  # doctest: +SKIP
     ...     cluster.require(RaftPeers(3))
     """
-    deadline = Deadline.after(settings.timeout)
+    deadline = Deadline.after(seconds_for(example, settings))
     hosts: list[Host] = []
     with new_run(settings, hosts, target=target, progress=progress, name=name) as run:
         boot = Boot(f"{example.name} as {run.run_id}", deadline, say=progress, roles=example.roles)
@@ -99,6 +102,7 @@ def new_run(
             if isinstance(error, Exception) and (hosts or not isinstance(error, UsageError | PreflightError)):
                 evidence.collect(hosts, folder, target=target, journal=run.journal)
                 save_log(run.folder, folder)
+                note_api_failures(error, folder)
                 error.add_note(evidence_note(run.run_id, folder))
             raise
         finally:
@@ -110,6 +114,7 @@ def new_run(
                     _finish(run, first, target=target, keep=keep, progress=progress)
                 except Exception as error:
                     evidence.collect(hosts, folder, target=target, journal=run.journal, reachable=False)
+                    note_api_failures(error, folder)
                     error.add_note(evidence_note(run.run_id, folder))
                     raise
                 finally:
@@ -119,16 +124,13 @@ def new_run(
 def destroy(run: Run, *, target: Target, progress: Progress) -> list[str]:
     """Destroy everything that a run created, prove it, forget the run, and return what was destroyed.
 
-    Terraform destroys its own resources first; the sweep destroys the rest by the run's tag. Raise TeardownError, and
-    keep the run's folder, if something is left. Raise Ec2Error, and forget the run, if the target itself has ended and
-    taken everything with it.
+    Raise TeardownError, and keep the run's folder, if something is left. Raise Ec2Error, and forget the run, if the
+    target itself has ended and taken everything with it.
     """
     if reason := target.lost():
         forget_lost(run)
         raise Ec2Error(f"the resources of {run.run_id} ended before they were destroyed: {reason}")
-    gone = destroy_terraform(run, target=target, progress=progress)
-    deadline = Deadline.after(target.teardown_seconds)
-    gone += sweep(target.client, run.run_id, run.journal, deadline=deadline, progress=progress)
+    gone = provisioner_of(run, target).destroy(progress)
     run.forget()
     return gone
 
@@ -190,21 +192,24 @@ def _deploy(
         example = example.replace(ssh_user=user)
     tags = expiry_tags(target.time_limit)
     key_path = (example.ssh_private_key_file or run.key_path).absolute()
-    apply = prepare(example, Context(run, write_key_pair(run.key_path), target, tags, settings, progress))
+    provisioner = provisioner_for(example, run, target)
+    context = Context(run, write_key_pair(run.key_path), target, tags, settings, progress)
+    create = provisioner.prepare(example, context)
     secrets = None
     if example.security.wanted:
         secrets = RunSecrets.create(run.secrets_path, example.security, region=target.region)
     deliver_to = partial(deliver, secrets, example.roles, boot.deadline) if secrets else None
-    with show_boot(progress, boot), Readiness(target, run.run_id, boot, example.roles, deliver_to) as readiness:
-        applied = apply(boot.deadline, partial(boot.waits, "its resources"))
+    with show_boot(progress, boot), Readiness(provisioner, boot, example.roles, deliver_to) as readiness:
+        applied = create(boot.deadline, partial(boot.waits, "its resources"))
         example = applied.example
+        secrets = with_login(secrets, applied, context)
         boot.ended("resources created; hosts are booting")
 
         def make(instance: Instance) -> Host:
             host = Host(
                 instance,
                 address=target.address(instance),
-                ssh_user=example.ssh_user,
+                ssh_user=login_user(example, settings, target, instance.image_id),
                 key_path=key_path,
                 ssh_port=applied.ssh_ports.get(instance.group, 22),
                 secrets=secrets,
@@ -212,12 +217,17 @@ def _deploy(
             hosts.append(host)
             return host
 
+        if applied.hints is None:
+            booted = readiness.await_hosts(applied.hosts, make, applied.capacity_seconds)
+        else:
+            applied, booted = await_roles(applied, make, readiness, context)
+            example = applied.example
         cluster = Cluster(
             run_id=run.run_id,
             target=target,
-            hosts=readiness.await_hosts(applied.hosts, make, applied.capacity_seconds),
+            hosts=booted,
             roles=example.roles,
-            ssh_user=example.ssh_user,
+            ssh_user=booted[0].ssh.user if booted else user,
             key_path=key_path,
             example=example,
             secrets=secrets,
@@ -226,9 +236,11 @@ def _deploy(
             timeline=boot.timeline(),
             expires=tags.get(EXPIRES_TAG),
             sizes=applied.hosts,
+            other_groups=applied.others,
             save=lambda changed: run.amend(changed.describe()),
         )
         run.note({**cluster.describe(), "example": example.describe(), "deploying": True})
+        await_credentials(cluster, applied, readiness, context)
         readiness.await_agents(cluster)
     cluster = replace(cluster, timeline=boot.timeline())
     run.note({**cluster.describe(), "example": example.describe()})
@@ -264,12 +276,15 @@ def how_to_reach(run: Run, *, region: str = "us-east-1") -> str:
     description = run.description()
     hosts = description.get("hosts", [])
     lines = [f"# {run.run_id} is left up", *shell_environment(description, region=region).lines()]
-    if hosts:
+    if (run.secrets_path / LOGIN).exists():
+        lines += [f"python -m nomad_testkit ssh --name {run.run_id} {h['instance_id']}  # {h['group']}" for h in hosts]
+    elif hosts:
         options = "-o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
-        login = f"ssh {options} -i {description['key_path']} {description['ssh_user']}"
+        login = f"ssh {options} -i {description['key_path']}"
         for host in hosts:
             port = "" if host["ssh_port"] == 22 else f" -p {host['ssh_port']}"
-            lines.append(f"{login}@{host['address']}{port}  # {host['instance_id']} in {host['group']}")
+            user = description.get("ssh_users", {}).get(host.get("image_id"), description["ssh_user"])
+            lines.append(f"{login} {user}@{host['address']}{port}  # {host['instance_id']} in {host['group']}")
     lines.append(f"python -m nomad_testkit down {run.run_id}")
     if expires := description.get("expires"):
         lines.append(f"# from {expires} on, `python -m nomad_testkit sweep --expired` destroys it too, on any machine")

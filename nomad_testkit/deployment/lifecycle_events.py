@@ -36,7 +36,7 @@ def ready_events(cluster: Cluster) -> Iterator[None]:
         "timings": dict(cluster.timings),
         "timeline": [asdict(host) for host in cluster.timeline],
         "images": sorted({host.instance.image_id for host in cluster.hosts}),
-        "security": cluster.secrets is not None,
+        "security": cluster.secrets is not None and cluster.secrets.protect_agents,
     }
     emit(ClusterEvent(cluster.run_id, "ready", facts))
     with _states(cluster):

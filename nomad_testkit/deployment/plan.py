@@ -9,6 +9,7 @@ from typing import Any
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement, cluster_outputs, cluster_steps, launch_options
 from nomad_testkit.modules.cluster_variables import ClusterModule
+from nomad_testkit.modules.extra_modules import NomadJobRules
 from nomad_testkit.modules.network import Network, address_blocks
 from nomad_testkit.modules.security_group_rules import Port, inbound_rules
 from nomad_testkit.modules.steps import (
@@ -79,12 +80,16 @@ def plan(
     outputs: dict[str, Any] = {"aws_region": region}
     discovery_tags: list[DiscoveryTag] = []
     launches: list[LaunchRequest] = []
-    for group in groups:
+    for number, group in enumerate(groups):
         placement = replace(placements[group.name], run_id=run_id, group=group.name, key_name=key_name, tags=tags or {})
+        placement = replace(placement, earlier={other.name: tuple(other.rules.values()) for other in groups[:number]})
         own = [*cluster_steps(group.module, placement, rules=tuple(group.rules.values()), policies=group.policies)]
         steps += own
         launches.append(_launch_request(group.name, group.module, placement, launch_options(own)))
         outputs |= _named(group.name, cluster_outputs(group.module, placement))
+        for rules in group.rules.values():
+            if isinstance(rules, NomadJobRules):
+                outputs[f"job_ports_{group.name}"] = f"{rules.min_dynamic_port}-{rules.max_dynamic_port}"
         for role, names in (("consul", example.roles.consul_servers), ("nomad", example.roles.nomad_servers)):
             if group.name in names:
                 tag = DiscoveryTag(group.module.cluster_tag_key, group.module.cluster_tag_value)

@@ -4,26 +4,27 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, TypeVar
 
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, ConsulAgents, Leader, NodesReady, NotSplit, RaftPeers
 from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import all_of, servers_of
-from nomad_testkit.cluster.agents import AgentName
 from nomad_testkit.cluster.check import Verdict, explained
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.discovery import group_names, instances, with_names
+from nomad_testkit.cluster.discovery import group_names, with_names
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import HostWatch
-from nomad_testkit.cluster.state import joined_consul, ready_in_nomad
+from nomad_testkit.cluster.host_watch import HostWatch, is_configured
+from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.launch_failures import LaunchFailures
+from nomad_testkit.deployment.provisioners import Provisioner
 from nomad_testkit.deployment.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.base import Target
 from nomad_testkit.wait import Broken, Ok, Pending, wait_until
@@ -40,6 +41,8 @@ _OTHERS_INTERVAL = 1.0
 """Seconds between the other checks of a phase while its first one waits."""
 _AGENTS_INTERVAL = 1.0
 """Seconds between looks at the agents, and the resolution of their phases in the timeline."""
+_DISCOVERY_SECONDS = 30.0
+"""Seconds for the inventory of all hosts; a host that takes longer is looked at when its agents are first needed."""
 
 
 class Readiness:
@@ -49,8 +52,9 @@ class Readiness:
     """
 
     def __init__(
-        self, target: Target, run_id: str, boot: Boot, roles: Roles, prepare: Callable[[Host], None] | None = None
+        self, provisioner: Provisioner, boot: Boot, roles: Roles, prepare: Callable[[Host], None] | None = None
     ) -> None:
+        target, run_id, self._machines = provisioner.target, provisioner.run.run_id, provisioner.machines
         self.target, self.run_id, self.boot, self.deadline = target, run_id, boot, boot.deadline
         self.watch = HostWatch(boot.deadline, prepare, lambda host: target.console(host.instance))
         self.roles = roles
@@ -61,6 +65,7 @@ class Readiness:
         self._hosts: list[Host] = []
         self._up: list[Host] = []
         self._over = threading.Event()
+        self._others: Collection[str] = ()
 
     def __enter__(self) -> Readiness:
         threading.Thread(target=self._watch_agents, name="watch agents", daemon=True).start()
@@ -69,6 +74,13 @@ class Readiness:
     def __exit__(self, *_: object) -> None:
         self.watch.stop()
         self._over.set()
+
+    def assign(self, roles: Roles, others: Collection[str]) -> None:
+        """Set the roles of the groups; those in `others` are not part of the cluster, and are no longer looked at."""
+        self.roles, self._others = roles, others
+        self._hosts = [host for host in self._hosts if host.instance.group not in others]
+        self._found = [instance for instance in self._found if instance.group not in others]
+        self.boot.assign(roles, others)
 
     def await_hosts(
         self,
@@ -109,7 +121,7 @@ class Readiness:
             launched = Counter(instance.group for instance in found)
             return Pending(seen + self.launches.why([group for group in expected if launched[group] < expected[group]]))
 
-        return self._phase(HOSTS_UP, probe)
+        return self.phase(HOSTS_UP, probe)
 
     def await_agents(self, cluster: Cluster) -> None:
         """Wait until all servers agree on a leader of each agent, and every client is ready.
@@ -125,25 +137,34 @@ class Readiness:
         clients = NodesReady(len(cluster.nomad_clients)) if "nomad" in cluster.agents else ConsulAgents()
         self._await(CLIENTS_READY, cluster, clients, Leader(), *peers)
         self.boot.all_ready()
+        # The run stores the agents, so that one that stops stays known.
+        ask_within(_DISCOVERY_SECONDS, {host.instance_id: host.discover for host in cluster.hosts})
 
     def _await(self, phase: str, cluster: Cluster, first: Check[Any], *others: Check[Any]) -> None:
         """Wait for all checks; while the first one waits, make the others only once a second and at the deadline."""
-        looked = self.deadline.clock()
+        looked, configured = self.deadline.clock(), False
 
         def probe() -> Verdict:
-            nonlocal looked
+            nonlocal looked, configured
             verdict, moment = first.verdict(cluster), self.deadline.clock()
             soon = moment - looked < _OTHERS_INTERVAL and not self.deadline.passed
             if isinstance(verdict, Pending) and soon:
                 return verdict
             looked = moment
-            return all_of([verdict, *(check.verdict(cluster) for check in others)])
+            combined = all_of([verdict, *(check.verdict(cluster) for check in others)])
+            if isinstance(combined, Broken) and not configured:
+                # An agent that is enabled in the image answers before the user data has restarted it with its role.
+                configured = all(map(is_configured, cluster.hosts))
+                return Pending(combined.reason)
+            return combined
 
-        self._phase(phase, probe, lambda: diagnosis(cluster) + explained(cluster))
+        self.phase(phase, probe, lambda: diagnosis(cluster) + explained(cluster))
 
-    def _phase(
+    def phase(
         self, name: str, probe: Callable[[], Ok[T] | Pending | Broken], explain: Callable[[], str] = lambda: ""
     ) -> T:
+        """Wait for a probe while no host fails. Raise BrokenError or WaitTimeout, with the logs of the stuck hosts."""
+
         def guarded() -> Ok[T] | Pending | Broken:
             if reason := self.watch.broken:
                 return Broken(reason)
@@ -201,7 +222,7 @@ class Readiness:
         moment = self.deadline.clock()
         if moment - self._looked >= interval:
             self._looked = moment
-            self._found = instances(self.target.client, self.run_id, terminated=True)
+            self._found = [instance for instance in self._machines() if instance.group not in self._others]
             self.boot.see(self._found)
         ended = [instance for instance in self._found if instance.state not in _ALIVE]
         if not ended:

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Sequence
 
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, UNITS, USER_DATA_LOG
+from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.redaction import redact
@@ -40,17 +40,23 @@ _OWN = re.compile(r"\bi-[0-9a-f]{8,}\b|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{1
 """Text that differs between hosts, and between two times on one host."""
 
 
-def _script() -> str:
+def _script(host: Host) -> str:
     log = (
         f"for f in {USER_DATA_LOG} {CLOUD_INIT_LOG}; do test -s $f && "
         f'{{ echo "{_PART}$f ends:"; tail -n {LOG_LINES} $f; break; }}; done'
     )
+    # Of a unit that the user data could not start, systemctl prints only the name.
+    units = (
+        f"for unit in $(sed -En 's/^Job for ([^ ]+) failed.*/\\1/p' {USER_DATA_LOG} {CLOUD_INIT_LOG} | sort -u); do "
+        f'echo "{_PART}$unit did not start:"; said=$(journalctl "_SYSTEMD_UNIT=$unit" --no-pager -o cat -n 200); '
+        """printf '%s\\n' "$said" | grep -iE 'error|fail|fatal|panic' || printf '%s\\n' "$said"; done"""
+    )
     agents = "; ".join(
         f"echo '{_PART}{unit} warns:'; "
         f"journalctl -u {unit} --no-pager -o cat -n 2000 | grep -E {shlex.quote(_LOUD)} | tail -n 300"
-        for unit in UNITS
+        for unit in map(shlex.quote, agent_units(host).values())
     )
-    return f"{log}; {agents}"
+    return f"{log}; {units}; {agents}"
 
 
 def stuck_hosts(hosts: Sequence[tuple[str, Host]], target: Target) -> str:
@@ -86,7 +92,7 @@ def _lines(host: Host, target: Target) -> list[str]:
     try:
         if host.ssh.refused:
             return [f"SSH: {host.ssh.refused}", *_console(host, target)]
-        output = host.run(_script(), sudo=True, check=False, timeout=BOUND_SECONDS / 2).stdout
+        output = host.run(_script(host), sudo=True, check=False, timeout=BOUND_SECONDS / 2).stdout
     except TestkitError as error:
         return [f"SSH: {_cut(str(error))}", *_console(host, target)]
     lines = forbidden(output)

@@ -14,6 +14,7 @@ from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.tables import example_error
 from nomad_testkit.modules.auto_scaling_group import Placement
 from nomad_testkit.modules.network import Network
+from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.base import Target, find_image, find_zones, one_subnet_per_zone, subnet_of
 
@@ -76,7 +77,9 @@ class _Survey:
         image_id = self.chosen_image if own in ("", self.example.ami_id) else own
         image = self.find_image(image_id)
         if image is None:
-            raise self.absent(group, "ami_id", image_id, "an AMI of this region")
+            raise self.absent(
+                group, "ami_id", image_id, f"an AMI of this region{remedy_for_ami(self.target, image_id)}"
+            )
         if image.get("State", "available") != "available":
             found = f"{image_id!r}, which is {image['State']}"
             raise self.refused(group, "ami_id", found, "an AMI that is available")

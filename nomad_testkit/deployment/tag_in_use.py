@@ -44,7 +44,8 @@ def terraform_tags(example: TerraformExample) -> list[DiscoveryTag]:
     arguments = discovery_arguments(example.folder)
     pairs += [(_value_of(key, variables), _value_of(value, variables)) for key, value in arguments]
     # A run sets its own value of this variable unless the user has.
-    own = not example.given.get("cluster_tag_value") and variables.get("cluster_tag_value")
+    chosen = example.given.get("cluster_tag_value") or "cluster_tag_value" in example.assigned
+    own = not chosen and variables.get("cluster_tag_value")
     return [DiscoveryTag(key, value) for key, value in dict.fromkeys(pairs) if key and value and value != own]
 
 

@@ -24,8 +24,10 @@ DESCRIPTION = "cloud.json"
 LOG = "cloud.log"
 FIRST_OPERATIONS = ("lease", "keep", "shutdown", "stats", "save_image")
 """What connections can ask of a cloud that release 0.1 started."""
-OPERATIONS = (*FIRST_OPERATIONS, "certificate", "given_images", "interrupt_spot", "machine_side")
-"""What they can ask of any other; a later release lists its own in the cloud's description."""
+SECOND_OPERATIONS = (*FIRST_OPERATIONS, "certificate", "given_images", "interrupt_spot", "machine_side")
+"""What they can ask of any other whose description lists no operations."""
+OPERATIONS = (*SECOND_OPERATIONS, "add_images", "export_image", "export_snapshot", "lowest_layer", "remove_image")
+"""What they can ask of a cloud of this release, which lists them in its description."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +54,8 @@ class CloudConfig:
     """The folders that hosts find as web sites, by the sites' names."""
     unlimited: bool = False
     """Whether hosts may use the whole machine, whatever their instance types."""
+    image_store: str = ""
+    """The folder of stored images whose changes the cloud gets while it runs; empty for none."""
 
     def to_json(self) -> str:
         """Serialize the settings, secret key included: send them only through a pipe to the cloud's own process."""
@@ -61,9 +65,7 @@ class CloudConfig:
     def from_json(cls, text: str) -> CloudConfig:
         """Parse the output of `to_json`."""
         raw = json.loads(text)
-        raw["images"] = tuple(
-            LocalImage(**{**image, "layers": tuple(map(Path, image["layers"]))}) for image in raw["images"]
-        )
+        raw["images"] = tuple(map(LocalImage.from_fields, raw["images"]))
         raw["credentials"] = AccessKey(**raw["credentials"])
         return cls(**raw)
 
@@ -86,7 +88,7 @@ class Connection:
     def ask(self, operation: str, **arguments: object) -> Mapping[str, Any]:
         """Send one request and return the answer. Raises Ec2Error with the cloud's own error message."""
         try:
-            self._socket.sendall((json.dumps({"op": operation, **arguments}) + "\n").encode())
+            self._socket.sendall((json.dumps({"op": operation, **arguments}, default=str) + "\n").encode())
             line = self._lines.readline()
         except TimeoutError as error:
             raise Ec2Error(

@@ -12,14 +12,15 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from nomad_testkit.ec2.access_key import AccessKey
+from nomad_testkit.ec2.api_failures import failures_in
 from nomad_testkit.ec2.aws_proxy import aws_proxy
-from nomad_testkit.ec2.control import DESCRIPTION, FIRST_OPERATIONS, LOG, OPERATIONS, CloudConfig, Connection
+from nomad_testkit.ec2.control import DESCRIPTION, FIRST_OPERATIONS, LOG, SECOND_OPERATIONS, CloudConfig, Connection
 from nomad_testkit.ec2.cut_off import ends
 from nomad_testkit.ec2.indices import claimed, lock_indices
 from nomad_testkit.ec2.machines.isolation import Isolation, missing_isolation
@@ -81,7 +82,7 @@ class EmbeddedEc2:
             self.credentials = AccessKey.of_cloud(state_dir, facts.get("access_key_id"))
         except (OSError, ValueError, KeyError) as error:
             raise Ec2Error(f"no embedded cloud is at {state_dir}: {error}") from error
-        self._operations = facts.get("operations", FIRST_OPERATIONS if "access_key_id" not in facts else OPERATIONS)
+        self._operations = facts.get("operations", SECOND_OPERATIONS if "access_key_id" in facts else FIRST_OPERATIONS)
         self._clients: dict[str, Any] = {}
         self._making = threading.Lock()
         self._lease = Connection(state_dir, timeout=START_TIMEOUT)
@@ -103,6 +104,7 @@ class EmbeddedEc2:
         egress: bool = False,
         sites: Mapping[str, Path] | None = None,
         unlimited: bool = False,
+        image_store: str = "",
     ) -> EmbeddedEc2:
         """Start a cloud with these images, and hold a lease on it.
 
@@ -111,6 +113,7 @@ class EmbeddedEc2:
         With `egress` they reach all that this machine reaches, but not the machine itself.
         Each of `sites`, such as ``releases.example.com``, is a folder that they find under this name.
         With `unlimited` instance types do not limit them.
+        `image_store` is the name by which `image_updates` finds the cloud.
         `isolation` defaults to the strongest that this machine supports. Raises Ec2Error with the end of the cloud's
         log if it does not start.
         """
@@ -126,6 +129,7 @@ class EmbeddedEc2:
             egress=egress,
             sites={name: str(folder) for name, folder in (sites or {}).items()},
             unlimited=unlimited,
+            image_store=image_store,
         )
         with _life_sign() as life:
             done = subprocess.run(
@@ -193,6 +197,10 @@ class EmbeddedEc2:
         """Return the cloud's own log."""
         return (self.state_dir / LOG).read_text(errors="replace")
 
+    def api_failures(self) -> list[str]:
+        """List the API's server errors, dropped connections and retried requests, oldest first."""
+        return failures_in(self.log())
+
     def keep(self) -> None:
         """Keep the cloud running without any lease, until `shutdown`."""
         self._ask("keep")
@@ -215,7 +223,7 @@ class EmbeddedEc2:
             yield variables
 
     def given_images(self) -> list[str]:
-        """Return the ids of the images that the cloud started with."""
+        """Return the ids of the images that came from this machine's disk."""
         if "given_images" in self._operations:
             return list(self._ask("given_images")["ids"])
         api = self.client("ec2")  # all others are of snapshots that CreateImage made
@@ -236,6 +244,26 @@ class EmbeddedEc2:
     def save_image(self, image_id: str, folder: Path) -> None:
         """Copy the top layer of an image to `folder`, which must not exist yet. Raises Ec2Error."""
         self._ask_apart("save_image", image_id=image_id, folder=str(folder))
+
+    def add_image(self, image: LocalImage) -> None:
+        """Add an image of this machine's disk, unless the cloud has it. Raises Ec2Error."""
+        self._ask_apart("add_images", images=[asdict(image)])
+
+    def remove_image(self, image: LocalImage) -> None:
+        """Remove an image of this machine's disk; its instances run on. Raises Ec2Error."""
+        self._ask_apart("remove_image", image_id=image.image_id, layer=image.layers[0])
+
+    def export_image(self, image_id: str, folder: Path) -> None:
+        """Copy the whole root volume of an image to `folder`, which must not exist yet. Raises Ec2Error."""
+        self._ask_apart("export_image", image_id=image_id, folder=str(folder))
+
+    def export_snapshot(self, snapshot_id: str, folder: Path) -> None:
+        """Copy the snapshot of a data volume to a new `folder`, unless it is empty. Raises Ec2Error."""
+        self._ask_apart("export_snapshot", snapshot_id=snapshot_id, folder=str(folder))
+
+    def lowest_layer(self, image_id: str) -> Path:
+        """Return the folder of the first image in the line from which an image descends. Raises Ec2Error."""
+        return Path(self._ask_apart("lowest_layer", image_id=image_id)["layer"])
 
     def _ask(self, operation: str, **arguments: object) -> Mapping[str, Any]:
         """Send a request on the connection that holds the lease."""

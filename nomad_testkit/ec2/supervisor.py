@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.ec2.api_failures import LOG_FORMAT
 from nomad_testkit.ec2.control import CloudConfig
 from nomad_testkit.ec2.cpu import cpu_by_owner
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
@@ -53,7 +54,7 @@ def main() -> None:
         child = os.fork()
         if child:
             _reap_until(child)
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s: %(message)s")
+    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
     logging.getLogger("werkzeug").setLevel(logging.WARNING)
     config = CloudConfig.from_json(sys.stdin.read())
     control = socket.socket(fileno=int(sys.argv[1]))
@@ -154,6 +155,7 @@ class Supervisor:
             images=config.images,
             credentials=config.credentials,
             egress=config.egress,
+            balancer_folder=_RUN / "balancers",
         )
         api.serve(API_ADDRESS, ca=ca, sites=config.sites)
         MetadataService(api.instance).serve(METADATA_ADDRESS)
@@ -163,13 +165,20 @@ class Supervisor:
             if view := api.instance(address):
                 machines.explain(view.instance_id, f"{name} does not resolve: {NO_EGRESS}")
 
-        resolver = Resolver(config.region, api.instance, upstream, config.sites, unresolved=explain)
+        resolver = Resolver(
+            config.region, api.instance, upstream, config.sites, unresolved=explain, records=api.records
+        )
         resolver.serve(RESOLVER_ADDRESSES)
         self._operations["certificate"] = lambda: {"pem": ca.cert_pem}
-        self._operations["given_images"] = lambda: {"ids": [image.image_id for image in config.images]}
+        self._operations["given_images"] = lambda: {"ids": list(api.given_images)}
         self._operations["interrupt_spot"] = api.interrupt_spot
         self._operations["machine_side"] = lambda private_ip: {"address": api.machine_side(private_ip)}
         self._operations["save_image"] = lambda image_id, folder: images.save(image_id, Path(folder))
+        self._operations["export_image"] = lambda image_id, folder: images.export(image_id, Path(folder))
+        self._operations["export_snapshot"] = machines.export_snapshot
+        self._operations["lowest_layer"] = lambda image_id: {"layer": str(images.layers(image_id)[-1])}
+        self._operations["add_images"] = api.add_images
+        self._operations["remove_image"] = api.remove_image
 
     def _accept(self, control: socket.socket) -> None:
         while True:

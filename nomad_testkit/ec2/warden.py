@@ -177,6 +177,7 @@ class Warden:
             "endpoint_url": self._addresses.endpoint_url,
             "access_key_id": self._config.credentials.access_key_id,
             "operations": OPERATIONS,
+            "image_store": self._config.image_store,
         }
         self._config.credentials.write(self._state_dir / SECRET_KEY)
         replace_private(self._state_dir / DESCRIPTION, json.dumps(numbered(facts)))

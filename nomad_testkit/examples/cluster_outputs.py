@@ -1,4 +1,4 @@
-"""The outputs by which a run finds the hosts of a Terraform configuration; their names are upstream's."""
+"""The outputs that name groups of a Terraform configuration, and suggest their roles; their names are upstream's."""
 
 from __future__ import annotations
 
@@ -38,12 +38,6 @@ def find_groups(outputs: Iterable[str]) -> dict[str, GroupOutputs]:
     names = frozenset(outputs)
     by_role = {role: _group(groups, names) for role, (groups, _) in ROLES.items()}
     return {role: group for role, group in by_role.items() if group is not None}
-
-
-def expected(role: str) -> str:
-    """Describe the outputs that a role needs."""
-    groups, words = ROLES[role]
-    return f"{' or '.join(f'asg_name_{group}' for group in groups)}, the name of the auto scaling group of {words}"
 
 
 def size_variables(group: str) -> tuple[str, ...]:

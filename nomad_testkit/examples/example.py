@@ -34,7 +34,7 @@ MODULES: Mapping[str, type[ClusterModule]] = {"consul-cluster": ConsulCluster, "
 
 _SIZES: Mapping[str, str] = {"servers": "nomad_servers", "clients": "nomad_clients"}
 """The settings for numbers of hosts, with the roles of the hosts."""
-_GROUP_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
+_GROUP_NAME = re.compile(r"[^/\0]+")
 
 # The longest run id, so that names that fit when an example is loaded fit in every run.
 _ANY_RUN = "x" * RUN_ID_LENGTH
@@ -259,8 +259,13 @@ class Example:
     ami_variable: ClassVar[str | None] = None
     """The variable that the setting `ami` sets; None if the target applies the setting itself."""
 
-    def deployed(self, outputs: Mapping[str, Any]) -> Example:
-        """Return the example as deployed: a Terraform configuration's sizes are known only from its outputs."""
+    @property
+    def knows_roles(self) -> bool:
+        """Whether `roles` is more than a guess; a Terraform configuration may show them only once it is deployed."""
+        return True
+
+    def deployed(self, outputs: Mapping[str, Any], roles: Roles | None = None) -> Example:
+        """Return the example as deployed: a Terraform configuration's sizes and roles are known only then."""
         return self
 
     def preflight(self, terraform: Path | None) -> None:
@@ -331,7 +336,9 @@ class Example:
             roles = [role.name for role in dataclasses.fields(Roles) if group.name in getattr(self.roles, role.name)]
             modules: dict[str, ClusterModule | ExtraRules] = {"inputs": group.module}
             modules |= {f"extra_modules.{name}": rules for name, rules in group.rules.items()}
-            for key, module in modules.items():
+            # Other user data may configure any port, which the inventory then finds.
+            uses_scripts = re.search(rb"run-(consul|nomad)", self._scripts.get(group.name, b""))
+            for key, module in modules.items() if uses_scripts else ():
                 if fault := fixed_port_fault(module, roles, tls=self.security.tls):
                     input_, found, expected = fault
                     raise example_error(self.file, f"groups.{group.name}.{key}.{input_}", found, expected)
@@ -355,8 +362,8 @@ class Example:
 
 def _group(file: Path, name: str, table: object) -> _GroupTable:
     key = f"groups.{name}"
-    if not _GROUP_NAME.fullmatch(name):  # hosts, resources and folders are named after it
-        expected = "a name of letters, digits, -, _ and ., beginning with a letter or digit"
+    if not _GROUP_NAME.fullmatch(name):
+        expected = "a name that is not empty and has no /: the evidence of its hosts goes into folders of that name"
         raise example_error(file, "groups", f"the name {name!r}", expected)
     group = read_table(file, key, _GroupTable, table)
     if group.module not in MODULES:
@@ -373,8 +380,8 @@ def _group(file: Path, name: str, table: object) -> _GroupTable:
 
 def _check_roles(file: Path, roles: Roles, groups: Mapping[str, object]) -> None:
     for role, names in dataclasses.asdict(roles).items():
-        if not names and (role == "consul_servers" or roles.nomad_servers or roles.nomad_clients):
-            expected = 'a list of groups such as ["servers"]; an example has both roles of Nomad, or none'
+        if not names and (role == "consul_servers") != bool(roles.nomad_servers or roles.nomad_clients):
+            expected = 'a list of groups such as ["servers"]; an example has Consul, both roles of Nomad, or all three'
             raise example_error(file, f"roles.{role}", "no groups", expected)
         for name in names:
             if name not in groups:

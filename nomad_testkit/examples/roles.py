@@ -11,7 +11,7 @@ from typing import Literal
 class Roles:
     """The names of the groups whose hosts run each kind of agent."""
 
-    consul_servers: tuple[str, ...]
+    consul_servers: tuple[str, ...] = ()
     nomad_servers: tuple[str, ...] = ()
     nomad_clients: tuple[str, ...] = ()
 
@@ -26,14 +26,14 @@ class Roles:
     def topology(self) -> str:
         """``colocated`` if the same hosts run the servers of both, ``separate`` if none does, otherwise ``mixed``.
 
-        A cluster without Nomad is ``consul``.
+        A cluster without Nomad is ``consul``, one without Consul ``nomad``.
 
         >>> Roles(("servers",), ("servers",), ("clients",)).topology
         'colocated'
         """
         consul, nomad = set(self.consul_servers), set(self.nomad_servers)
-        if not nomad:
-            return "consul"
+        if not (nomad and consul):
+            return "nomad" if nomad else "consul"
         return "colocated" if consul == nomad else "mixed" if consul & nomad else "separate"
 
 

@@ -27,6 +27,8 @@ class Security:
     """ACLs that deny whatever no token allows."""
     consul_datacenter: str = ""
     """Consul's datacenter, which its certificates name; if empty, the region, which is run-consul's default."""
+    nomad_region: str = ""
+    """Nomad's region, which its certificates name; if empty, the region of AWS, which is run-nomad's default."""
 
     @property
     def wanted(self) -> bool:
@@ -39,13 +41,13 @@ class Security:
         return tuple(name for name in ("tls", "gossip_encryption", "acl") if not getattr(self, name))
 
     def check(self, file: Path, scripts: Mapping[str, bytes]) -> None:
-        """Raise ExampleError for a datacenter that Consul refuses, and for user data that would wait for no secrets.
+        """Raise ExampleError for a name that no certificate can have, and for user data that would wait for no secrets.
 
         `scripts` are the user data by group.
         """
-        if not re.fullmatch(r"[A-Za-z0-9_-]{0,64}", self.consul_datacenter):
-            found = toml_type(self.consul_datacenter)
-            raise example_error(file, "security.consul_datacenter", found, "at most 64 letters, digits, - and _")
+        for key, name in (("consul_datacenter", self.consul_datacenter), ("nomad_region", self.nomad_region)):
+            if not re.fullmatch(r"[A-Za-z0-9_-]{0,64}", name):
+                raise example_error(file, f"security.{key}", toml_type(name), "at most 64 letters, digits, - and _")
         waiting = [group for group, data in scripts.items() if SECRETS_FOLDER.encode() in data]
         if waiting and not self.wanted:
             expected = f"a table [security], because the user data of {', '.join(waiting)} refers to {SECRETS_FOLDER}"

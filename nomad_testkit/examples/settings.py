@@ -7,7 +7,10 @@ from pathlib import Path
 
 from nomad_testkit.errors import ExampleError, SettingsError
 from nomad_testkit.examples.example import Example
+from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.settings import Settings
+
+provide_old_names(__name__)
 
 
 def chosen_example(settings: Settings, default: str) -> Example:
@@ -26,6 +29,27 @@ def chosen_example(settings: Settings, default: str) -> Example:
             raise
         raise SettingsError(f"{settings.source('example')}: {error}") from error
     return example.with_settings(settings)
+
+
+def with_region(settings: Settings) -> Settings:
+    """Put an embedded EC2 into the region that a folder of ``*.tf`` asks for, unless one is set. Never raise."""
+    if settings.target != "embedded" or settings.source("region") != "default" or not settings.example:
+        return settings
+    from nomad_testkit.examples.configuration import files
+
+    try:
+        if not (Path(settings.example).is_dir() and files(Path(settings.example))):
+            return settings
+        from nomad_testkit.examples.regions import preferred
+        from nomad_testkit.examples.terraform import TerraformExample
+
+        example = chosen_example(settings, "")
+        wish = preferred(example) if isinstance(example, TerraformExample) else None
+    except (ExampleError, SettingsError, OSError):  # loading the example reports it
+        return settings
+    if wish is None or settings.region in wish.regions:
+        return settings
+    return replace(settings, region=wish.regions[0], sources={**settings.sources, "region": wish.found})
 
 
 def with_sensitive(settings: Settings) -> Settings:

@@ -13,6 +13,7 @@ from typing import Any
 from nomad_testkit.errors import near_miss
 from nomad_testkit.examples.tables import example_error, read_table, toml_type
 from nomad_testkit.modules.user_data import is_compressed
+from nomad_testkit.old_names import warn_of_input
 
 MOST_SERVERS = 7
 """Consul's and Nomad's documentation advise 3 or 5, and at most 7: every write waits for a majority."""
@@ -157,7 +158,7 @@ def referred(value: object) -> str | None:
 def expand_input(file: Path, key: str, value: Any, values: Mapping[str, Any]) -> Any:
     """Replace ``${name}`` in an input; a string that consists of one reference becomes the variable's value itself.
 
-    ``$${name}`` becomes ``${name}``. Raise ExampleError for a name that is not declared, and for ``${var.name}``.
+    ``$${name}`` becomes ``${name}``. Raise ExampleError for a name that is not declared. ``${var.name}`` stays text.
     """
     if isinstance(value, dict):
         return {name: expand_input(file, f"{key}.{name}", item, values) for name, item in value.items()}
@@ -165,16 +166,21 @@ def expand_input(file: Path, key: str, value: Any, values: Mapping[str, Any]) ->
         return [expand_input(file, key, item, values) for item in value]
     if not isinstance(value, str):
         return value
-    for match in _TERRAFORM.finditer(value):
-        if match[0].startswith("$$"):
-            continue
-        if match[1] not in values:
-            raise example_error(file, key, f"{match[0]}, which is not declared", near_miss(match[1], values))
-        if not _REFERENCE.fullmatch(match[0]):
-            raise example_error(file, key, f"{match[0]}, which stays text", f"${{{match[1]}}}, or ${match[0]} for text")
-    if name := referred(value):
-        return values[name]
-    return _TERRAFORM.sub(lambda match: _expanded(match, values), value)
+
+    def filled(match: re.Match[str]) -> str:
+        text, name = match[0], match[1]
+        if text.startswith("$$"):
+            return text[1:]
+        if not _REFERENCE.fullmatch(text):
+            expected = f"${{{name if name in values else 'NAME'}}} for a declared variable, or ${text} for text"
+            warn_of_input(file, f"{key}: found {text}, which stays text; expected {expected}")
+            return text
+        if name not in values:
+            raise example_error(file, key, f"{text}, which is not declared", near_miss(name, values))
+        return _expanded(match, values)
+
+    expanded = _TERRAFORM.sub(filled, value)
+    return values[name] if (name := referred(value)) else expanded
 
 
 def expand_user_data(data: bytes, values: Mapping[str, Any]) -> bytes:

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.cluster.agents import AgentName
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import UsageError
 from nomad_testkit.faults import agents, changes, clock, disk, instances, network, traffic
 from nomad_testkit.faults.fault import Fault, checked_hosts
 from nomad_testkit.faults.repairs import raise_left
+from nomad_testkit.nodes.agents import AgentName
 
 if TYPE_CHECKING:
     from nomad_testkit.faults.leader_watch import watching_leaders
@@ -79,7 +79,7 @@ class Faults:
     def kill(self, agent: AgentName, *hosts: Host, respawn: bool = False) -> Fault:
         """Kill an agent with SIGKILL; systemd starts it again at the end of the block, or at once with `respawn`.
 
-        The unit of a client has KillMode=process, so its tasks go on running.
+        The tasks of a client go on running if its unit has KillMode=process, as it should.
         """
         return self._keep(agents.kill(self._cluster, agent, hosts, respawn=respawn))
 
@@ -144,7 +144,7 @@ class Faults:
     def delay(self, seconds: float, *hosts: Host) -> Fault:
         """Delay the packets that hosts send to others of the cluster, by a millisecond to a minute.
 
-        It uses netem (tc-netem(8)) if the kernel has it, else a program on the host.
+        It uses netem (tc-netem(8)) if the kernel has it, else a program on the host, which needs python3 there.
         """
         return self._keep(traffic.delay(self._cluster, seconds, hosts))
 

@@ -2,22 +2,38 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from nomad_testkit.cluster.agents import AGENTS, AgentName
+from nomad_testkit.checks.per_agent import hosts_of
+from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import FaultError, UsageError, did_you_mean
+from nomad_testkit.cluster.host import Host, UnitState
+from nomad_testkit.errors import FaultError, UsageError, WaitTimeout, did_you_mean
 from nomad_testkit.faults.arguments import boolean
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, describe_failure, undoes
+from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 WITHIN = 60.0
 """Seconds for a unit to reach the expected state."""
-# In /run, so that a reboot removes it.
-_DROP_IN = "/run/systemd/system/{agent}.service.d/nomad-testkit-fault.conf"
+# In /run, so that a reboot removes it. Drop-ins apply in the order of their names, and the image may have others.
+_DROP_IN = "/run/systemd/system/{unit}.d/zz-nomad-testkit-fault.conf"
+# Sets $pid to the agent of $unit: its main process, or a descendant if that is a script which does not `exec`.
+_FIND_PID = r"""
+pid=$(systemctl show -p MainPID --value "$unit"); level=$pid
+while [ -n "$level" ]; do
+  below=
+  for one in $level; do
+    if [ "$(tr '\0' '\n' < /proc/$one/cmdline | sed -n 2p)" = agent ]; then pid=$one; break 2; fi
+    below="$below$(cat /proc/$one/task/*/children)"
+  done 2>/dev/null
+  level=$below
+done
+[ "$pid" -gt 0 ] || { echo "$unit has no process" >&2; exit 1; }
+"""
 _BACK = ("active", "activating")
 
 
@@ -26,21 +42,25 @@ def agent_fault(
     agent: AgentName,
     hosts: Sequence[Host],
     what: str,
-    make: Callable[[Host, Repairs], None],
+    make: Callable[[Host, str, Repairs], None],
 ) -> Fault:
-    """Make the fault that calls `make` for an agent on several hosts at the same time. Raises UsageError."""
+    """Make the fault that calls `make` with an agent's unit on several hosts at the same time. Raises UsageError."""
     if agent not in AGENTS:
         raise UsageError(f"agent: expected {' or '.join(AGENTS)}, found {agent!r}{did_you_mean(agent, AGENTS)}")
     chosen = checked_hosts(cluster, hosts)
-    running = cluster.hosts if agent == "consul" else [*cluster.nomad_servers, *cluster.nomad_clients]
+    cluster.needs(agent)
+    running = hosts_of(cluster, agent)
     if without := [host for host in chosen if host not in running]:
         raise UsageError(f"expected hosts with {agent}, found {listed(without)} in {without[0].instance.group}")
 
     def run(repairs: Repairs) -> None:
+        units = {}
         for host in chosen:
-            if (state := host.unit_state(agent)).active != "active":
-                raise FaultError(f"{host}: {state}; only an active unit can be stopped, killed or frozen")
-        at_once(chosen, lambda host: make(host, repairs))
+            why = await_start(host, agent)
+            units[host] = host.unit_of(agent)  # only now, since user data may create it
+            if why:
+                raise FaultError(f"{host}: {why}; only a running agent can be stopped, killed or frozen")
+        at_once(chosen, lambda host: make(host, units[host], repairs))
 
     return Fault(f"{what} {agent} on {listed(chosen)}", run)
 
@@ -59,9 +79,9 @@ def at_once(hosts: Sequence[Host], do: Callable[[Host], None]) -> None:
 def stop(cluster: Cluster, agent: AgentName, hosts: Sequence[Host]) -> Fault:
     """Make the fault that stops an agent as an operator does (`systemctl stop`)."""
 
-    def make(host: Host, repairs: Repairs) -> None:
-        repairs.plan(f"start {agent} on {host}", _start, cluster, [host], agent=agent)
-        host.run(f"systemctl stop {agent}", sudo=True, timeout=WITHIN * 2)
+    def make(host: Host, unit: str, repairs: Repairs) -> None:
+        repairs.plan(f"start {agent} on {host}", _start, cluster, [host], agent=unit)
+        host.run(f"systemctl stop {shlex.quote(unit)}", sudo=True, timeout=WITHIN * 2)
 
     return agent_fault(cluster, agent, hosts, "stop", make)
 
@@ -69,18 +89,17 @@ def stop(cluster: Cluster, agent: AgentName, hosts: Sequence[Host]) -> Fault:
 def kill(cluster: Cluster, agent: AgentName, hosts: Sequence[Host], *, respawn: bool) -> Fault:
     """Make the fault that kills an agent with SIGKILL; without `respawn` systemd does not start it again meanwhile."""
     boolean("respawn", respawn)
-    drop_in = _DROP_IN.format(agent=agent)
 
-    def make(host: Host, repairs: Repairs) -> None:
-        repairs.plan(f"start {agent} on {host}", _start, cluster, [host], agent=agent, drop_in=drop_in)
-        command = f"systemctl kill --kill-who=main --signal=KILL {agent}"
+    def make(host: Host, unit: str, repairs: Repairs) -> None:
+        drop_in = _DROP_IN.format(unit=unit)
+        repairs.plan(f"start {agent} on {host}", _start, cluster, [host], agent=unit, drop_in=drop_in)
         if not respawn:
-            folder = drop_in.rpartition("/")[0]
-            keep = f"mkdir -p {folder} && printf '[Service]\\nRestart=no\\n' > {drop_in} && systemctl daemon-reload"
-            command = f"{keep} && {command}"
-        host.run(command, sudo=True)
+            folder, file = shlex.quote(drop_in.rpartition("/")[0]), shlex.quote(drop_in)
+            keep = f"mkdir -p {folder} && printf '[Service]\\nRestart=no\\n' > {file} && systemctl daemon-reload"
+            host.run(keep, sudo=True)
+        host.run(_with_pid(unit, "kill -KILL $pid"), sudo=True)
         if not respawn:
-            await_unit(host, agent, ("failed", "inactive"))
+            await_unit(host, unit, ("failed", "inactive"))
 
     return agent_fault(cluster, agent, hosts, "kill", make)
 
@@ -88,27 +107,34 @@ def kill(cluster: Cluster, agent: AgentName, hosts: Sequence[Host], *, respawn: 
 def freeze(cluster: Cluster, agent: AgentName, hosts: Sequence[Host]) -> Fault:
     """Make the fault that freezes an agent with SIGSTOP: its connections stay open, and nothing answers."""
 
-    def make(host: Host, repairs: Repairs) -> None:
-        repairs.plan(f"thaw {agent} on {host}", _thaw, cluster, [host], agent=agent)
-        host.run(f"systemctl kill --kill-who=main --signal=STOP {agent}", sudo=True)
-        _await_process(host, agent, frozen=True)
+    def make(host: Host, unit: str, repairs: Repairs) -> None:
+        repairs.plan(f"thaw {agent} on {host}", _thaw, cluster, [host], agent=unit)
+        host.run(_with_pid(unit, "kill -STOP $pid"), sudo=True)
+        _await_process(host, unit, frozen=True)
 
     return agent_fault(cluster, agent, hosts, "freeze", make)
 
 
+def _with_pid(unit: str, command: str) -> str:
+    """Return a script that runs a command with the process id of a unit's agent in $pid, or fails if there is none."""
+    return f"unit={shlex.quote(unit)}{_FIND_PID}{command}"
+
+
+# In journals `agent` is the name of the unit: with .service, or without it if an earlier release wrote them.
 @undoes("start agent", UndoOrder.HOST)
-def _start(cluster: Cluster, hosts: Sequence[Host], *, agent: AgentName, drop_in: str = "") -> None:
+def _start(cluster: Cluster, hosts: Sequence[Host], *, agent: str, drop_in: str = "") -> None:
     """Start a unit without waiting until the agent is ready: it may need another one that is not started yet."""
     (host,) = hosts
-    clean = f"rm -f {drop_in} && systemctl daemon-reload; " if drop_in else ""
-    host.run(f"{clean}systemctl reset-failed {agent}; systemctl start --no-block {agent}", sudo=True)
+    unit = shlex.quote(agent)
+    clean = f"rm -f {shlex.quote(drop_in)} && systemctl daemon-reload; " if drop_in else ""
+    host.run(f"{clean}systemctl reset-failed {unit}; systemctl start --no-block {unit}", sudo=True)
     await_unit(host, agent, _BACK)
 
 
 @undoes("thaw agent", UndoOrder.HOST)
-def _thaw(cluster: Cluster, hosts: Sequence[Host], *, agent: AgentName) -> None:
+def _thaw(cluster: Cluster, hosts: Sequence[Host], *, agent: str) -> None:
     (host,) = hosts
-    host.run(f"systemctl kill --kill-who=main --signal=CONT {agent}", sudo=True)
+    host.run(_with_pid(agent, "kill -CONT $pid"), sudo=True)
     _await_process(host, agent, frozen=False)
 
 
@@ -119,20 +145,60 @@ def await_unit(host: Host, agent: str, wanted: tuple[str, ...]) -> None:
         state = host.unit_state(agent)
         if state.active in wanted:
             return Ok(None)
-        # A start that waits for another unit, such as Nomad's for Consul's, has a job but no state yet.
-        job = "activating" in wanted and host.run(f"systemctl show -p Job --value {agent}").stdout.strip()
-        return Ok(None) if job and job != "0" else Pending(str(state))
+        return Ok(None) if "activating" in wanted and _has_job(host, agent) else Pending(str(state))
 
     wait_until(f"unit {agent} to be {' or '.join(wanted)}", probe, deadline=Deadline.after(WITHIN), where=str(host))
 
 
-def _await_process(host: Host, agent: AgentName, *, frozen: bool) -> None:
+def await_start(host: Host, agent: str) -> str:
+    """Wait until an agent that is starting has a process. Return why it has none, or an empty string.
+
+    A process is enough for a fault: Consul's unit is active only once it has joined a cluster, which another fault
+    may prevent. An agent that has crashed since it was started has to stay active for a while.
+    """
+    seen: list[UnitState] = []
+
+    def probe() -> Ok[str] | Pending:
+        seen.append(state := host.unit_state(agent))
+        if _crashes(state) > max(_crashes(seen[0]), 1):
+            return Ok(f"{state}, and keeps crashing")
+        if state.active in ("active", "reloading"):
+            steady = len(seen) == 1 or not state.restarts or (state.active_seconds or 0) >= STEADY_SECONDS
+            return Ok("") if steady else Pending(str(state))
+        if state.active == "activating":
+            has_process = state.sub in ("start", "start-post") and not state.restarts
+            return Ok("") if has_process else Pending(str(state))
+        # The user data of a new instance may be about to start it.
+        due = state.active == "deactivating" or _has_job(host, agent) or (not state.failed and _is_booting(host))
+        # It may have started between the two questions.
+        return Pending(str(state)) if due or host.unit_state(agent) != state else Ok(str(state))
+
+    try:
+        return wait_until(f"{agent} to start", probe, deadline=Deadline.after(WITHIN), where=str(host))
+    except WaitTimeout:
+        return f"{seen[-1]} after {WITHIN:g} s"
+
+
+def _crashes(state: UnitState) -> int:
+    return state.restarts + (state.sub == "auto-restart")
+
+
+def _has_job(host: Host, unit: str) -> bool:
+    """Return whether a unit waits for another one, as Nomad's start does for Consul's: it has no new state yet."""
+    return host.run(f"systemctl show -p Job --value {shlex.join(host.units(unit))}").stdout.strip() not in ("", "0")
+
+
+def _is_booting(host: Host) -> bool:
+    return host.run("systemctl is-system-running", check=False).stdout.strip() in ("initializing", "starting")
+
+
+def _await_process(host: Host, unit: str, *, frozen: bool) -> None:
     # The third field, after the name in parentheses, is T for a stopped process (proc(5)).
-    look = f"sed 's/.*) //' /proc/$(systemctl show -p MainPID --value {agent})/stat | cut -c1"
+    look = _with_pid(unit, "sed 's/.*) //' /proc/$pid/stat | cut -c1")
 
     def probe() -> Ok[None] | Pending:
         state = host.run(look, sudo=True, check=False).stdout.strip()
         return Ok(None) if (state == "T") is frozen and state else Pending(f"its state is {state or 'unknown'}")
 
-    what = f"{agent} to be {'frozen' if frozen else 'running'}"
+    what = f"{unit} to be {'frozen' if frozen else 'running'}"
     wait_until(what, probe, deadline=Deadline.after(WITHIN), where=str(host))

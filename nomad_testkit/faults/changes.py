@@ -1,4 +1,4 @@
-"""Changes that operations make for a while, and how they are undone: drained nodes and protected instances."""
+"""Changes that operations make for a while, and how they are undone: drains, protected instances, test data."""
 
 from __future__ import annotations
 
@@ -18,18 +18,46 @@ WITHIN = 60.0
 @undoes("make node eligible", UndoOrder.CLUSTER, ssh=False)
 def make_eligible(cluster: Cluster, hosts: Sequence[Host], *, node: str) -> None:
     """End a drain and make the node eligible again, unless its instance is gone."""
+    _end_drain(cluster, hosts, node, eligible=True)
 
+
+@undoes("end drain", UndoOrder.CLUSTER, ssh=False)
+def keep_ineligible(cluster: Cluster, hosts: Sequence[Host], *, node: str) -> None:
+    """End the drain of a node that was ineligible before."""
+    _end_drain(cluster, hosts, node, eligible=False)
+
+
+def _end_drain(cluster: Cluster, hosts: Sequence[Host], node: str, *, eligible: bool) -> None:
     def probe() -> Ok[None] | Pending:
         try:
-            cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": None, "MarkEligible": True})
+            cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": None, "MarkEligible": eligible})
         except AgentApiError as error:
-            if error.status is None or error.status >= 500:  # an election may be under way, after another repair
+            if error.is_transient:  # an election may be under way, after another repair
                 return Pending(str(error))
             if error.status != 404 or not all(is_terminated(cluster, host) for host in hosts):
                 raise
         return Ok(None)
 
     wait_until("Nomad to end the drain", probe, deadline=Deadline.after(WITHIN), where=node)
+
+
+@undoes("delete test data", UndoOrder.CLUSTER, ssh=False)
+def delete_data(cluster: Cluster, hosts: Sequence[Host], *, prefix: str, variable: bool = False) -> None:
+    """Delete the Consul keys with a prefix; with `variable` also the Nomad variable of that path."""
+
+    def probe() -> Ok[None] | Pending:
+        try:
+            if cluster.has("consul"):
+                cluster.consul.delete_key(prefix, recurse=True)
+            if variable and cluster.has("nomad"):
+                cluster.nomad.delete_variable(prefix)
+        except AgentApiError as error:
+            if not error.is_transient:
+                raise
+            return Pending(str(error))
+        return Ok(None)
+
+    wait_until(f"the deletion of {prefix}", probe, deadline=Deadline.after(WITHIN), where=cluster.run_id)
 
 
 @undoes("unprotect instances", UndoOrder.CLUSTER, ssh=False)

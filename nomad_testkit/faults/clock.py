@@ -14,7 +14,7 @@ from nomad_testkit.faults.arguments import integer
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, undoes
 
-_KEEPERS = "chrony chronyd systemd-timesyncd ntp ntpd ntpsec"
+_KEEPERS = ("chrony", "chronyd", "systemd-timesyncd", "ntp", "ntpd", "ntpsec")
 """The units that keep the clock right."""
 _MOST = 10 * 365 * 86400
 """The largest shift in seconds; more would be a mistake."""
@@ -22,10 +22,7 @@ _STILL = 2.0
 """The difference in seconds that is tolerated after the clock is set back."""
 
 # A Consul server notes every hour when it last ran, and refuses to start if that was more than a week ago.
-_SEEN_NOW = """
-file=/opt/consul/data/server_metadata.json
-if [ -e $file ]; then echo "{\\"last_seen_unix\\":$(date +%s)}" > $file; fi
-"""
+_SEEN_NOW = """if [ -e "$file" ]; then echo "{\\"last_seen_unix\\":$(date +%s)}" > "$file"; fi"""
 
 
 def shift_clock(cluster: Cluster, seconds: float, hosts: Sequence[Host]) -> Fault:
@@ -43,9 +40,9 @@ def shift_clock(cluster: Cluster, seconds: float, hosts: Sequence[Host]) -> Faul
         at_once(chosen, _require_a_clock)
 
         def shift(host: Host) -> None:
-            active = host.run(
-                f"for u in {_KEEPERS}; do systemctl is-active -q $u && echo $u; done; true"
-            ).stdout.split()
+            states = host.run(f"systemctl is-active {' '.join(_KEEPERS)}", check=False).stdout.split()
+            running = ("active", "activating", "reloading")
+            active = [unit for unit, state in zip(_KEEPERS, states, strict=False) if state in running]
             before = _offset(host)
             repairs.plan(f"set the clock of {host} right", _set_right, cluster, [host], keepers=active, offset=before)
             stop = f"systemctl stop {' '.join(active)} && " if active else ""
@@ -75,7 +72,8 @@ def _set_right(cluster: Cluster, hosts: Sequence[Host], *, keepers: Sequence[str
     (host,) = hosts
     _require_a_clock(host)  # a wrong journal must not set this machine's clock
     host.run(f"date -u -s @{time.time() + offset:.3f}", sudo=True)
-    host.run(f"sh -c {shlex.quote(_SEEN_NOW)}", sudo=True)
+    if (consul := host.agents.get("consul")) and consul.data_dir:
+        host.run(f"file={shlex.quote(consul.data_dir)}/server_metadata.json; {_SEEN_NOW}", sudo=True)
     if keepers:
         host.run(f"systemctl start {' '.join(keepers)}", sudo=True)
     if abs(off := _offset(host) - offset) > _STILL:

@@ -6,10 +6,11 @@ import secrets
 import shlex
 from collections.abc import Sequence
 
+from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, UsageError
-from nomad_testkit.faults.agents import WITHIN, await_unit
+from nomad_testkit.faults.agents import WITHIN, await_start, await_unit
 from nomad_testkit.faults.arguments import integer
 from nomad_testkit.faults.fault import Fault, checked_hosts
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, undoes
@@ -22,12 +23,12 @@ SLACK = 16 * 2**20
 _TRIES = 5
 """Attempts to fill the disk while running agents free space."""
 
-# Lists the agents that have files open in the folder.
-_USERS = """
-for unit in consul nomad; do
-  pid=$(systemctl show -p MainPID --value $unit)
-  if [ "$pid" != 0 ] && find /proc/$pid/fd -lname "$folder/*" | grep -q .; then echo $unit; fi
-done
+# Prints something if a process has files open in the folder, or if its data directory is in the folder: an agent that
+# has just started may not have opened its files yet.
+_USES = """
+folder=$(readlink -f "$folder")
+find /proc/$pid/fd -lname "$folder/*" 2>/dev/null || true
+if [ -n "$data" ] && data=$(readlink -f "$data"); then case $data/ in "$folder"/*) echo "$data";; esac; fi
 """
 _LEND = """
 set -e
@@ -54,7 +55,7 @@ if [ "$(findmnt -n -o SOURCE -M "$folder")" = nomad-testkit-fault ]; then
   cp -axu "$folder/." "$under/"
   umount -R "$folder" || umount -R -l "$folder"
 fi
-for unit in $units; do systemctl reset-failed $unit; systemctl start --no-block $unit; done
+for unit in $units; do systemctl reset-failed $unit || true; systemctl start --no-block $unit; done
 if mountpoint -q "$under"; then umount -l "$under"; fi
 rm -f "$under.made"
 if [ -d "$under" ]; then rmdir "$under"; fi
@@ -65,8 +66,8 @@ def fill_disk(cluster: Cluster, host: Host, folder: str, *, most: int) -> Fault:
     """Make the fault that fills the file system of a folder on a host with one file (`fallocate`).
 
     If more than `most` bytes are free, a small file system in the host's memory replaces the folder first, with a copy
-    of its files. Agents with open files there are restarted to use it; what they write is kept at the end. The fault
-    raises FaultError if the copy would take more than `most` bytes.
+    of its files. Agents with data or open files there are restarted to use it; what they write is kept at the end.
+    The fault raises FaultError if the copy would take more than `most` bytes.
     """
     (host,) = checked_hosts(cluster, [host])
     if not isinstance(folder, str) or not folder.startswith("/") or "\0" in folder or "\n" in folder:
@@ -106,12 +107,25 @@ def _lend(
             f"EC2 that is this machine's space. Raise `most`, or choose a folder with less than {_mib(most - SLACK)}, "
             "such as an agent's data, for which a small file system is made"
         )
-    units = _script(host, _USERS, folder=folder).split()
+    units = _users(cluster, host, folder)
     what = f"give {folder} on {host} its own disk back"
     repairs.plan(what, _return, cluster, [host], folder=folder, under=under, path=path, units=units)
     _script(host, _LEND, folder=folder, under=under, units=" ".join(units), size=str(used + SLACK))
     for unit in units:
         await_unit(host, unit, ("active",))
+
+
+def _users(cluster: Cluster, host: Host, folder: str) -> list[str]:
+    """List the units of the running agents that use a folder. Raises HostError if one has no unit."""
+    names = [name for name in cluster.agents if host in hosts_of(cluster, name)]
+    for name in names:
+        await_start(host, name)
+    running = [agent for name, agent in host.survey().items() if name in names and agent.pid]
+    return [
+        host.unit_of(agent.name)
+        for agent in running
+        if _script(host, _USES, folder=folder, pid=str(agent.pid), data=agent.data_dir)
+    ]
 
 
 @undoes("return disk", UndoOrder.HOST)

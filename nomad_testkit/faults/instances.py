@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.discovery import instances
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import answers
-from nomad_testkit.errors import HostError
+from nomad_testkit.cluster.host_watch import sshd_answers
+from nomad_testkit.errors import HostError, Lacking
 from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
@@ -32,8 +32,7 @@ _BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 def _on_ec2(cluster: Cluster, hosts: Sequence[Host]) -> list[Host]:
     """Return the hosts as `checked_hosts` does. Raises Lacking for a cluster without the EC2 API that undoes faults."""
-    if cluster.is_connected:
-        _ = cluster.target.client
+    cluster.needs("ec2")
     return checked_hosts(cluster, hosts)
 
 
@@ -72,9 +71,11 @@ def stop(cluster: Cluster, hosts: Sequence[Host], *, replaced: bool) -> Fault:
         else:
             autoscaling = cluster.target.client("autoscaling")
             for group in _groups(cluster, chosen):
-                what = f"resume {', '.join(_HEALING)} of {group}"
-                repairs.plan(what, _resume, cluster, [], group=group, processes=_HEALING)
-                autoscaling.suspend_processes(AutoScalingGroupName=group, ScalingProcesses=_HEALING)
+                # Those that are suspended already stay so at the end.
+                if running := [name for name in _HEALING if name not in _suspended(cluster, group)]:
+                    what = f"resume {', '.join(running)} of {group}"
+                    repairs.plan(what, _resume, cluster, [], group=group, processes=running)
+                    autoscaling.suspend_processes(AutoScalingGroupName=group, ScalingProcesses=running)
             repairs.plan(f"start {listed(chosen)}", _start, cluster, chosen)
         _ec2(cluster).stop_instances(InstanceIds=_ids(chosen))
         _await_states(cluster, chosen, "stopped", *(("shutting-down", "terminated") if replaced else ()))
@@ -110,7 +111,14 @@ def interrupt_spot(cluster: Cluster, hosts: Sequence[Host], *, notice: float) ->
     return Fault(f"interrupt {listed(chosen)}", make)
 
 
+def require_replaceable(cluster: Cluster, hosts: Sequence[Host]) -> None:
+    """Raise Lacking for hosts that no auto scaling group would replace."""
+    if alone := [host for host in hosts if not _groups(cluster, [host])]:
+        raise Lacking(f"expected hosts that an auto scaling group replaces, found {listed(alone)} in none")
+
+
 def _plan_replacement(cluster: Cluster, hosts: Sequence[Host], repairs: Repairs) -> None:
+    require_replaceable(cluster, hosts)
     sizes = dict(Counter(host.instance.group for host in cluster.hosts))
     what = f"wait until {listed(hosts)} is replaced by its auto scaling group"
     repairs.plan(what, _await_replacement, cluster, hosts, sizes=sizes)
@@ -134,7 +142,7 @@ def _await_replacement(cluster: Cluster, hosts: Sequence[Host], *, sizes: Mappin
         if lacking := [f"{counts[group]} of {size} {group}" for group, size in sizes.items() if counts[group] < size]:
             return Pending(f"{', '.join(lacking)} run")
         cluster.refresh()
-        silent = [host for host in cluster.hosts if isinstance(answers(host.address, host.ssh.port), Pending)]
+        silent = [host for host in cluster.hosts if isinstance(sshd_answers(host), Pending)]
         return Pending(f"SSH does not answer on {listed(silent)}") if silent else Ok(None)
 
     wait_until(f"{listed(hosts)} to be replaced", probe, deadline=_deadline(cluster), where=cluster.run_id)
@@ -161,6 +169,13 @@ def _groups(cluster: Cluster, hosts: Sequence[Host]) -> list[str]:
     return sorted({instance["AutoScalingGroupName"] for instance in answer["AutoScalingInstances"]})
 
 
+def _suspended(cluster: Cluster, group: str) -> set[str]:
+    """Return the suspended processes of an auto scaling group (DescribeAutoScalingGroups)."""
+    answer = cluster.target.client("autoscaling").describe_auto_scaling_groups(AutoScalingGroupNames=[group])
+    groups = answer["AutoScalingGroups"]
+    return {process["ProcessName"] for facts in groups for process in facts.get("SuspendedProcesses", ())}
+
+
 @undoes("resume processes", UndoOrder.INSTANCE, ssh=False)
 def _resume(cluster: Cluster, hosts: Sequence[Host], *, group: str, processes: Sequence[str]) -> None:
     autoscaling = cluster.target.client("autoscaling")
@@ -185,7 +200,7 @@ def _await_down(host: Host, boot: str) -> None:
     """Wait until the old boot is over, so that its agents are not taken for restarted ones."""
 
     def probe() -> Ok[None] | Pending:
-        if isinstance(answers(host.address, host.ssh.port), Pending):
+        if isinstance(sshd_answers(host), Pending):
             return Ok(None)
         try:
             return Ok(None) if host.run(_BOOT_ID, timeout=5).stdout != boot else Pending("the old boot still runs")
@@ -211,7 +226,7 @@ def _await_boot(cluster: Cluster, host: Host, boots: Mapping[Host, str]) -> None
 
 def _await_ssh(host: Host) -> None:
     deadline = Deadline.after(WITHIN)
-    wait_until("SSH to answer", lambda: answers(host.address, host.ssh.port), deadline=deadline, where=str(host))
+    wait_until("SSH to answer", lambda: sshd_answers(host), deadline=deadline, where=str(host))
     host.connect(deadline)
 
 

@@ -9,8 +9,10 @@ found SSH may come from one of them, so it is let through.
 
 from __future__ import annotations
 
+import ipaddress
 import secrets
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -32,9 +34,9 @@ def partition(cluster: Cluster, side: Sequence[Host], other: Sequence[Host], *, 
             f"a partition cannot have a host on both sides: {listed(both)} is in ({listed(side)}) and in "
             f"({listed(other)})"
         )
-    rules = {host: f"{_from(side)} drop" for host in other}
+    rules = {host: _from(side, "drop") for host in other}
     if not one_way:
-        rules |= {host: f"{_from(other)} drop" for host in side}
+        rules |= {host: _from(other, "drop") for host in side}
     arrow = "no longer reaches" if one_way else "is cut off from"
     return filtered(cluster, rules, f"partition: {listed(side)} {arrow} {listed(other)}")
 
@@ -55,7 +57,7 @@ def lose(cluster: Cluster, share: float, hosts: Sequence[Host]) -> Fault:
     """Make the fault that drops a random share of the packets that hosts receive from others of the cluster."""
     chosen = checked_hosts(cluster, hosts)
     lost = round(number("share of packets to lose", share, least=0.001, most=1) * 1000)
-    rules = {host: f"{_from(others(cluster, host))} numgen random mod 1000 < {lost} drop" for host in chosen}
+    rules = {host: _from(others(cluster, host), f"numgen random mod 1000 < {lost} drop") for host in chosen}
     return filtered(cluster, rules, f"lose {share:.1%} of what {listed(chosen)} gets from the cluster")
 
 
@@ -65,7 +67,7 @@ def throttle(cluster: Cluster, kilobytes: int, hosts: Sequence[Host]) -> Fault:
     kilobytes = integer("kilobytes a second", kilobytes, least=1)
     # The burst is a second's worth, but at least a few full packets, without which TCP makes no progress.
     limit = f"limit rate over {kilobytes} kbytes/second burst {max(kilobytes, 16)} kbytes"
-    rules = {host: f"{_from(others(cluster, host))} {limit} drop" for host in chosen}
+    rules = {host: _from(others(cluster, host), f"{limit} drop") for host in chosen}
     return filtered(cluster, rules, f"throttle what {listed(chosen)} gets from the cluster to {kilobytes} kB/s")
 
 
@@ -76,7 +78,7 @@ def filtered(cluster: Cluster, rules: Mapping[Host, str], what: str) -> Fault:
         table = _TABLE + secrets.token_hex(4)
         # Check all hosts first: half a partition would isolate nothing.
         at_once(list(rules), _require_nft)
-        ssh = _ssh_goes_on(list(rules)) if cluster.is_connected else ""
+        ssh = "" if cluster.has("dedicated") else _ssh_goes_on(list(rules))
 
         def close(host: Host) -> None:
             hook = "type filter hook prerouting priority -310; policy accept;"
@@ -108,12 +110,19 @@ def _open(cluster: Cluster, hosts: Sequence[Host], *, table: str) -> None:
 
 
 def _require_nft(host: Host) -> None:
+    if why := cannot_filter(host):
+        raise FaultError(why)
+
+
+def cannot_filter(host: Host) -> str:
+    """Return why a host cannot have network faults; empty if it can."""
     result = host.run("nft list tables", sudo=True, check=False)
-    if result.status:
-        raise FaultError(
-            f"{host} cannot filter its network: `nft list tables` ended with status {result.status}: "
-            f"{result.stderr.strip()}; install the package nftables on its image, and use a kernel that has nf_tables"
-        )
+    if not result.status:
+        return ""
+    return (
+        f"{host} cannot filter its network: `nft list tables` ended with status {result.status}: "
+        f"{result.stderr.strip()}; install the package nftables on its image, and use a kernel that has nf_tables"
+    )
 
 
 def others(cluster: Cluster, host: Host) -> list[Host]:
@@ -124,5 +133,21 @@ def others(cluster: Cluster, host: Host) -> list[Host]:
     return rest
 
 
-def _from(hosts: Sequence[Host]) -> str:
-    return f"ip saddr {{ {', '.join(host.private_ip for host in hosts)} }}"
+def addresses_of(hosts: Sequence[Host], version: int) -> list[str]:
+    """List the addresses of one IP version at which other hosts reach some hosts, the advertised ones first."""
+    advertised = [agent.address for host in hosts for agent in host.known_agents.values()]
+    found = []
+    for text in dict.fromkeys([*advertised, *(host.private_ip for host in hosts)]):
+        with suppress(ValueError):  # unknown, or a name
+            address = ipaddress.ip_address(text)
+            found += [text] if address.version == version and not address.is_loopback else []
+    return found
+
+
+def _from(hosts: Sequence[Host], statement: str) -> str:
+    """Return the rules that apply a statement to packets from some hosts. Raises UsageError if none has an address."""
+    families = {"ip": addresses_of(hosts, 4), "ip6": addresses_of(hosts, 6)}
+    rules = [f"{family} saddr {{ {', '.join(found)} }} {statement}" for family, found in families.items() if found]
+    if not rules:
+        raise UsageError(f"expected hosts with addresses other than loopback, found none for {listed(hosts)}")
+    return "\n    ".join(rules)

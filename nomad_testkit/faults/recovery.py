@@ -45,6 +45,11 @@ class FoundFault:
         return {"undo": self.undo, "state": self.state, "why": self.why}
 
 
+def has_faults(run_id: str) -> bool:
+    """Return whether a run has a journal of faults, which is removed once they are undone."""
+    return any((run_folder(run_id) / FOLDER).glob("*.jsonl"))
+
+
 def recover(cluster: Cluster, *, dry_run: bool = False) -> list[FoundFault]:
     """Undo the faults of killed processes in a cluster, and list them with those of running ones.
 
@@ -53,7 +58,7 @@ def recover(cluster: Cluster, *, dry_run: bool = False) -> list[FoundFault]:
     TestkitError for a journal that is not nomad_testkit's.
     """
     folder = run_folder(cluster.run_id) / FOLDER
-    if not any(folder.glob("*.jsonl")):
+    if not has_faults(cluster.run_id):
         return []
     faults: list[FoundFault] = []
     lock = FileLock(folder.with_name(RECOVERY_LOCK), create=False)

@@ -149,6 +149,8 @@ def is_terminated(cluster: Cluster, host: Host) -> bool:
     """Return whether a host's instance is terminated, which leaves nothing to undo on it (DescribeInstances)."""
     from nomad_testkit.cluster.discovery import instances
 
+    if not cluster.has("ec2"):
+        return False
     alive = ("pending", "running", "stopping", "stopped")
     states = {instance.instance_id: instance.state for instance in instances(cluster.target.client, cluster.run_id)}
     return states.get(host.instance_id) not in alive

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import FaultError
+from nomad_testkit.errors import FaultError, Lacking
 from nomad_testkit.faults.agents import WITHIN, at_once
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
-from nomad_testkit.faults.network import others
+from nomad_testkit.faults.network import addresses_of, others
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, undoes
 
 # Only filters send packets to the fourth band of prio, so only those to the cluster's hosts are delayed.
@@ -21,6 +22,8 @@ _DEVICE = "dev=$(ip -o route get {address} | sed 's/.* dev \\([^ ]*\\).*/\\1/')"
 _HAS_NETEM = "nomad-testkit: netem works"
 
 _PROGRAM = Path(__file__).with_name("delay_packets.py")
+_PROGRAM_NEEDS = ("python3", "ip", "nft", "systemd-run")
+_MISSING = f"for name in {' '.join(_PROGRAM_NEEDS)}; do command -v $name >/dev/null || echo $name; done"
 _TABLE = "nomad_testkit_fault_delay_"
 # Marks of packets: the first one routes a packet to the program, the second one is set on packets that it has held. A
 # route by destination would do the same, but a kernel with reverse path filtering then drops what those hosts send.
@@ -31,17 +34,28 @@ def delay(cluster: Cluster, seconds: float, hosts: Sequence[Host]) -> Fault:
     """Make the fault that delays what hosts send to others of the cluster.
 
     The kernel's netem (tc-netem(8)) does it, or else a program on the host that receives the packets by a tun device.
-    The fault raises FaultError if a host has neither, or delays packets already.
+    The fault raises FaultError if a host has neither, or delays packets already, before it changes any host.
     """
     chosen = checked_hosts(cluster, hosts)
     seconds = number("seconds of delay", seconds, least=0.001, most=60, unit="s")
-    addresses = {host: [other.private_ip for other in others(cluster, host)] for host in chosen}
+    peers = {host: others(cluster, host) for host in chosen}
+    addresses = {host: addresses_of(peers[host], 4) for host in chosen}
+    for host in chosen:
+        if (ipv6 := addresses_of(peers[host], 6)) or not addresses[host]:
+            found = ipv6[0] if ipv6 else "no address but loopback"
+            raise Lacking(f"expected a cluster on IPv4 for a delay, found {found}; throttle() and lose() work on IPv6")
 
     def make(repairs: Repairs) -> None:
         netem: dict[Host, bool] = {}
 
         def look(host: Host) -> None:
             netem[host] = _has_netem(host)
+            if not netem[host] and (missing := host.run(_MISSING, sudo=True).stdout.split()):
+                raise FaultError(
+                    f"{host} cannot delay packets: that needs either tc and a kernel with netem "
+                    f"(CONFIG_NET_SCH_NETEM), or {', '.join(_PROGRAM_NEEDS)}; found no usable netem and no "
+                    f"{' and no '.join(missing)}. throttle() and lose() need only nftables"
+                )
 
         def slow(host: Host) -> None:
             by = _delay_by_netem if netem[host] else _delay_by_program
@@ -54,7 +68,7 @@ def delay(cluster: Cluster, seconds: float, hosts: Sequence[Host]) -> Fault:
 
 
 def _has_netem(host: Host) -> bool:
-    """Return whether a host's kernel has netem. Raises FaultError if the host delays packets already."""
+    """Return whether netem can be used on a host. Raises FaultError if the host delays packets already."""
     # Tried in a network namespace that ends with the shell, so that no attempt leaves anything.
     trial = _netem("lo", 0.001, ["127.0.0.1"])
     lines = host.run(
@@ -64,7 +78,9 @@ def _has_netem(host: Host) -> bool:
     ).stdout.splitlines()
     if other := next((line for line in lines if line.startswith("qdisc netem ") or _TABLE in line), None):
         raise FaultError(f"{host} delays packets already ({other.strip()}); end that fault first")
-    return _HAS_NETEM in lines
+    # The kernel's own qdiscs have the handle 0:. One that an operator has set up would be lost with netem's removal.
+    configured = any(re.match(r"qdisc \S+ (?!0:)\w+: dev \S+ root", line) for line in lines)
+    return _HAS_NETEM in lines and not configured
 
 
 def _netem(device: str, seconds: float, addresses: Sequence[str]) -> str:
@@ -160,7 +176,7 @@ def _delay_by_program(cluster: Cluster, host: Host, repairs: Repairs, seconds: f
     if started.status:
         raise FaultError(
             f"{host} cannot delay packets: its kernel has no netem (CONFIG_NET_SCH_NETEM), and the program for other "
-            "kernels, which needs python3, systemd-run and /dev/net/tun, does not start. throttle() and lose() need "
+            "kernels, which needs Python 3.8 and /dev/net/tun, does not start. throttle() and lose() need "
             "only nftables. "
             f"{started.stderr.strip()}"
         )

@@ -12,12 +12,16 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Protocol
 
+from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
+from nomad_testkit.errors import AgentApiError, CheckFailed, Lacking, UsageError
 from nomad_testkit.events import CheckEvent, emit
+from nomad_testkit.faults.changes import delete_data
+from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 INTERVAL = 0.05
@@ -97,6 +101,7 @@ class Register:
     _turn: int = 0
     _last: float = field(default_factory=time.monotonic)
     _closed: bool = False
+    _deleted: bool = False
 
     def step(self) -> None:
         """Write the next number through the server that answered last; after an error the next server has its turn."""
@@ -136,8 +141,8 @@ class Register:
             self._closed = True
             self.longest_pause = max(self.longest_pause, time.monotonic() - self._last)
 
-    def verify(self, deadline: Deadline) -> None:
-        """Read the register through every server. Raises CheckFailed for a lost write, WaitTimeout if one is silent."""
+    def read_back(self, deadline: Deadline, *, for_the_last_time: bool = False) -> None:
+        """Read the register through every server, unless it is deleted. Raises WaitTimeout if one is silent."""
 
         def probe() -> Ok[None] | Pending:
             if not (servers := self.servers()):
@@ -149,8 +154,13 @@ class Register:
                 return Pending(str(error))
             return Ok(None)
 
-        wait_until(f"every server to answer for {self.store.name}", probe, deadline=deadline)
-        self.verified = True
+        if not self._deleted:
+            wait_until(f"every server to answer for {self.store.name}", probe, deadline=deadline)
+            self.verified, self._deleted = True, for_the_last_time
+
+    def verify(self, deadline: Deadline) -> None:
+        """Read the register through every server. Raises CheckFailed for a lost write, WaitTimeout if one is silent."""
+        self.read_back(deadline)
         if self.lost:
             raise CheckFailed(f"{self.store.name}: an acknowledged write was lost: {self.lost}")
         if not self.writes:
@@ -175,13 +185,17 @@ class Workload:
 
     @property
     def consul(self) -> Register:
-        """The register in Consul's key/value store."""
+        """The register in Consul's key/value store. Raises Lacking for a cluster without Consul."""
+        if isinstance(self.registers[0].store, NomadVariable):
+            raise Lacking("expected a workload on a cluster with Consul, found one with only a Nomad variable")
         return self.registers[0]
 
     @property
     def nomad(self) -> Register:
-        """The register in Nomad's variables."""
-        return self.registers[1]
+        """The register in Nomad's variables. Raises Lacking for a cluster without Nomad."""
+        if isinstance(self.registers[-1].store, ConsulKey):
+            raise Lacking("expected a workload on a cluster with Nomad, found one with only a Consul key")
+        return self.registers[:2][-1]
 
     def start(self) -> None:
         for thread in self._threads:
@@ -208,6 +222,13 @@ class Workload:
                 register.verify(deadline)
             finally:
                 self._tell(register)
+
+    def read_back(self) -> None:
+        """Read the registers for the last time, so that `verify` works after their deletion too."""
+        deadline = Deadline.after(VERIFY_WITHIN)
+        for register in self.registers:
+            if register.writes:
+                register.read_back(deadline, for_the_last_time=True)
 
     def _tell(self, register: Register) -> None:
         held = bool(register.writes) and not register.lost and register.verified
@@ -249,26 +270,28 @@ class Workload:
 def writing(cluster: Cluster) -> Iterator[Workload]:
     """Write to a register in Consul's KV and one in Nomad's variables during a `with` block.
 
+    A cluster with only one of the agents has one register. On a connected cluster they are deleted at the end.
+
     >>> with writing(nomad_cluster) as workload:  # doctest: +SKIP
     ...     with nomad_faults.kill("consul", leader):
     ...         workload.await_writes(within=30)
     ...     workload.verify()
     """
-    for agent, servers in (("Consul", cluster.consul_servers), ("Nomad", cluster.nomad_servers)):
-        if not servers:
-            raise UsageError(f"expected {agent} servers to write to in {cluster.run_id}, found none that run")
+    for agent in cluster.agents:
+        if not servers_of(cluster, agent):
+            raise UsageError(f"expected {agent.title()} servers to write to in {cluster.run_id}, found none that run")
     cluster.require_faults_allowed()
     name = f"nomad-testkit/register-{secrets.token_hex(3)}"
-    workload = Workload(
-        [
-            Register(ConsulKey(name), lambda: cluster.consul_servers),
-            Register(NomadVariable(name), lambda: cluster.nomad_servers),
-        ],
-        cluster.run_id,
-    )
-    workload.start()
-    try:
-        workload.await_writes()
-        yield workload
-    finally:
-        workload.stop()
+    stores: dict[str, StoredNumber] = {"consul": ConsulKey(name), "nomad": NomadVariable(name)}
+    registers = [Register(stores[agent], partial(servers_of, cluster, agent)) for agent in cluster.agents]
+    workload = Workload(registers, cluster.run_id)
+    with Repairs() as repairs:
+        if not cluster.has("dedicated"):  # the others are destroyed with their data
+            repairs.plan(f"delete {name}", delete_data, cluster, [], prefix=name, variable=True)
+            repairs.add(f"read {name} before it is deleted", workload.read_back)
+        workload.start()
+        try:
+            workload.await_writes()
+            yield workload
+        finally:
+            workload.stop()

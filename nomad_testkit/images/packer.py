@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import logging
 import os
 import re
@@ -10,13 +11,15 @@ import shutil
 import signal
 import subprocess
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from nomad_testkit.errors import PackerError, Requirement
 from nomad_testkit.events import Progress
-from nomad_testkit.redaction import redact
+from nomad_testkit.files.orphans import terminated_if_orphaned
+from nomad_testkit.redaction import KnownSecrets, redact
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
@@ -30,6 +33,20 @@ REMEDY = "apt-get install packer, or see https://developer.hashicorp.com/packer/
 _LAST_LINES = 20
 _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Waiting for AMI|Terminating).*)")
 """The output lines that users see as progress."""
+_SOURCE_REMEDY = "An embedded EC2 has Debian 12 and the AMIs of `nomad-testkit ami list`; `ami import` adds others."
+_REMEDIES = {
+    'type "required_plugins"': "This block needs Packer 1.7: see https://developer.hashicorp.com/packer/install",
+    "The region of this cloud is": "Pass the template's region with --nomad-region.",
+    "No AMI was found matching": _SOURCE_REMEDY,
+    "InvalidAMIID": _SOURCE_REMEDY,
+}
+"""What to do about an error, by a part of Packer's output."""
+_HCL = (".pkr.hcl", ".pkr.json")
+_VARIABLE = re.compile(r'^var\.([\w-]+): "(.*?)"?$', re.MULTILINE)
+_SOURCES = re.compile(r"^ +sources:$(.*?)^ +provisioners:$", re.MULTILINE | re.DOTALL)
+"""The variables and the builds, as `packer inspect` prints them for HCL2."""
+_USER = re.compile(r'\buser +(?:`|\\")([\w-]+)')
+"""The use of a variable in a JSON template, which needs no declaration."""
 
 
 @dataclass(frozen=True)
@@ -41,25 +58,50 @@ class Template:
     """
 
     path: Path
-    variables: Mapping[str, str] = field(default_factory=dict)
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
     only: str = ""
     """A glob for the builds to run; empty for all."""
+    var_files: Sequence[Path] = ()
+    secrets: KnownSecrets = field(default_factory=KnownSecrets, repr=False, compare=False)
+    """The values to hide in Packer's output."""
 
     def options(self) -> list[str]:
         """Return the options of `packer validate` and `packer build`."""
         chosen = [f"-only={self.only}"] if self.only else []
+        chosen += [f"-var-file={file}" for file in self.var_files]
         return [*chosen, *(word for name, value in self.variables.items() for word in ("-var", f"{name}={value}"))]
 
     def argument(self, version: tuple[int, ...]) -> Path:
         """Return the path for Packer's command line.
 
-        Older versions refuse the block `required_plugins`, so they get only the file beside plugins.pkr.hcl.
+        Older versions refuse the block `required_plugins`, so they get only the file beside plugins.pkr.hcl. Packer
+        reads no JSON template from a folder, so it gets the only one in it. Raise PackerError if there is no template.
         """
-        if self.path.is_dir() and version < FIRST_WITH_PLUGINS:
-            files = [path for path in sorted(self.path.glob("*.pkr.hcl")) if path.name != "plugins.pkr.hcl"]
-            if len(files) == 1:
-                return files[0].absolute()
-        return self.path.absolute()
+        if not self.path.exists():
+            raise PackerError(f"there is no Packer template at {self.path}; expected a file *.pkr.hcl or its folder")
+        if not self.path.is_dir():
+            return self.path.absolute()
+        files = [path for path in sorted(self.path.iterdir()) if path.name.endswith(_HCL)]
+        if not files:
+            files = [path for path in sorted(self.path.glob("*.json")) if "builders" in _json_template(path)]
+            if len(files) != 1:
+                found = ", ".join(path.name for path in files) or "no template"
+                raise PackerError(f"found {found} in {self.path}; expected *.pkr.hcl, or one JSON template")
+            return files[0].absolute()
+        others = [path for path in files if path.name != "plugins.pkr.hcl"]
+        old = version < FIRST_WITH_PLUGINS and (len(others), len(files)) == (1, 2)
+        return (others[0] if old else self.path).absolute()
+
+
+@dataclass(frozen=True)
+class Declarations:
+    """What a template declares."""
+
+    variables: Mapping[str, str | None] = field(repr=False)
+    """The first line of each variable's value; None if it has no value yet."""
+    builds: Sequence[tuple[str, str]]
+    """The glob that selects each build, and the type of its builder."""
+    files: Sequence[Path]
 
 
 def preflight() -> list[Requirement]:
@@ -78,17 +120,52 @@ def packer_version() -> tuple[int, ...]:
 
 def validate(template: Template, environment: Mapping[str, str]) -> None:
     """Validate a template. Raises PackerError with Packer's output, or if the template does not exist."""
-    if not template.path.exists():
-        raise PackerError(f"there is no Packer template at {template.path}; expected a file *.pkr.hcl or its folder")
+    command = ["validate", *template.options(), str(_initialized(template, environment))]
+    said = _run(command, environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
+    _refuse(said, f"Packer refuses {template.path}")
+
+
+def inspect(template: Template, environment: Mapping[str, str]) -> Declarations:
+    """Return what a template declares; of an invalid one, as much as can be read. Raises PackerError."""
+    argument = _initialized(template, environment)
+    if not _is_hcl(argument):
+        document = _json_template(argument)
+        used = dict.fromkeys(_USER.findall(json.dumps(document)), "")
+        try:
+            declared = {name: value and str(value) for name, value in document.get("variables", {}).items()}
+            builds = [(one.get("name", one["type"]), one["type"]) for one in document.get("builders", ())]
+        except (AttributeError, KeyError, TypeError):  # `validate` says what is wrong
+            declared, builds = {}, []
+        return Declarations(used | declared, builds, [argument])
+    text = "\n".join(_run(["inspect", str(argument)], environment, Deadline.after(VALIDATE_SECONDS)).texts)
+    sources = [name for block in _SOURCES.findall(text) for name in block.split() if "." in name]
+    return Declarations(
+        {name: None if value == "<unknown>" else value for name, value in _VARIABLE.findall(text)},
+        [(f"*{name}", name.partition(".")[0]) for name in sources],
+        [path for path in sorted(argument.iterdir()) if path.name.endswith(_HCL)] if argument.is_dir() else [argument],
+    )
+
+
+def _initialized(template: Template, environment: Mapping[str, str]) -> Path:
+    """Install the plugins that a template requires, and return its path for Packer's command line."""
     version = packer_version()
     argument = template.argument(version)
-    deadline = Deadline.after(VALIDATE_SECONDS)
-    if version >= FIRST_WITH_PLUGINS and argument.is_dir():
-        initialized = _run(["init", str(argument)], environment, deadline)
-        _refuse(initialized, f"Packer cannot get the plugins of {template.path}")
-    _refuse(
-        _run(["validate", *template.options(), str(argument)], environment, deadline), f"Packer refuses {template.path}"
-    )
+    if version >= FIRST_WITH_PLUGINS and _is_hcl(argument):
+        said = _run(["init", str(argument)], environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
+        _refuse(said, f"Packer cannot get the plugins of {template.path}")
+    return argument
+
+
+def _is_hcl(argument: Path) -> bool:
+    return argument.is_dir() or argument.name.endswith(_HCL)
+
+
+def _json_template(file: Path) -> dict[str, Any]:
+    """Read a JSON object; empty if the file has none."""
+    try:
+        return dict(json.loads(file.read_bytes()))
+    except (OSError, TypeError, ValueError):
+        return {}
 
 
 def build(template: Template, environment: Mapping[str, str], *, deadline: Deadline, progress: Progress) -> str:
@@ -98,12 +175,12 @@ def build(template: Template, environment: Mapping[str, str], *, deadline: Deadl
     """
     argument = template.argument(packer_version())
     command = ["build", "-color=false", *template.options(), str(argument)]
-    done = _run(command, environment, deadline, progress)
+    done = _run(command, environment, deadline, progress, template.secrets)
     _refuse(done, f"Packer could not build {template.path}")
     if len(done.images) != 1:
         made = ", ".join(done.images) or "none"
         which = f"the builds {template.only!r}" if template.only else "all builds"
-        raise PackerError(f"{which} of {template.path} made these AMIs: {made}; expected one, which `only` can choose")
+        raise PackerError(f"{which} of {template.path} made these AMIs: {made}; expected one, which --only can choose")
     return done.images[0]
 
 
@@ -127,6 +204,7 @@ def environment(*, endpoint_url: str | None, region: str, credentials: Mapping[s
 class _Said:
     """Packer's output so far (https://developer.hashicorp.com/packer/docs/commands#machine-readable-output)."""
 
+    secrets: KnownSecrets
     status: int = -1
     texts: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
@@ -137,7 +215,7 @@ class _Said:
         _, _, kind, *data = [*line.rstrip("\n").split(",", 4), "", "", ""]
         words = [_plain(word) for word in data if word]
         if kind == "ui" and len(words) == 2:
-            text = redact(words[1])
+            text = redact(self.secrets.hide(words[1]))
             self.texts.append(text.strip())
             if words[0] == "error":
                 self.errors.append(text.strip())
@@ -159,19 +237,23 @@ def _plain(text: str) -> str:
 
 def _refuse(said: _Said, what: str) -> None:
     if said.status:
-        raise PackerError(f"{what} (status {said.status}). Packer's own words:\n{said.own_words()}")
+        words = said.own_words()
+        remedies = [f"\n{remedy}" for sign, remedy in _REMEDIES.items() if sign in words]
+        raise PackerError(f"{what} (status {said.status}). Packer's own words:\n{words}{''.join(remedies)}")
 
 
 def _run(
-    arguments: list[str], environment: Mapping[str, str], deadline: Deadline, progress: Progress | None = None
+    arguments: list[str],
+    environment: Mapping[str, str],
+    deadline: Deadline,
+    progress: Progress | None = None,
+    secrets: KnownSecrets | None = None,
 ) -> _Said:
     """Run Packer until it ends; interrupt it at the deadline, and if this process is interrupted."""
-    said = _Said()
-    # If this process is killed, Packer still cleans up. Its outer process passes on only SIGTERM.
-    leash = ["setpriv", "--pdeathsig", "TERM"] if shutil.which("setpriv") else []
+    said = _Said(secrets or KnownSecrets())
     try:
         process = subprocess.Popen(
-            [*leash, "packer", *arguments[:1], "-machine-readable", *arguments[1:]],
+            ["packer", *arguments[:1], "-machine-readable", *arguments[1:]],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -182,7 +264,8 @@ def _run(
         )
     except OSError as error:
         raise PackerError(f"packer cannot be run: {error}; {REMEDY}") from error
-    with _ending(process, deadline) as late:
+    # If this process is killed, Packer still cleans up. Its outer process passes on only SIGTERM.
+    with terminated_if_orphaned(process.pid), _ending(process, deadline) as late:
         assert process.stdout is not None
         for line in process.stdout:
             text = said.hear(line)

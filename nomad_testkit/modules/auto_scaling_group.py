@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from nomad_testkit.modules.cluster_variables import ANYWHERE, ClusterModule
-from nomad_testkit.modules.extra_modules import ExtraRules
+from nomad_testkit.modules.extra_modules import ExtraRules, NomadJobRules
 from nomad_testkit.modules.iam_policies import ec2_trust, iam_tags
 from nomad_testkit.modules.network import Network
 from nomad_testkit.modules.security_group_rules import Port, fit_rule_quota, inbound_rules, outbound_rules
@@ -54,6 +54,8 @@ class Placement:
     key_name: str | Ref = ""
     tags: Mapping[str, str] = field(default_factory=dict)
     """Tags of every resource, besides the run's and the user's."""
+    earlier: Mapping[str, Sequence[ExtraRules]] = field(default_factory=dict)
+    """The cluster's groups that are created before this one, with their extra rules."""
 
 
 def cluster_steps(
@@ -110,6 +112,11 @@ def launch_options(steps: Sequence[Step]) -> dict[str, Any]:
     return {**options, "TagSpecifications": [own, *data["TagSpecifications"]]}
 
 
+def _group(name: str) -> Ref:
+    """Return the id of the security group of one of the cluster's groups."""
+    return Ref(f"{name}: {SECURITY_GROUP}")
+
+
 class _Maker:
     """Makes the steps of a module for a placement."""
 
@@ -156,11 +163,16 @@ class _Maker:
         created = Creates(SECURITY_GROUP, self.name, "GroupId")
         yield Step(group.step, "ec2", "create_security_group", arguments, created)
 
-        def rules(name: str, action: str, permissions: Sequence[Mapping[str, Any]]) -> Step:
-            arguments = {"GroupId": group, "IpPermissions": permissions}
+        def rules(name: str, action: str, permissions: Sequence[Mapping[str, Any]], of: Ref = group) -> Step:
+            arguments = {"GroupId": of, "IpPermissions": permissions}
             return Step(self.step(name), "ec2", action, arguments, transient=(("InvalidGroup.NotFound", ""),))
 
         yield rules("inbound rules", "authorize_security_group_ingress", fit_rule_quota(self.inbound(group, extra)))
+        # A rule can name only a security group that exists, so this group's hosts are admitted to earlier ones now.
+        for name, theirs in self.placement.earlier.items():
+            if ports := [port for its in theirs if isinstance(its, NomadJobRules) for port in its.ports]:
+                admitted = inbound_rules(ports, cidr_blocks=(), security_groups=[group])
+                yield rules(f"access to the jobs of {name}", "authorize_security_group_ingress", admitted, _group(name))
         outbound = module.allow_outbound_cidr_blocks
         if outbound != ANYWHERE:  # a new group allows all outbound traffic
             everything = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": ANYWHERE[0]}]}
@@ -175,7 +187,10 @@ class _Maker:
         opened = [(module.ports, own)]
         for rules in extra:
             blocks, ids = rules.allowed_inbound_cidr_blocks, rules.allowed_inbound_security_group_ids
-            opened.append((rules.ports, (blocks, (*ids, group)) if blocks or ids else own))
+            if isinstance(rules, NomadJobRules):
+                opened.append((rules.ports, (blocks, (*ids, *map(_group, self.placement.earlier), group))))
+            else:
+                opened.append((rules.ports, (blocks, (*ids, group)) if blocks or ids else own))
         ssh = Port("tcp", module.ssh_port, "SSH")
         opened.append(((ssh,), (module.allowed_ssh_cidr_blocks, module.allowed_ssh_security_group_ids)))
         sources: dict[Port, tuple[list[str], list[str | Ref]]] = {}

@@ -11,6 +11,7 @@ from nomad_testkit.modules.security_group_rules import (
     ConsulApiPorts,
     ConsulClientPorts,
     ConsulPorts,
+    NomadJobPorts,
     NomadPorts,
     Port,
     count_faults,
@@ -57,6 +58,19 @@ class NomadRules(NomadPorts, ExtraRules):
 
 
 @dataclass(frozen=True, kw_only=True)
+class NomadJobRules(NomadJobPorts, ExtraRules):
+    """The variables of nomad-job-security-group-rules, which upstream lacks.
+
+    The rules admit the hosts of all groups of the cluster, and others only if their own variables name them.
+    """
+
+    def faults(self) -> Iterator[Fault]:
+        yield from super().faults()
+        if self.max_dynamic_port < self.min_dynamic_port:
+            yield "max_dynamic_port", str(self.max_dynamic_port), f"min_dynamic_port, {self.min_dynamic_port}, or more"
+
+
+@dataclass(frozen=True, kw_only=True)
 class ExtraPolicies:
     """The variables of a module that gives policies to the group's role."""
 
@@ -68,5 +82,6 @@ RULES: Mapping[str, type[ExtraRules]] = {
     "consul-client-security-group-rules": ConsulClientRules,
     "consul-api-security-group-rules": ConsulApiRules,
     "nomad-security-group-rules": NomadRules,
+    "nomad-job-security-group-rules": NomadJobRules,
 }
 EXTRA_MODULES: Mapping[str, type[ExtraRules | ExtraPolicies]] = {**RULES, **dict.fromkeys(POLICIES, ExtraPolicies)}

@@ -1,4 +1,4 @@
-"""Port variables of the modules that must keep their defaults, which run-consul, run-nomad and checks use."""
+"""Port variables that must keep their defaults in a group whose agents run-consul or run-nomad starts."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ class FixedPort:
     """Whether it applies to clusters with or without TLS; None for both."""
 
 
-_API = "where readiness and checks use the agent's API"
+_API = "where the agent's API listens"
 # cli_rpc_port and serf_wan_port are missing: in one datacenter nothing uses them.
 FIXED_PORTS = (
     FixedPort("http_api_port", _API, _ANY, tls=False),
     FixedPort("https_api_port", _API, _ANY, tls=True),
     FixedPort("http_port", _API, _ANY),
-    FixedPort("server_rpc_port", "where checks expect Consul's Raft peers", _CONSUL),
+    FixedPort("server_rpc_port", "where Consul's Raft peers listen", _CONSUL),
     FixedPort("serf_lan_port", "where all Consul agents gossip", _ANY),
-    FixedPort("dns_port", "where checks query Consul's DNS", _ANY),
-    FixedPort("rpc_port", "where checks expect Nomad's Raft peers", _SERVERS),
+    FixedPort("dns_port", "where Consul's DNS listens", _ANY),
+    FixedPort("rpc_port", "where Nomad's Raft peers listen", _SERVERS),
     FixedPort("serf_port", "where Nomad's servers gossip", _SERVERS),
 )
 

@@ -26,6 +26,8 @@ class Port:
     number: int
     purpose: str
     """Shown in the rule: AWS allows letters, digits, spaces and ``._-:/()#,@[]+=&;{}!$*``."""
+    last: int = 0
+    """The end of a range that begins with `number`; 0 for a single port."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -101,6 +103,19 @@ class NomadPorts:
         )
 
 
+@dataclass(frozen=True, kw_only=True)
+class NomadJobPorts:
+    """The ports that a Nomad client assigns to allocations; the variables are named as in its configuration."""
+
+    min_dynamic_port: int = 20000
+    max_dynamic_port: int = 32000
+
+    @property
+    def ports(self) -> tuple[Port, ...]:
+        first, last, purpose = self.min_dynamic_port, self.max_dynamic_port, "Nomad dynamic ports"
+        return Port("tcp", first, purpose, last), Port("udp", first, purpose, last)
+
+
 def port_faults(module: Any) -> Iterator[Fault]:
     """Yield the port variables of a module that are no ports."""
     for item in fields(module):
@@ -128,7 +143,8 @@ def inbound_rules(
     """
     rules = []
     for port in dict.fromkeys(ports):
-        rule: dict[str, Any] = {"IpProtocol": port.protocol, "FromPort": port.number, "ToPort": port.number}
+        last = port.last or port.number
+        rule: dict[str, Any] = {"IpProtocol": port.protocol, "FromPort": port.number, "ToPort": last}
         rule |= _address_ranges(cidr_blocks, port.purpose)
         if groups := dict.fromkeys(security_groups):
             rule["UserIdGroupPairs"] = [{"GroupId": group, "Description": port.purpose} for group in groups]

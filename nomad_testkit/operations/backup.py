@@ -5,16 +5,20 @@ from __future__ import annotations
 import json
 import logging
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
-from nomad_testkit.checks.healing import leader_of
-from nomad_testkit.cluster.clients.snapshots import check_snapshot, contains_keys
+from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.matching import Listed
 from nomad_testkit.errors import AgentApiError, UsageError
-from nomad_testkit.operations.health import WITHIN, require_healthy
+from nomad_testkit.nodes.agents import AGENTS
+from nomad_testkit.nodes.clients.snapshots import check_snapshot, contains_keys
+from nomad_testkit.operations.drain import node_ids_of
+from nomad_testkit.operations.health import WITHIN, await_leader, once_started, require_healthy
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -30,28 +34,36 @@ class Backup:
     run_id: str
     """The run of the saved cluster."""
     consul: bytes = field(repr=False)
+    """Consul's snapshot; empty for a cluster without Consul."""
     nomad: bytes = field(repr=False)
+    """Nomad's snapshot; empty for a cluster without Nomad."""
     keys: Mapping[str, bytes] = field(repr=False)
     """The root keys by file name that Nomad has on disk: secrets, which snapshots before 1.9 lack. Without them it can
     place no job and read no variable (https://developer.hashicorp.com/nomad/docs/operations/key-management)."""
 
 
 def save(cluster: Cluster) -> Backup:
-    """Save the state of Consul's and Nomad's servers, with Nomad's keys.
+    """Save the state of Consul's and Nomad's servers, if the cluster has them, with Nomad's keys.
 
     Raises UsageError if no server runs, AgentApiError and HostError.
     """
-    for agent, servers in (("Consul", cluster.consul_servers), ("Nomad", cluster.nomad_servers)):
-        if not servers:
-            raise UsageError(f"expected {agent} servers to save in {cluster.run_id}, found none that run")
-    leader = leader_of(cluster, "nomad")
+    for agent in cluster.agents:
+        if not servers_of(cluster, agent):
+            raise UsageError(f"expected {agent.title()} servers to save in {cluster.run_id}, found none that run")
+    nomad, keys = _save_nomad(cluster) if cluster.has("nomad") else (b"", {})
+    consul = await_leader(cluster, "consul").consul.save_snapshot() if cluster.has("consul") else b""
+    return Backup(cluster.run_id, consul, nomad, keys)
+
+
+def _save_nomad(cluster: Cluster) -> tuple[bytes, dict[str, bytes]]:
+    leader = await_leader(cluster, "nomad")
     folder = _keystore(leader)
     names = leader.run(f"ls -A {shlex.quote(folder)}", sudo=True).stdout.split()
     keys = {name: leader.read(f"{folder}/{name}", sudo=True).encode() for name in names}
     nomad = cluster.nomad.save_snapshot()
     if not keys and not contains_keys(nomad):
         raise UsageError(f"{leader} has no key in {folder} or in its snapshot, so a backup could not be restored")
-    return Backup(cluster.run_id, cluster.consul.save_snapshot(), nomad, keys)
+    return nomad, keys
 
 
 def restore(cluster: Cluster, backup: Backup) -> None:
@@ -62,33 +74,46 @@ def restore(cluster: Cluster, backup: Backup) -> None:
     places their jobs again. The old agents' nodes leave Consul's catalog by themselves; nodes registered by an external
     program stay. The new agents register their services again within two minutes, at their next anti-entropy run.
 
-    Raises UsageError, before it changes anything, for a damaged backup and for one of another cluster with ACLs, whose
-    tokens it would bring; CheckFailed and WaitTimeout if the cluster does not become healthy.
+    Raises UsageError, before it changes anything, for a damaged backup, for one of a cluster with other agents, and for
+    one of another cluster with ACLs, whose tokens it would bring; CheckFailed and WaitTimeout if the cluster does not
+    become healthy.
 
     >>> restore(fresh, save(cluster))  # doctest: +SKIP
     """
     _check_backup(cluster, backup)
     cluster.require_faults_allowed()
+    # Only ids tell the clusters' nodes apart: the new hosts may have the old ones' addresses, and so their names.
+    own = set(once_started(lambda: node_ids_of(cluster, cluster.nomad_clients))) if cluster.has("nomad") else set()
     _bring_keys(cluster, backup)
-    cluster.consul.restore_snapshot(backup.consul)
-    cluster.nomad.restore_snapshot(backup.nomad)
-    deadline = Deadline.after(WITHIN)
-    wait_until("Nomad to know its own clients alone", lambda: _purge(cluster), deadline=deadline, where=cluster.run_id)
-    wait_until("Consul to know its own agents alone", lambda: _agents(cluster), deadline=deadline, where=cluster.run_id)
+    for agent in cluster.agents:
+        await_leader(cluster, agent).api(agent).restore_snapshot(getattr(backup, agent))
+    wait = partial(wait_until, deadline=Deadline.after(WITHIN), where=cluster.run_id)
+    if cluster.has("nomad"):
+        wait("Nomad to know its own clients alone", lambda: _purge(cluster, own))
+    if cluster.has("consul"):
+        wait("Consul to know its own agents alone", lambda: _agents(cluster))
     require_healthy(cluster)
 
 
 def _check_backup(cluster: Cluster, backup: Backup) -> None:
-    check_snapshot(backup.consul, "consul")
-    check_snapshot(backup.nomad, "nomad")
+    for agent in AGENTS:
+        snapshot = getattr(backup, agent)
+        if bool(snapshot) != (agent in cluster.agents):
+            has, runs = ("a", "does not run") if snapshot else ("no", "runs")
+            raise UsageError(
+                f"the backup of {backup.run_id} has {has} snapshot of {agent.title()}, and {cluster.run_id} {runs} "
+                "it; expected a cluster with the same agents as the saved one"
+            )
+        if snapshot:
+            check_snapshot(snapshot, agent)
     for name, key in backup.keys.items():
         try:
             json.loads(key)
         except ValueError as error:
             raise UsageError(f"the key {name} of the backup of {backup.run_id} is damaged: it is not JSON") from error
-    if not backup.keys and not contains_keys(backup.nomad):
+    if backup.nomad and not backup.keys and not contains_keys(backup.nomad):
         raise UsageError(f"the backup of {backup.run_id} has no key of Nomad's keyring; expected a backup by save()")
-    if cluster.example is not None and cluster.example.security.acl and backup.run_id != cluster.run_id:
+    if cluster.secrets and cluster.secrets.access.nomad_token and backup.run_id != cluster.run_id:
         raise UsageError(
             f"{cluster.run_id} has ACLs, and the backup is of {backup.run_id}: its own tokens "
             "would no longer work; expected a cluster without ACLs, or a backup of the same cluster"
@@ -96,7 +121,8 @@ def _check_backup(cluster: Cluster, backup: Backup) -> None:
 
 
 def _keystore(server: Host) -> str:
-    return f"{server.nomad.agent()['config']['DataDir']}/server/keystore"
+    config = once_started(server.nomad.agent)["config"]
+    return f"{config['Server'].get('DataDir') or config['DataDir'] + '/server'}/keystore"
 
 
 def _bring_keys(cluster: Cluster, backup: Backup) -> None:
@@ -111,29 +137,36 @@ def _bring_keys(cluster: Cluster, backup: Backup) -> None:
             server.put(backup.keys[name], path, mode=0o600, sudo=True)
             server.run(f"chown --reference={shlex.quote(folder)} {shlex.quote(path)}", sudo=True)
         logger.info("%s: restarting nomad, which reads its keys when it starts", server)
-        server.run("systemctl restart nomad", sudo=True, timeout=WITHIN)
+        server.run(f"systemctl restart {shlex.quote(server.unit_of('nomad'))}", sudo=True, timeout=WITHIN)
         require_healthy(cluster)
 
 
-def _purge(cluster: Cluster) -> Ok[None] | Pending:
-    own = {host.instance_id for host in cluster.nomad_clients}
+def _purge(cluster: Cluster, own: Set[str]) -> Ok[None] | Pending:
     try:
-        nodes = {str(node["Name"]): str(node["ID"]) for node in cluster.nomad.nodes()}
-        strange = {name: node for name, node in nodes.items() if name not in own}
-        for node in strange.values():
+        nodes = {str(node["ID"]): Listed.of(node) for node in cluster.nomad.nodes()}
+        for node in nodes.keys() - own:
             cluster.nomad.put(f"/v1/node/{node}/purge", None)
     except AgentApiError as error:  # an election may be under way
         return Pending(str(error))
-    if strange or own - nodes.keys():
-        return Pending(f"it knows {', '.join(nodes) or 'none'}")
-    return Ok(None)
+    return Ok(None) if nodes.keys() == own else Pending(f"it knows {', '.join(map(str, nodes.values())) or 'none'}")
 
 
 def _agents(cluster: Cluster) -> Ok[None] | Pending:
-    own = {host.instance_id for host in cluster.hosts}
+    """Compare the agents in Consul's catalog with its members, and remove old nodes that have a member's name.
+
+    Consul takes such a node for the member's, and refuses to register the member under its name.
+    """
     try:
-        checks: list[dict[str, Any]] = cluster.consul.get("/v1/health/state/any")
+        consul = cluster.consul
+        members = {member.name: member for member in map(Listed.of, consul.members())}
+        checks: list[dict[str, Any]] = consul.get("/v1/health/state/any")
+        names = {str(check["Node"]) for check in checks if check["CheckID"] == _SERF_CHECK}
+        nodes = [node for node in map(Listed.of, consul.nodes()) if node.name in names]
+        namesakes = [node for node in nodes if node.name in members and node.id != members[node.name].id]
+        for node in namesakes:
+            consul.put("/v1/catalog/deregister", {"Node": node.name})
     except AgentApiError as error:
         return Pending(str(error))
-    nodes = {str(check["Node"]) for check in checks if check["CheckID"] == _SERF_CHECK}
-    return Ok(None) if nodes == own else Pending(f"its catalog has {', '.join(sorted(nodes)) or 'none'}")
+    if not namesakes and {name for name, member in members.items() if member.live} <= names <= members.keys():
+        return Ok(None)
+    return Pending(f"its catalog has {', '.join(map(str, nodes)) or 'none'}")

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.state import found_on
+from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.errors import UsageError, did_you_mean
 from nomad_testkit.faults.arguments import number
-from nomad_testkit.faults.changes import make_eligible
+from nomad_testkit.faults.changes import keep_ineligible, make_eligible
 from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.operations.health import once_started
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 DRAIN_SECONDS = 120.0
@@ -20,11 +21,11 @@ _NANOSECONDS = 1_000_000_000
 
 @contextmanager
 def drained(cluster: Cluster, client: Host, *, deadline: float = DRAIN_SECONDS) -> Iterator[None]:
-    """Move a client's allocations away (POST /v1/node/:id/drain), and make it eligible again at the end.
+    """Move a client's allocations away (POST /v1/node/:id/drain), and leave it as eligible as it was before.
 
-    After `deadline` seconds Nomad stops what still runs. Raises UsageError for a host that is not a Nomad client of
-    the cluster, and for a cluster that nobody may disturb; WaitTimeout, and FaultError if the client could not be made
-    eligible again.
+    After `deadline` seconds Nomad stops what still runs. An ineligible client keeps its system jobs, since Nomad would
+    not place them again. Raises UsageError for a host that is not a Nomad client of the cluster or is draining already,
+    and for a cluster that nobody may disturb; WaitTimeout, and FaultError if the drain could not be ended.
 
     >>> with drained(cluster, cluster.clients[0]):  # doctest: +SKIP
     ...     cluster.require(AllocationsRunning(job))
@@ -35,14 +36,21 @@ def drained(cluster: Cluster, client: Host, *, deadline: float = DRAIN_SECONDS) 
         raise UsageError(f"{client} is to be drained; expected one of the cluster's Nomad clients: {known}{near}")
     cluster.require_faults_allowed()
     deadline = number("deadline", deadline, least=0, unit="s")
-    node = str(found_on(client, cluster.nomad.nodes()).get("ID") or node_id(client))
-    spec = {"Deadline": int(deadline * _NANOSECONDS), "IgnoreSystemJobs": False}
+    node = once_started(lambda: node_ids_of(cluster, [client])[0])
+    before = cluster.nomad.node(node)
+    if before.get("DrainStrategy"):
+        raise UsageError(f"expected a client that is not draining, found {client}; wait until that drain ends")
+    ineligible = before.get("SchedulingEligibility") == "ineligible"
+    spec = {"Deadline": int(deadline * _NANOSECONDS), "IgnoreSystemJobs": ineligible}
     with Repairs() as repairs:
-        repairs.plan(f"make the node of {client} eligible", make_eligible, cluster, [client], node=node)
+        if ineligible:
+            repairs.plan(f"end the drain of {client}", keep_ineligible, cluster, [client], node=node)
+        else:
+            repairs.plan(f"make the node of {client} eligible", make_eligible, cluster, [client], node=node)
         cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": spec, "MarkEligible": False})
         wait_until(
             "the drain to end",
-            lambda: _drain_state(cluster, node),
+            lambda: _drain_state(cluster, node, staying=("system", "sysbatch") if ineligible else ()),
             deadline=Deadline.after(deadline + 60),
             where=str(client),
         )
@@ -54,12 +62,18 @@ def node_id(client: Host) -> str:
     return str(client.nomad.agent()["stats"]["client"]["node_id"])
 
 
-def _drain_state(cluster: Cluster, node: str) -> Ok[None] | Pending:
+def node_ids_of(cluster: Cluster, clients: Sequence[Host]) -> list[str]:
+    """Return the node ids of clients, as the servers list them, or else their agents. Raises AgentApiError."""
+    nodes = HostIndex.of(cluster).current(cluster.nomad.nodes())
+    return [str(nodes[host.instance_id]["ID"]) if host.instance_id in nodes else node_id(host) for host in clients]
+
+
+def _drain_state(cluster: Cluster, node: str, *, staying: tuple[str, ...]) -> Ok[None] | Pending:
     facts = cluster.nomad.node(node)
     running = [
         alloc["ID"][:8]
         for alloc in cluster.nomad.get(f"/v1/node/{node}/allocations")
-        if alloc["ClientStatus"] == "running"
+        if alloc["ClientStatus"] == "running" and alloc["Job"]["Type"] not in staying
     ]
     if facts.get("DrainStrategy") or running:
         return Pending(f"draining, {len(running)} allocations run")

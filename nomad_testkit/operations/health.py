@@ -2,14 +2,45 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from nomad_testkit.checks import AutopilotHealthy, Check, Leader, NodesReady, RaftPeers
+from nomad_testkit.checks.healing import leader_of
+from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.cluster.check import Unanswered
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.errors import CheckFailed
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.errors import AgentApiError, CheckFailed
+from nomad_testkit.nodes.agents import AgentName
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+T = TypeVar("T")
 
 WITHIN = 300.0
 """Seconds for each step of an operation."""
+START_SECONDS = 60.0
+"""Seconds for agents that are starting, as after a fault, to answer and elect a leader."""
+
+
+def once_started(request: Callable[[], T]) -> T:
+    """Retry a read while agents do not answer, for START_SECONDS at most. Raises its last error."""
+    deadline = Deadline.after(START_SECONDS)
+
+    def probe() -> Ok[T] | Pending:
+        try:
+            return Ok(request())
+        except (AgentApiError, Unanswered) as error:
+            if deadline.passed or (error.refused if isinstance(error, Unanswered) else not error.is_transient):
+                raise
+            return Pending(str(error))
+
+    return wait_until("the agents to answer", probe, deadline=deadline)
+
+
+def await_leader(cluster: Cluster, agent: AgentName) -> Host:
+    """Return the leader once all servers agree on one. Raises AgentApiError."""
+    return once_started(lambda: leader_of(cluster, agent))
 
 
 def require_healthy(cluster: Cluster, *more: Check[Any], within: float = WITHIN) -> None:
@@ -17,17 +48,18 @@ def require_healthy(cluster: Cluster, *more: Check[Any], within: float = WITHIN)
 
     `more` are checks that have to hold at the same time. Raises CheckFailed and WaitTimeout.
     """
-    for agent, servers in (("Consul", cluster.consul_servers), ("Nomad", cluster.nomad_servers)):
-        if not servers:
-            raise CheckFailed(f"{cluster.run_id} has no running {agent} server")
-    cluster.require(*server_checks(cluster), NodesReady(len(cluster.nomad_clients)), *more, within=within)
+    for agent in cluster.agents:
+        if not servers_of(cluster, agent):
+            raise CheckFailed(f"{cluster.run_id} has no running {agent.title()} server")
+    cluster.require(*server_checks(cluster), *client_checks(cluster), *more, within=within)
 
 
 def server_checks(cluster: Cluster) -> tuple[Check[Any], ...]:
     """Return the checks that all servers, and no others, are healthy peers with a leader."""
-    return (
-        RaftPeers(len(cluster.consul_servers), ("consul",)),
-        RaftPeers(len(cluster.nomad_servers), ("nomad",)),
-        Leader(),
-        AutopilotHealthy(),
-    )
+    peers = (RaftPeers(len(servers_of(cluster, agent)), (agent,)) for agent in cluster.agents)
+    return (*peers, Leader(), AutopilotHealthy())
+
+
+def client_checks(cluster: Cluster) -> tuple[Check[Any], ...]:
+    """Return the check that all Nomad clients are ready; none for a cluster without Nomad."""
+    return (NodesReady(),) if cluster.has("nomad") else ()

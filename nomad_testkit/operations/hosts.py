@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from nomad_testkit.checks.healing import leader_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import answers
-from nomad_testkit.errors import DeployError, UsageError, did_you_mean
+from nomad_testkit.cluster.host_watch import sshd_answers
+from nomad_testkit.errors import DeployError, Lacking, UsageError, did_you_mean
 from nomad_testkit.faults import instances as instance_faults
 from nomad_testkit.faults.arguments import integer
 from nomad_testkit.faults.changes import protect, unprotect
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG
-from nomad_testkit.operations.health import WITHIN, require_healthy
+from nomad_testkit.operations.health import WITHIN, await_leader, require_healthy
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -29,6 +28,8 @@ def replace_servers(cluster: Cluster, *, between: Callable[[], None] | None = No
     servers = dict.fromkeys([*cluster.consul_servers, *cluster.nomad_servers])
     if not servers:
         raise UsageError(f"expected servers to replace in {cluster.run_id}, found none that run")
+    cluster.needs("ec2")
+    instance_faults.require_replaceable(cluster, list(servers))
     for server in servers:
         with instance_faults.terminate(cluster, [server], power_cut=False):
             pass  # the block ends once the server is replaced and `cluster` knows the new host
@@ -43,24 +44,28 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
     Servers are taken away one by one, and never so many that the others have no quorum.
 
     Leaders are protected from scale-in while other servers can be terminated, which saves an election. Raises
-    UsageError for an unknown group, DeployError if AWS refuses, WaitTimeout and CheckFailed.
+    UsageError for an unknown group or one without auto scaling, DeployError if AWS refuses, WaitTimeout and
+    CheckFailed.
 
     >>> scale(cluster, "servers", 5)  # doctest: +SKIP
     """
     servers = group in {*cluster.roles.nomad_servers, *cluster.roles.consul_servers}
     count = integer(f"hosts of {group}", count, least=1 if servers else 0)
+    cluster.needs("ec2")
     autoscaling: Any = cluster.target.client("autoscaling")
     filters = [{"Name": f"tag:{RUN_TAG}", "Values": [cluster.run_id]}]
     try:
         groups = autoscaling.describe_auto_scaling_groups(Filters=filters)["AutoScalingGroups"]
         named = {tag["Value"]: asg for asg in groups for tag in asg["Tags"] if tag["Key"] == GROUP_TAG}
+        if group not in named and group in cluster.sizes:
+            raise Lacking(f"expected an auto scaling group for {group} in {cluster.run_id}, found only instances")
         if group not in named:
             raise UsageError(
                 f"there is no group {group!r}; expected one of {', '.join(sorted(named))}{did_you_mean(group, named)}"
             )
         for size in _steps(group, len(cluster.in_groups(group)), count, servers=servers):
             leaders = _leaders(cluster, group) if servers and size < len(cluster.in_groups(group)) else []
-            with _protected(cluster, named[group]["AutoScalingGroupName"], leaders if len(leaders) <= size else []):
+            with _protected(cluster, named[group], leaders if len(leaders) <= size else []):
                 autoscaling.update_auto_scaling_group(
                     AutoScalingGroupName=named[group]["AutoScalingGroupName"],
                     MinSize=min(size, named[group]["MinSize"]),
@@ -100,7 +105,7 @@ def _await_size(cluster: Cluster, group: str, count: int) -> None:
     def probe() -> Ok[None] | Pending:
         cluster.refresh()
         hosts = cluster.in_groups(group)
-        silent = [str(host) for host in hosts if isinstance(answers(host.address, host.ssh.port), Pending)]
+        silent = [str(host) for host in hosts if isinstance(sshd_answers(host), Pending)]
         if len(hosts) != count or silent:
             return Pending(f"{len(hosts)} of {count} run; SSH does not answer on {', '.join(silent) or 'none'}")
         return Ok(None)
@@ -109,12 +114,15 @@ def _await_size(cluster: Cluster, group: str, count: int) -> None:
 
 
 def _leaders(cluster: Cluster, group: str) -> list[Host]:
-    return [host for host in {leader_of(cluster, agent) for agent in cluster.agents} if host.instance.group == group]
+    return [host for host in {await_leader(cluster, agent) for agent in cluster.agents} if host.instance.group == group]
 
 
 @contextmanager
-def _protected(cluster: Cluster, name: str, hosts: Sequence[Host]) -> Iterator[None]:
-    """Protect some instances of a group from scale-in (SetInstanceProtection)."""
+def _protected(cluster: Cluster, group: Mapping[str, Any], hosts: Sequence[Host]) -> Iterator[None]:
+    """Protect some instances of a group from scale-in (SetInstanceProtection); those that were protected stay so."""
+    name = group["AutoScalingGroupName"]
+    protected = {instance["InstanceId"] for instance in group["Instances"] if instance.get("ProtectedFromScaleIn")}
+    hosts = [host for host in hosts if host.instance_id not in protected]
     with Repairs() as repairs:
         if hosts:
             ids = [host.instance_id for host in hosts]

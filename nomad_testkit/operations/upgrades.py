@@ -9,8 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.checks import Check, NodesReady, RunsVersion
-from nomad_testkit.checks.healing import leader_of
+from nomad_testkit.checks import Check, RunsVersion
 from nomad_testkit.checks.per_agent import hosts_of, servers_of
 from nomad_testkit.cluster.check import Unanswered, ask_every
 from nomad_testkit.cluster.cluster import Cluster
@@ -19,7 +18,14 @@ from nomad_testkit.errors import AgentApiError, BrokenError, CommandFailed, Depl
 from nomad_testkit.images.agents import Agent, identify
 from nomad_testkit.images.agents.versions import is_newer, upgrade_steps
 from nomad_testkit.images.architecture import machine_architecture
-from nomad_testkit.operations.health import WITHIN, require_healthy, server_checks
+from nomad_testkit.operations.health import (
+    WITHIN,
+    await_leader,
+    client_checks,
+    once_started,
+    require_healthy,
+    server_checks,
+)
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -42,22 +48,25 @@ def upgrade(cluster: Cluster, binary: Agent | Path, *, between: Callable[[Host],
 
     Before it changes anything it warns if Nomad does not support so large a step, and names smaller ones. It raises
     UsageError for a downgrade or a program for another architecture, and AgentSourceError for a program that is neither
-    Consul nor Nomad; afterwards DeployError and CheckFailed.
+    Consul nor Nomad; HostError for an agent without a unit; afterwards DeployError and CheckFailed.
 
     >>> upgrade(cluster, get_agent("consul", "1.14.0", cache=Cache(), progress=print))  # doctest: +SKIP
     """
     cluster.require_faults_allowed()
     agent = identify(binary) if isinstance(binary, Path) else binary
+    cluster.needs(agent.name)
     servers = list(servers_of(cluster, agent.name))
     clients = [host for host in hosts_of(cluster, agent.name) if host not in servers]
     try:
         old = _check_program(agent, [*servers, *clients])
     except Unanswered as error:
         raise DeployError(f"nothing was upgraded, since the version on some hosts is unknown: {error}") from error
+    for host in old:
+        host.unit_of(agent.name)  # a host without one must not end the upgrade halfway
     _warn_of_steps(agent, set(old.values()))
     require_healthy(cluster)
     while servers:
-        leader = leader_of(cluster, agent.name)
+        leader = await_leader(cluster, agent.name)
         host = next((server for server in servers if server != leader), leader)
         servers.remove(host)
         _one(cluster, agent, host, old, between)
@@ -80,7 +89,7 @@ def _warn_of_steps(agent: Agent, running: set[str]) -> None:
 
 def _check_program(agent: Agent, hosts: list[Host]) -> dict[Host, str]:
     """Return the version on each host. Raises UsageError if one of them cannot run the new program."""
-    versions = ask_every(hosts, lambda host: host.api(agent.name).version())
+    versions = once_started(lambda: ask_every(hosts, lambda host: host.api(agent.name).version()))
     running = {answer.host.instance_id: answer.value for answer in versions}
     newer = {name: version for name, version in running.items() if is_newer(version, agent.version)}
     if newer:
@@ -110,17 +119,20 @@ def _one(
     _replace_program(agent, host, old[host])
     checks: list[Check[Any]] = [RunsVersion(agent.name, agent.version, (host,)), *server_checks(cluster)]
     if agent.name == "consul":  # NodesReady expects the same version of Nomad on all nodes
-        checks.append(NodesReady(len(cluster.nomad_clients)))
+        checks += client_checks(cluster)
     cluster.require(*checks, within=WITHIN)
+    host.discover()  # `host.agents` has the version
     if between is not None:
         between(host)
 
 
 def _replace_program(agent: Agent, host: Host, old: str) -> None:
     """Install the new program and restart the unit; restore the old program if that fails."""
-    unit = agent.name
-    path = host.run(f"readlink -e /proc/$(systemctl show -p MainPID --value {unit})/exe", sudo=True).stdout.strip()
-    program, new, kept = (shlex.quote(f"{path}{end}") for end in ("", ".new", ".old"))
+    name, unit = agent.name, shlex.quote(host.unit_of(agent.name))
+    binary = host.survey()[name].binary
+    path = host.run(f"readlink -e {shlex.quote(binary)}", sudo=True).stdout.strip()
+    # Not `.old`, which may be an operator's own copy.
+    program, new, kept = (shlex.quote(f"{path}{end}") for end in ("", ".new", ".nomad-testkit-old"))
     host.put(agent.path, f"{path}.new", mode=0o755, sudo=True)
     copied = host.run(f"sha256sum {new}", sudo=True).stdout.split()[0]
     if copied != agent.sha256:
@@ -132,13 +144,13 @@ def _replace_program(agent: Agent, host: Host, old: str) -> None:
         host.run(f"systemctl restart {unit}", sudo=True, timeout=RESTART_SECONDS)
         # Nomad's unit is started once its program is executed, which may end a moment later.
         deadline = Deadline.after(ANSWER_SECONDS)
-        wait_until(f"{unit} {agent.version} to answer", lambda: _answer(agent, host), deadline=deadline)
+        wait_until(f"{name} {agent.version} to answer", lambda: _answer(agent, host), deadline=deadline)
     except (CommandFailed, BrokenError, WaitTimeout) as error:
-        log = host.journal(unit, 20)
+        log = host.journal(name, 20)
         back = f"mv -fT {kept} {program} && systemctl reset-failed {unit}; systemctl restart {unit}"
         host.run(back, sudo=True, timeout=RESTART_SECONDS)
         raise DeployError(
-            f"{unit} {agent.version} does not start on {host}, which has {old} again: {error}\n{log}"
+            f"{name} {agent.version} does not start on {host}, which has {old} again: {error}\n{log}"
         ) from error
     host.run(f"rm -f {kept}", sudo=True)
 

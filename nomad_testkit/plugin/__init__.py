@@ -31,9 +31,12 @@ from nomad_testkit.settings import Settings, table
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
     _FIXTURES,
+    "nomad_testkit.plugin.audit_hooks",
     "nomad_testkit.plugin.ci_hooks",
     "nomad_testkit.plugin.evidence_hooks",
     "nomad_testkit.plugin.hidden_values",
+    "nomad_testkit.plugin.moved_tests",
+    "nomad_testkit.plugin.needs_hooks",
     "nomad_testkit.plugin.pausing",
     "nomad_testkit.plugin.report_hooks",
     "nomad_testkit.plugin.xdist_hooks",
@@ -42,7 +45,7 @@ PARTS = (
 packages."""
 
 _MARKERS = {
-    "colocated": "the main job: a cluster with Nomad and Consul servers on the same hosts",
+    "colocated": "the main job: a cluster with Nomad and Consul servers on the same hosts, or Nomad alone",
     "separate": "a cluster with Nomad and Consul servers on hosts of their own",
     "encrypted": "a cluster with TLS, encrypted gossip and ACLs on both agents",
     "ami": "an AMI, tested on one instance",
@@ -50,7 +53,9 @@ _MARKERS = {
     "linearizability": "a cluster whose Consul KV has to stay linearizable under a sequence of faults",
     "operations": "a cluster that is drained, scaled, replaced and restored while it runs",
     "connected": "a cluster that `nomad-testkit connect` found; run these with --nomad-attach NAME",
+    "audit": "the rules of the audit, on any cluster; the bundled ones run only if -m mentions this marker",
     "nomad_topology(name, ...)": "run the test with a cluster of each topology: colocated, separate or encrypted",
+    "nomad_needs(need, ...)": "skip the test unless its cluster has these, such as consul, shell or driver:docker",
 }
 
 
@@ -102,8 +107,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if set(asked) - {topologies.DEFAULT}:
         if not is_argument:  # it may call `getfixturevalue`, as the steps of pytest-bdd do
             metafunc.fixturenames.append(topologies.MARKER)
-        # `-m colocated` must not select tests that break or change a cluster.
-        marked = not any(metafunc.definition.get_closest_marker(name) for name in ("faults", "operations"))
+        marked = topologies.is_selected_by_topology(metafunc.definition)
         # None is the value for tests without a mark, too, so that they share the cluster.
         params = [
             pytest.param(
@@ -147,9 +151,8 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: Any) -> Ge
     if overridden and isinstance(settings, Settings):
         code = fixturedef.func.__code__
         where = f"{code.co_filename}:{code.co_firstlineno}"
-        if why := overrides.ignored_options(
-            fixturedef.argname, value, settings, where, _arguments(fixturedef, request)
-        ):
+        arguments = topologies.taken_by(request._pyfuncitem, fixturedef.argnames)
+        if why := overrides.ignored_options(fixturedef.argname, value, settings, where, arguments):
             if not overrides.limits_aws(why):
                 overrides.warn(request.config, request.node.nodeid, (code.co_filename, code.co_firstlineno), why)
                 return value
@@ -171,16 +174,6 @@ def _asked_for(node: Any) -> tuple[str, ...]:
     return topologies.asked_for(node, connected=attaches)
 
 
-def _arguments(fixturedef: pytest.FixtureDef[Any], request: Any) -> set[str]:
-    """Return the names of the fixtures that a fixture takes, directly or through others."""
-    known = request._pyfuncitem._fixtureinfo.name2fixturedefs
-    names, new = set[str](), set(fixturedef.argnames)
-    while new:
-        names |= new
-        new = {name for taken in new for fixture in known.get(taken, ())[-1:] for name in fixture.argnames} - names
-    return names
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Check the settings and join the other workers, if a test uses a cluster.
@@ -188,6 +181,12 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     This runs before pytest-xdist reports that the worker has collected. The first test starts after all workers have
     collected, so no worker can be done with a cluster before the others have joined.
     """
+    from nomad_testkit.plugin.needs_hooks import check_markers  # after pytest has loaded it as a plugin
+
+    try:
+        check_markers(session.items)
+    except UsageError as error:
+        raise pytest.UsageError(str(error)) from error
     used = any(topologies.uses(item, *CLUSTER_FIXTURES) for item in session.items)
     if used and not session.config.option.collectonly:
         try:
@@ -235,17 +234,25 @@ def _check_examples(settings: Settings, items: list[pytest.Item]) -> None:
     elif settings.example or settings.changes_examples:
         from nomad_testkit.examples.settings import chosen_example
 
-        uses = {(topology, _asked_for(item)) for topology, item in users if not _overrides_example(item)}
+        uses = {
+            (topology, () if _overrides(item, "nomad_cluster") else _asked_for(item))  # that fixture decides what fits
+            for topology, item in users
+            if not _overrides(item, "nomad_example")
+        }
         for topology, asked in sorted(uses):
             example = chosen_example(settings, topologies.TOPOLOGIES[topology])
             topologies.refuse_another(example, asked, topology)
             example.preflight(settings.terraform)
+            if settings.var_file or not example.knows_roles:  # fixtures of earlier releases' users may set TF_VAR_…
+                from nomad_testkit.deployment.terraform.preflight import preflight
+
+                preflight(example, settings)
         if settings.example and not uses:
             chosen_example(settings, settings.example)
 
 
-def _overrides_example(item: pytest.Item) -> bool:
-    """Return whether a conftest.py overrides nomad_example for a test."""
+def _overrides(item: pytest.Item, fixture: str) -> bool:
+    """Return whether a conftest.py or a module overrides one of the plugin's fixtures for a test."""
     info: Any = getattr(item, "_fixtureinfo", None)
-    definitions = list(info.name2fixturedefs.get("nomad_example", ())) if info else []
+    definitions = list(info.name2fixturedefs.get(fixture, ())) if info else []
     return bool(definitions) and definitions[-1].func.__module__ != _FIXTURES

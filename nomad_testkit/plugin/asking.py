@@ -27,7 +27,14 @@ def ask_pytest() -> tuple[Path | None, Settings]:
 
     Raises SettingsError, also if pytest refuses its configuration; it has then said why.
     """
+    config = configuration()
+    return config.inipath, load_settings(config)
+
+
+def configuration(*arguments: str) -> pytest.Config:
+    """Let pytest read its ini file and import conftest.py, as with these arguments. Raises SettingsError."""
     asked = _Asked()
-    if pytest.main([], plugins=[asked]) or asked.config is None:
+    # The plugin is imported already: pytest would warn that it cannot rewrite it, which a project may make an error.
+    if pytest.main([*arguments, "--assert=plain"], plugins=[asked]) or asked.config is None:
         raise SettingsError("pytest cannot use its configuration in this folder; see above")
-    return asked.config.inipath, load_settings(asked.config)
+    return asked.config

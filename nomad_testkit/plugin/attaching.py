@@ -84,8 +84,8 @@ def refuse_topology(settings: Settings, asked: tuple[str, ...], topology: str) -
         kind = "an encrypted" if not example.security.lacking else f"a {example.roles.topology}"
         raise SettingsError(
             f"{settings.source('attach')}: {attached_run(settings)} is {kind} cluster, deployed from "
-            f"{example.folder}, but some tests are marked {topology}. Deselect them with -m {example.roles.topology}, "
-            f"or attach to a cluster that is {topology}"
+            f"{example.folder}, but some tests are marked {topology}. Deselect them with "
+            f"-m {topologies.mark_for(example)}, or attach to a cluster that is {topology}"
         ) from error
 
 

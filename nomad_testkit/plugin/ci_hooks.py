@@ -29,8 +29,8 @@ class Failure(NamedTuple):
 @pytest.hookimpl(trylast=True)
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Annotate the failures and write the summary, if the session used clusters in GitHub Actions."""
-    if os.environ.get("GITHUB_ACTIONS") != "true":
-        return
+    if os.environ.get("GITHUB_ACTIONS") != "true" or hasattr(terminalreporter.config, "workerinput"):
+        return  # the controller of pytest-xdist reports for its workers
     stats: Mapping[str, list[Any]] = terminalreporter.stats
     reports = [report for kind in ("failed", "error") for report in stats.get(kind, ()) if hasattr(report, _ATTRIBUTE)]
     used = any(hasattr(report, _ATTRIBUTE) for kind in stats.values() for report in kind)
@@ -39,13 +39,24 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     failures = list(_failures(reports, Path(terminalreporter.config.rootpath)))
     for failure in failures:
         terminalreporter.write_line(annotation(failure))
+    audited = {report.nodeid: report for kind in stats.values() for report in kind if _findings(report)}
+    for report in audited.values():
+        for entry in _findings(report):
+            if not report.failed and entry["status"] not in ("waived", "not checked"):
+                terminalreporter.write_line(warning(entry))
     if place := os.environ.get("GITHUB_STEP_SUMMARY"):
         counts = {kind: len(stats.get(kind, ())) for kind in ("passed", "failed", "error", "skipped")}
         try:
             with Path(place).open("a") as file:
-                file.write(summary(counts, failures))
+                file.write(summary(counts, [failure for failure in failures if failure.nodeid not in audited]))
+                file.write(audit_summary([entry for report in audited.values() for entry in _findings(report)]))
         except OSError as error:
             terminalreporter.write_line(f"nomad_testkit: cannot write the summary: {error}")
+
+
+def _findings(report: Any) -> Sequence[Mapping[str, Any]]:
+    """Return the entries of an audit that a test has recorded."""
+    return list(getattr(report, _ATTRIBUTE, {}).get("findings", ()))
 
 
 def _failures(reports: Iterable[Any], root: Path) -> Iterable[Failure]:
@@ -82,6 +93,29 @@ def summary(counts: Mapping[str, int], failures: Sequence[Failure]) -> str:
     if failures:
         lines += ["| test | cause |", "|---|---|"]
         lines += [f"| <code>{_cell(failure.nodeid)}</code> | {_cell(failure.cause)} |" for failure in failures]
+    return "\n".join([*lines, ""])
+
+
+def warning(entry: Mapping[str, Any]) -> str:
+    """Return the workflow command that annotates an entry of an audit.
+
+    >>> warning({"rule": "swap-on", "hosts": ["db-0", "db-1"], "found": "50% in use"})
+    '::warning title=swap-on::db-0, db-1: 50%25 in use'
+    """
+    text = ": ".join(filter(None, [", ".join(entry["hosts"]), entry["found"]]))
+    return f"::warning title={_property(entry['rule'])}::{_data(text)}"
+
+
+def audit_summary(entries: Sequence[Mapping[str, Any]]) -> str:
+    """Return the entries of an audit in Markdown, the most urgent first."""
+    if not entries:
+        return ""
+    from nomad_testkit.audit.result import urgency
+
+    lines = ["", "#### Audit", "", "| status | rule | hosts | found | remedy |", "|---|---|---|---|---|"]
+    for entry in sorted(entries, key=urgency):
+        cells = (entry["status"], entry["rule"], ", ".join(entry["hosts"]), entry["found"], entry["remedy"])
+        lines.append(f"| {' | '.join(map(_cell, cells))} |")
     return "\n".join([*lines, ""])
 
 

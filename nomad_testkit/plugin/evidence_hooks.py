@@ -75,6 +75,9 @@ def pytest_runtest_makereport(
     if not report.failed or call.excinfo is None:
         return report
     error = call.excinfo.value
+    if isinstance(error, failures.Explained):
+        report.longrepr = failures.message(str(error))
+        return report
     shared = failures.shared_failure(error)
     if shared is not None and (reporter := _reporter(item, shared[1])) != item.nodeid:
         report.longrepr = failures.message(f"{shared[0]}: see {reporter}")
@@ -117,7 +120,7 @@ def _evidence_section(item: pytest.Item, error: BaseException, *, with_verdict: 
         return None
     if not isinstance(cluster, Cluster):
         return "no evidence: nomad_cluster is overridden, and its value is not a Cluster"
-    return section(_collect(item, cluster), error, window, with_verdict=with_verdict)
+    return section(_collect(item, cluster, error), error, window, with_verdict=with_verdict)
 
 
 def cluster_of(item: pytest.Item) -> Any:
@@ -149,11 +152,13 @@ def folder_name(nodeid: str) -> str:
     return name if re.fullmatch(r"[\w./:-]*\w(\[\w([\w.-]*\w)?\])?", nodeid) else f"{name}-{digest}"
 
 
-def _collect(item: pytest.Item, cluster: Cluster) -> Path:
+def _collect(item: pytest.Item, cluster: Cluster, error: BaseException) -> Path:
     from nomad_testkit.deployment import evidence
     from nomad_testkit.runs.run import Run
 
     settings = usable_settings(item.config)
     folder = settings.artifacts / cluster.run_id / folder_name(item.nodeid)
+    if cluster.is_connected:
+        return evidence.collect_connected(cluster, folder, full_message(error))
     journal = run.journal if (run := Run.by_id(cluster.run_id)) else None
     return evidence.collect(cluster.hosts, folder, target=cluster.target, journal=journal)

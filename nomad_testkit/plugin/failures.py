@@ -26,6 +26,7 @@ LACKING = {
     "nomad_cluster": "no cluster",
     "nomad_ami": "no AMI",
     "nomad_ami_host": "no instance of the AMI",
+    "nomad_audit": "no audit",
 }
 """What a test lacks if a shared fixture failed."""
 SECTION = "nomad_testkit"
@@ -35,6 +36,10 @@ _OF_USERS = _PACKAGE / "suite"
 _MACHINERY = tuple(Path(str(module.__file__)).parent for module in (_pytest, pluggy))
 """The code that calls tests and fixtures."""
 _MARK = "_nomad_testkit_shared"
+
+
+class Explained(pytest.fail.Exception):  # type: ignore[misc,name-defined]
+    """A failure whose message has the cause, so that no evidence is collected for it."""
 
 
 def mark_shared(error: Exception, fixture: str) -> None:

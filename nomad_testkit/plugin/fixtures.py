@@ -18,11 +18,11 @@ from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from nomad_testkit.cluster.clients import ConsulClient, NomadClient
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.examples.example import Example
     from nomad_testkit.faults import Faults
+    from nomad_testkit.nodes.clients import ConsulClient, NomadClient
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets import Target
 
@@ -93,6 +93,9 @@ def nomad_cluster(
         xdist_cluster.cluster(workers, nomad_settings, example, nomad_target, progress) as cluster,
         waits_shown(pytestconfig),
     ):
+        if nomad_topology == "separate" and not example.knows_roles and cluster.example is not None:
+            with _refused_without_traceback():
+                topologies.refuse_another(cluster.example, asked, nomad_topology)
         yield cluster
 
 
@@ -126,7 +129,7 @@ def nomad_fault_replay(request: pytest.FixtureRequest, nomad_settings: Settings,
 
 @pytest.fixture(scope="session")
 def nomad_template() -> Path | None:
-    """The Packer template of nomad_ami, None for the bundled one. An override needs the same variables."""
+    """The Packer template of nomad_ami, None for the bundled one."""
     return None
 
 

@@ -1,7 +1,7 @@
 """Find options that a fixture overridden in conftest.py ignores.
 
-Release 0.1 ignored them silently, and 0.2 refused them. Until release 0.4 refuses them again they are a warning, except
-the limits of an AWS account.
+They are a warning. Only an ignored limit of an AWS account is an error: the run would spend or expose what the user
+forbade.
 """
 
 from __future__ import annotations
@@ -26,21 +26,22 @@ _APPLIED_BY = {
     "nomad_cluster": re.compile(r"keep|timeout"),
 }
 """The settings that a fixture applies without a trace in its value."""
-_LIMITS_AWS = "option --nomad-aws-"
+_LIMITS_AWS = re.compile(r"option --nomad-aws-(account|budget|max-time|source-cidr|vpc|endpoint-url)\b")
 
 
-def warn(config: pytest.Config, nodeid: str, location: tuple[str, int], text: str) -> None:
+def warn(
+    config: pytest.Config, nodeid: str, location: tuple[str, int], text: str, kind: type[Warning] = DeprecationWarning
+) -> None:
     """Add a warning to pytest's summary, also that of xdist's controller; ``-W error`` does not make it an error."""
     file, line = location
-    message = f"{text} Release 0.4 will refuse this."
-    warning = warnings.WarningMessage(DeprecationWarning(message), DeprecationWarning, file, line)
+    warning = warnings.WarningMessage(kind(text), kind, file, line)
     arguments = {"warning_message": warning, "when": "runtest", "nodeid": nodeid, "location": None}
     config.hook.pytest_warning_recorded.call_historic(kwargs=arguments)
 
 
 def limits_aws(ignored: str) -> bool:
     """Whether a limit is among the ignored options that the user set for an AWS account in this run."""
-    return any(line.startswith(_LIMITS_AWS) for line in ignored.splitlines())
+    return any(_LIMITS_AWS.match(line) for line in ignored.splitlines())
 
 
 def ignored_options(fixture: str, value: Any, settings: Settings, where: str, arguments: Collection[str]) -> str | None:

@@ -21,7 +21,7 @@ from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
-from nomad_testkit.plugin.session import CLUSTER_FIXTURES, SETTINGS, redacted
+from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, redacted
 from nomad_testkit.settings import Settings
 
 if TYPE_CHECKING:
@@ -77,6 +77,8 @@ def pytest_runtest_makereport(
         # In the teardown of its last test the cluster is only among the test's arguments.
         cluster = cluster_of(item) or (getattr(item, "funcargs", None) or {}).get("nomad_cluster")
         facts: Facts = {"events": log.take(), "run_id": str(getattr(cluster, "run_id", ""))}
+        if call.when == "call" and FINDINGS in item.stash:
+            facts["findings"] = item.stash[FINDINGS]
         if _page in item.config.stash:
             facts |= _texts(report)
         setattr(report, _ATTRIBUTE, _hidden(facts))

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, TextIO
+from typing import TYPE_CHECKING, Any, TextIO
 
 import pytest
 
@@ -27,6 +27,8 @@ FINISHING = pytest.StashKey[pytest.Session]()
 """The session, once it is finishing."""
 ASKED_FOR = pytest.StashKey[tuple[str, ...]]()
 """The topologies of the current test's marks."""
+FINDINGS = pytest.StashKey[list[dict[str, Any]]]()
+"""The entries of an audit that a test has recorded."""
 CLUSTER_FIXTURES = ("nomad_target", "nomad_cluster")
 """The fixtures that open a target."""
 LINES = "nomad_testkit"
@@ -41,10 +43,10 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
         ini_file=config.inipath or "the ini file",
         environ=environ,
     )
-    if settings.var and settings.example and Path(settings.example).is_dir():
-        from nomad_testkit.examples.settings import with_sensitive
+    if settings.example and Path(settings.example).is_dir():
+        from nomad_testkit.examples.settings import with_region, with_sensitive
 
-        return with_sensitive(settings)
+        return with_region(with_sensitive(settings))
     return settings
 
 

@@ -5,7 +5,7 @@ Nothing here imports pytest: its items are passed in.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from types import CodeType
 from typing import TYPE_CHECKING, Any
 
@@ -43,6 +43,21 @@ def asked_for(node: Any, *, connected: bool = False) -> tuple[str, ...]:
     if CONNECTED not in asked:
         return asked
     return (CONNECTED,) if connected else tuple(name for name in asked if name != CONNECTED) or asked
+
+
+def is_selected_by_topology(node: Any) -> bool:
+    """Return whether `-m colocated` and its like select a test: not one that breaks or changes a cluster."""
+    return not any(node.get_closest_marker(name) for name in ("faults", "operations"))
+
+
+def taken_by(item: Any, fixtures: Iterable[str]) -> set[str]:
+    """Return some fixtures of a test, and those that they take, directly or through others."""
+    known = item._fixtureinfo.name2fixturedefs
+    names, new = set[str](), set(fixtures)
+    while new:
+        names |= new
+        new = {name for taken in new for fixture in known.get(taken, ())[-1:] for name in fixture.argnames} - names
+    return names
 
 
 def uses(item: Any, *fixtures: str) -> bool:
@@ -99,6 +114,11 @@ def groups(items: list[Any]) -> dict[int, str]:
     return group_of
 
 
+def mark_for(example: Example) -> str:
+    """Return the mark of the tests that suit an example: ``colocated`` also without Consul, or if servers overlap."""
+    return DEFAULT if example.roles.topology in ("nomad", "mixed") else example.roles.topology
+
+
 def refuse_another(example: Example, asked: tuple[str, ...], topology: str) -> None:
     """Raise UsageError if the example has another topology than the test's marks ask for."""
     if not asked:
@@ -110,11 +130,12 @@ def refuse_another(example: Example, asked: tuple[str, ...], topology: str) -> N
                 "gossip_encryption and acl to be true"
             )
         return
-    if (found := example.roles.topology) == topology:
+    if (found := mark_for(example)) == topology or not example.knows_roles:
         return
-    consul, nomad = (", ".join(groups) for groups in (example.roles.consul_servers, example.roles.nomad_servers))
+    roles = example.roles
+    consul, nomad = (", ".join(groups) or "no group" for groups in (roles.consul_servers, roles.nomad_servers))
     raise UsageError(
-        f"{example.file}: found a {found} cluster (Consul servers in {consul}, Nomad servers in {nomad}), expected a "
-        f"{topology} one for tests marked {topology}. Run with -m {found}, or let the fixture nomad_example take "
-        "nomad_topology and return an example for each"
+        f"{example.file}: found a {roles.topology} cluster (Consul servers in {consul}, Nomad servers in {nomad}), "
+        f"expected a {topology} one for tests marked {topology}. Run with -m {found}, or let the fixture nomad_example "
+        "take nomad_topology and return an example for each"
     )

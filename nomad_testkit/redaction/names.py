@@ -48,6 +48,8 @@ _PAIR = re.compile(
     r"""["']?(?:value|ParameterValue)["']?\s*[:=]\s*)(?P<value>"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|[^\s,}"']+)"""
 )
 """A name and a value as two entries, as in a list of variables."""
+_LOGIN = re.compile(r"""(?i)(\bauth"?[ \t]*[:=][ \t]*")[^":\s]{1,200}:[^"\n]{1,200}(?=")""")
+"""A user and a password, as in Nomad's ``consul`` block."""
 
 _UNQUOTED = (
     r"""(?:[^\s"'`<>,;&\\()\[\]{}]|[,;&](?!\s|$|["']?[\w.-]+["']?[=:])(?=\S)|[)\]}](?=[\w!@\#$%^*+/=-])|[(\[{](?=\S))"""
@@ -101,6 +103,7 @@ def hide_named_values(text: str) -> str:
     """
     text = _TOKENS.sub(_block, text)
     text = _PAIR.sub(_pair, text)
+    text = _LOGIN.sub(rf"\1{HIDDEN}", text)
     parts: list[str] = []
     position = 0
     for match in _NAME.finditer(text):

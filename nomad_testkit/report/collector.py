@@ -72,6 +72,7 @@ class PhaseFacts:
     run_id: str = ""
     events: Sequence[Facts] = ()
     properties: Sequence[tuple[str, str]] = ()
+    findings: Sequence[Facts] = ()
 
 
 @dataclass
@@ -102,6 +103,7 @@ class Collector:
             evidence="\n\n".join(filter(None, [test.evidence, facts.evidence])),
             artifacts=facts.artifacts or test.artifacts,
             properties=tuple((str(name), str(value)) for name, value in facts.properties) or test.properties,
+            findings=tuple(facts.findings) or test.findings,
             **{named: facts.seconds},  # type: ignore[arg-type]
         )
         self.add_events(facts.events, nodeid=facts.nodeid, in_setup=facts.phase == "setup")

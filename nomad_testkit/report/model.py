@@ -81,6 +81,8 @@ class TestRecord:
     checks: tuple[CheckEvent, ...] = ()
     faults: tuple[FaultRecord, ...] = ()
     properties: tuple[tuple[str, str], ...] = ()
+    findings: tuple[Mapping[str, Any], ...] = ()
+    """Entries of an audit, as `Entry.describe` returns them."""
 
     @property
     def bad(self) -> bool:

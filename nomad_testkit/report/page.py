@@ -110,6 +110,7 @@ def render(report: RunReport, folder: Path) -> str:
         excerpt=causes.excerpt,
         traceback=causes.traceback,
         faults=[(test, fault) for test in report.tests for fault in test.faults],
+        findings=findings(report),
     )
 
 
@@ -145,6 +146,16 @@ def verdict(report: RunReport) -> Verdict:
     if passed == total:
         return Verdict("green", "pass", "Green", "The test passed" if total == 1 else f"All {tests} passed")
     return Verdict("green", "pass", "Green", f"{passed} of {tests} passed, {total - passed} skipped")
+
+
+def findings(report: RunReport) -> list[Mapping[str, Any]]:
+    """List the entries of the run's audits, the most urgent first."""
+    entries = [entry for test in report.tests for entry in test.findings]
+    if entries:
+        from nomad_testkit.audit.result import urgency  # slow: it loads the rules
+
+        entries.sort(key=urgency)
+    return entries
 
 
 def by_file(tests: tuple[TestRecord, ...]) -> dict[str, list[TestRecord]]:

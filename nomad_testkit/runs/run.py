@@ -21,6 +21,7 @@ from nomad_testkit.files.locks import FileLock, locked_folder
 from nomad_testkit.files.private import create_private
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.record import amend_record, read_record, write_record
+from nomad_testkit.runs.terraform_secrets import remember_secrets
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -184,6 +185,7 @@ class Run:
 
         Raises TestkitError for a damaged file, and for one that only a later release reads.
         """
+        remember_secrets(self.folder)  # every command that shows something of a run reads this first
         return read_record(self.folder)
 
     def leave_up(self) -> None:

@@ -28,12 +28,18 @@ DEPLOYING = (
     "unlimited",
     "servers",
     "clients",
+    "other_hosts",
     "var",
+    "var_file",
+    "provider_version",
+    "allow_outside",
     "consul_version",
     "nomad_version",
     "consul_binary",
     "nomad_binary",
     "terraform",
+    "credential",
+    "bootstrap_acls",
 )
 """How an example is deployed."""
 
@@ -100,7 +106,12 @@ class Settings:
     var: Mapping[str, str] = setting_field(
         {}, read.VARIABLE, "KEY=VALUE", "value of a variable of the example; repeatable", repeatable=True
     )
-    timeout: float = setting_field(300.0, read.seconds, "SECONDS", "time limit for a deployment to become ready")
+    timeout: float = setting_field(
+        300.0,
+        read.seconds,
+        "SECONDS",
+        "time limit for a deployment to become ready; for one of *.tf the default is 900",
+    )
     election_timeout: float = setting_field(
         30.0, read.seconds, "SECONDS", "in tests of faults, time limit for the election of a new leader"
     )
@@ -146,6 +157,17 @@ class Settings:
         "FILE",
         "Terraform or OpenTofu executable for an example of *.tf, instead of the one in PATH",
     )
+    credential: Mapping[str, str] = setting_field(
+        {},
+        read.CREDENTIAL,
+        "KIND=SOURCE",
+        "source of a token or certificate of a cluster of *.tf that the run does not find by itself, such as "
+        "nomad_token=secret:ID or nomad_ca=output:NAME; repeatable",
+        repeatable=True,
+    )
+    bootstrap_acls: bool = setting_field(
+        False, read.switch, None, "bootstrap the ACLs of a cluster of *.tf if its user data does not"
+    )
     aws_account: str | None = setting_field(
         None, read.ACCOUNT, "ID", "account that the target aws may deploy to; it refuses all others"
     )
@@ -160,6 +182,12 @@ class Settings:
     )
     aws_allow_anywhere: bool = setting_field(
         False, read.switch, None, "allow any network in nomad_aws_source_cidr, even 0.0.0.0/0"
+    )
+    aws_jump_host: str | None = setting_field(
+        None,
+        read.matching(r"(ssh://)?([\w.][\w.-]*@)?\w[\w.-]*(?(1)(:\d+)?)", "[USER@]HOST, or ssh://[USER@]HOST:PORT"),
+        "[USER@]HOST",
+        "jump host to the hosts on AWS, which your own `ssh` logs in to, instead of a bastion of the deployment",
     )
     aws_budget: float | None = setting_field(
         None, read.dollars, "USD", "refuse deployments on AWS with a higher estimated cost within nomad_aws_max_time"
@@ -190,6 +218,26 @@ class Settings:
         "FOLDER",
         "record the calls to an AWS account and its answers, without secrets",
     )
+    other_hosts: tuple[str, ...] | None = setting_field(
+        None, read.groups, "GROUP,...", "groups of a Terraform configuration whose hosts are not part of the cluster"
+    )
+    var_file: tuple[Path, ...] = setting_field(
+        (), read.file, "FILE", "tfvars file for an example of *.tf; repeatable, and later ones win", repeatable=True
+    )
+    provider_version: Mapping[str, str] = setting_field(
+        {},
+        read.PROVIDER_VERSION,
+        "NAME=VERSION",
+        "version of a provider for an example of *.tf, such as aws=4.67.0; repeatable",
+        repeatable=True,
+    )
+    allow_outside: tuple[str, ...] | None = setting_field(
+        None,
+        read.names,
+        "NAME,...",
+        "providers and provisioners of an example of *.tf that may act outside the target, such as vault,local-exec",
+    )
+    audit_strict: bool = setting_field(False, read.switch, None, "let warnings of the audit fail, as its errors do")
 
     def __post_init__(self) -> None:
         if self.var:
@@ -230,17 +278,21 @@ class Settings:
                             text = _seen_from(ini_file.parent, setting, text)
                         value = setting.parse(text)
                     except read.Wrong as right:
-                        wrong.append(f"{source}: found {text!r}, expected {right}")
+                        wrong.append(f"{source}: found {read.shown(text)}, expected {right}")
                         continue
                     except (OSError, RuntimeError, ValueError) as error:  # too long, no such home, ...
                         why = getattr(error, "strerror", None) or error
                         wrong.append(f"{source}: found {text!r}, expected a readable path ({why})")
                         continue
-                    if setting.repeatable:  # within one source, the last value wins
+                    if setting.listed:
+                        parsed[setting.name] = (*parsed.get(setting.name, ()), value)
+                    elif setting.repeatable:  # within one source, the last value wins
                         parsed[f"{setting.name} {value[0]}"] = value[1]
                     else:
                         parsed[setting.name] = value
                 for name, value in parsed.items():
+                    if setting.listed and name in chosen:  # those of a higher precedence come last
+                        chosen[name] = ((*value, *chosen[name][0]), *chosen[name][1:])
                     chosen.setdefault(name, (value, source, rank))
         if "attach" in chosen:
             run, source, rank = chosen["attach"]
@@ -274,7 +326,7 @@ class Settings:
     @property
     def changes_examples(self) -> bool:
         """Whether the settings change variables of the example."""
-        return bool(self.var) or self.servers is not None or self.clients is not None
+        return bool(self.var or self.var_file) or self.servers is not None or self.clients is not None
 
     def in_force(self) -> list[str]:
         """Return the values in force as lines: each chosen value with its source, and the defaults in one line.
@@ -288,7 +340,7 @@ class Settings:
             text = f"{row['name']}={row['value']}"
             if row["source"] != "default":
                 chosen.append(f"{text} ({row['source']})")
-            elif row["name"] in of_binaries:  # which are in whatever version they are
+            elif row["name"] in (*of_binaries, "audit_strict"):  # a binary has its own version; few runs audit
                 continue
             elif row["value"] != "none" and (self.target == "aws" or not text.startswith("aws_")):
                 defaults.append(text)
@@ -305,7 +357,7 @@ class Settings:
         for setting in table():
             value = getattr(self, setting.name)
             texts = {setting.name: format_value(value)}
-            if setting.repeatable:
+            if setting.repeatable and not setting.listed:
                 texts = {f"{setting.name} {key}": self._unless_secret(key, value[key]) for key in value}
             rows += [{"name": name, "value": text, "source": self.source(name)} for name, text in texts.items()]
         return rows
@@ -325,7 +377,7 @@ class Settings:
 def _seen_from(folder: Path, setting: Setting, text: str) -> str:
     """Resolve a path setting against a folder; return any other text unchanged."""
     path = folder / Path(text).expanduser()
-    if setting.parse in (read.folder, read.page, read.program) or (
+    if setting.parse in (read.folder, read.page, read.program, read.file) or (
         setting.parse is read.folder_or_name and path.exists()
     ):
         return str(path)

@@ -26,7 +26,12 @@ class Setting:
     """None for a switch, which takes no value."""
     help: str
     repeatable: bool = False
-    """Whether it is a list of KEY=VALUE."""
+    """Whether it is a list of KEY=VALUE, or of values if it is `listed`."""
+
+    @property
+    def listed(self) -> bool:
+        """Whether it is repeatable, and its values have an order instead of keys."""
+        return self.repeatable and isinstance(self.default, tuple)
 
     @property
     def key(self) -> str:
@@ -62,7 +67,7 @@ class Setting:
 def setting_field(default: T, parse: read.Parse, metavar: str | None, help: str, *, repeatable: bool = False) -> T:
     """Declare a field of `Settings`: its default, and the facts that `table` makes a `Setting` from."""
     facts = {"parse": parse, "metavar": metavar, "help": help, "repeatable": repeatable}
-    if repeatable:  # a dataclass refuses the default {}
+    if isinstance(default, dict):  # a dataclass refuses the default {}
         return field(default_factory=lambda: default, metadata=facts)
     return field(default=default, metadata=facts)
 
@@ -74,5 +79,5 @@ def format_value(value: object) -> str:
     if isinstance(value, float):
         return f"{value:g}"
     if isinstance(value, tuple):
-        return ",".join(map(str, value))
+        return ",".join(map(str, value)) or "none"
     return "none" if value is None else str(value)

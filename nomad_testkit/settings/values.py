@@ -60,6 +60,13 @@ def number_from(least: int, *, digits: int = 4) -> Parse:
     return parse
 
 
+def shown(text: str) -> str:
+    """Quote a wrong value for an error; a user may have given a token in place of its source."""
+    from nomad_testkit.redaction import redact
+
+    return repr(redact(text))
+
+
 def assignment(pattern: str, expected: str) -> Parse:
     """Return a parser of KEY=VALUE that accepts what a pattern matches."""
 
@@ -91,6 +98,14 @@ def ports(text: str) -> tuple[int, ...]:
     if not all(re.fullmatch(r"[0-9]{1,5}", port) and 1 <= int(port) <= 65535 for port in parts):
         raise Wrong("ports from 1 to 65535, such as 5000,8080")
     return tuple(map(int, parts))
+
+
+def groups(text: str) -> tuple[str, ...]:
+    """Parse names of groups of hosts."""
+    names = tuple(name.strip() for name in text.split(","))
+    if not all(re.fullmatch(r"[a-z0-9_]+", name) for name in names):
+        raise Wrong("names of groups with commas between them, such as vault,monitoring")
+    return names
 
 
 def exists(path: Path) -> bool:
@@ -155,10 +170,34 @@ def program(text: str) -> Path:
     return path
 
 
+def file(text: str) -> Path:
+    """Read the path of an existing file, and make it absolute."""
+    path = Path(text).expanduser().absolute()
+    if not path.is_file():
+        raise Wrong(f"the path of an existing file; {path} is {'a folder' if path.is_dir() else 'none'}")
+    return path
+
+
+def names(text: str) -> tuple[str, ...]:
+    """Read names, with commas between them."""
+    parts = tuple(part.strip() for part in text.split(","))
+    if not all(re.fullmatch(r"[\w-]+", part) for part in parts):
+        raise Wrong("names with commas between them, such as cloudflare,local-exec")
+    return parts
+
+
+PROVIDER_VERSION = assignment(
+    r"\s*[A-Za-z][\w-]*\s*=[ 0-9<>=!~,.]*[0-9](-[\w.]+)?\s*", "NAME=VERSION, such as aws=4.67.0 or 'aws=~> 4.0'"
+)
 VARIABLE = assignment(r"(?s)\s*[A-Za-z_][A-Za-z0-9_]*\s*=.*", "KEY=VALUE, such as num_clients=3")
 CONDITION = assignment(
     r"(?s)\s*[A-Za-z0-9-]+:[^\s=]+\s*=\s*\S.*",
     "KEY=VALUE with a policy's condition key, such as aws:SourceIp=203.0.113.7",
+)
+CREDENTIAL = assignment(
+    r"\s*(nomad|consul)_(token|ca|cert|key)\s*=((output|variable|secret|parameter|consul):|host:/)[^#\s][^#]*(#.+)?",
+    "KIND=SOURCE; KIND is nomad_ or consul_ and then token, ca, cert or key; SOURCE is output:NAME, variable:NAME, "
+    "secret:ID, parameter:NAME, host:/FILE or consul:KEY, with #MEMBER for a member of a JSON object",
 )
 REGION = matching(r"[a-z]{2,4}(-[a-z]+)+-[0-9]", "an AWS region such as us-east-1")
 AMI = matching(r"ami-([0-9a-f]{8}|[0-9a-f]{17})", "an AMI id such as ami-0123456789abcdef0")

@@ -1,41 +1,41 @@
-"""An image for hosts has what it needs, nothing of its build, and boots; all tested on one instance without user data.
+"""What is true of any good image, however its agents were installed; tested on one instance without user data.
 
 pytest --pyargs nomad_testkit.suite -m ami                          the AMI that Packer builds from the bundled template
 pytest --pyargs nomad_testkit.suite -m ami --nomad-ami ami-0abc     one of yours
 
-A booted host has its own keys and logs; files of the image are older than the instance.
+A booted host has its own keys and ids; files of the image are older than the instance.
 """
 
 from __future__ import annotations
 
-import math
+import posixpath
 import re
 import shlex
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Host, Settings
+from nomad_testkit import Deadline, Host, Settings
 from nomad_testkit.checks import AGENTS
-from nomad_testkit.examples.login_key import public_line
+from nomad_testkit.errors import TestkitError
+from nomad_testkit.inspection import baked_in, boot, configuration
 from nomad_testkit.operations import get_agent
+from nomad_testkit.plugin.audit_hooks import record
 
 if TYPE_CHECKING:
+    from nomad_testkit.audit.waivers import Waiver
     from nomad_testkit.checks import AgentName
+    from nomad_testkit.nodes.agents import Agent
     from nomad_testkit.targets import Target
 
 pytestmark = [pytest.mark.ami, pytest.mark.xdist_group("ami")]
 
 OLDEST_KERNEL = (4, 14)
 """The kernel of Amazon Linux 2, the oldest distribution on which Nomad's exec driver is still common."""
-OPEN_FILES = 65536
-"""LimitNOFILE of both agents' units."""
 BOOT_SECONDS = 120.0
-SECRET = r"A(K|S)IA[0-9A-Z]{16}|aws_secret_access_key *[=:] *[0-9A-Za-z/+]{40}|^-----BEGIN ([A-Z]+ )?PRIVATE KEY-----"  # noqa: S105
-SEARCHED = ("/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/var/lib/cloud", "/var/tmp")  # noqa: S108
-
-FOLDERS = (("", 0o755), ("bin", 0o755), ("config", 0o755), ("data", 0o750))
-"""Below /opt/AGENT, with their modes."""
+FOLDERS = (("", 0o755), ("/bin", 0o755), ("/config", 0o755), ("/data", 0o750))
+"""Below the path that the kit's installer was given, with their modes."""
 
 
 @pytest.fixture(scope="module")
@@ -46,27 +46,47 @@ def launched(nomad_ami_host: Host, nomad_target: Target) -> float:
     return float(instance["LaunchTime"].timestamp())
 
 
+def test_an_agent_is_installed(nomad_ami_host: Host) -> None:
+    assert nomad_ami_host.agents, "found neither consul nor nomad; expected one as a process, in a unit or in PATH"
+
+
 @pytest.mark.parametrize("agent", AGENTS)
 def test_the_agent_is_the_version_that_was_asked_for(
     agent: AgentName, nomad_ami_host: Host, nomad_settings: Settings
 ) -> None:
     wanted, binary = getattr(nomad_settings, f"{agent}_version"), getattr(nomad_settings, f"{agent}_binary")
     named = nomad_settings.source(f"{agent}_version") != "default"
-    if nomad_settings.ami and not named:
+    assert not named or agent in nomad_ami_host.agents, f"found no {agent}; expected version {wanted}"
+    found = installed(nomad_ami_host, agent)
+    # Only a template with the kit's installer is known to take the default version.
+    if not named and (nomad_settings.ami or not by_our_installer(nomad_ami_host, found)):
         wanted = "any"
     elif binary or wanted == "latest":
         wanted = get_agent(agent, wanted if named else None, binary=binary, progress=print).version
-    said = nomad_ami_host.testinfra.run(f"/opt/{agent}/bin/{agent} version").stdout
-    match = re.search(r"\bv(\d+\.\d+\.\d+\S*)", said)
-    assert match is not None, f"/opt/{agent}/bin/{agent} version says no version, but {said!r}"
+    result = nomad_ami_host.run(f"{shlex.quote(found.binary)} version", sudo=True, check=False)
+    match = re.search(r"\bv(\d+\.\d+\.\d+\S*)", result.stdout)
+    assert match is not None, f"expected a version from {found.binary}, found {result.stdout + result.stderr!r}"
     assert wanted in (match[1], "any"), f"{agent} is {match[1]}; expected {wanted}"
 
 
 @pytest.mark.parametrize("agent", AGENTS)
-def test_its_files_are_owned_by_its_user_and_in_their_modes(agent: str, nomad_ami_host: Host) -> None:
-    look = nomad_ami_host.testinfra
-    wanted = {f"/opt/{agent}/{path}".rstrip("/"): f"directory {agent} {mode:o}" for path, mode in FOLDERS}
-    wanted |= {f"/opt/{agent}/bin/{name}": f"regular file {agent} 755" for name in (agent, f"run-{agent}")}
+def test_its_configuration_is_valid(agent: AgentName, nomad_ami_host: Host) -> None:
+    found = installed(nomad_ami_host, agent)
+    if not configuration.config_files(nomad_ami_host, found):
+        pytest.skip(f"the image has no configuration of {agent}: user data has to write it")
+    error = configuration.configuration_error(nomad_ami_host, found)
+    assert not error, f"{agent} rejects its configuration, as a client and as a server:\n{error}"
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+def test_its_files_are_owned_by_its_user_and_in_their_modes(agent: AgentName, nomad_ami_host: Host) -> None:
+    found = installed(nomad_ami_host, agent)
+    if not by_our_installer(nomad_ami_host, found):
+        pytest.skip(f"{found.binary} was not installed by the kit's install_{agent}.py")
+    look, home = nomad_ami_host.testinfra, posixpath.dirname(posixpath.dirname(found.binary))
+    owner = look.file(home).user  # the installer's --user
+    wanted = {home + path: f"directory {owner} {mode:o}" for path, mode in FOLDERS}
+    wanted |= {f"{home}/bin/{name}": f"regular file {owner} 755" for name in (agent, f"run-{agent}")}
     # One command, since each takes a round trip.
     shown = look.run("stat -c '%n %F %U %a' " + " ".join(wanted)).stdout
     facts = dict(line.split(" ", 1) for line in shown.splitlines())
@@ -76,106 +96,42 @@ def test_its_files_are_owned_by_its_user_and_in_their_modes(agent: str, nomad_am
         if facts.get(path) != right
     ]
     link = look.run(f"readlink /usr/local/bin/{agent}").stdout.strip()
-    if link != f"/opt/{agent}/bin/{agent}":
-        faults.append(f"/usr/local/bin/{agent} is {link or 'no link'}; expected a link to /opt/{agent}/bin/{agent}")
-    user = look.run(f"getent passwd {agent}").stdout.strip()
-    if user.rpartition("/")[2] not in ("nologin", "false"):
-        faults.append(f"the user {agent} is {user or 'missing'}; expected one who cannot log in")
+    if link != found.binary:
+        faults.append(f"/usr/local/bin/{agent} is {link or 'no link'}; expected a link to {found.binary}")
+    user = look.run(f"getent passwd {owner}").stdout.strip()
+    if owner != "root" and user.rpartition("/")[2] not in ("nologin", "false"):
+        faults.append(f"the user {owner} is {user or 'missing'}; expected one who cannot log in")
     assert not faults, "\n".join(faults)
 
 
-@pytest.mark.parametrize("agent", AGENTS)
-def test_it_has_no_configuration_and_no_data_yet(agent: str, nomad_ami_host: Host) -> None:
-    left = found(nomad_ami_host, f"find /opt/{agent}/config /opt/{agent}/data -mindepth 1")
-    assert not left, f"every host of the image would have these, a node's id among them: {', '.join(left)}"
-
-
-@pytest.mark.parametrize("agent", AGENTS)
-def test_its_unit_is_not_enabled_before_run_makes_it(agent: str, nomad_ami_host: Host) -> None:
-    enabled = nomad_ami_host.testinfra.run(f"systemctl is-enabled {agent}.service").stdout.strip()
-    active = nomad_ami_host.testinfra.run(f"systemctl is-active {agent}.service").stdout.strip()
-    assert enabled not in ("enabled", "enabled-runtime", "alias", "static"), f"{agent}.service is {enabled}"
-    assert active == "inactive", f"{agent}.service is {active}; expected inactive, until run-{agent} has been called"
-
-
-@pytest.mark.parametrize(
-    ("command", "said"),
-    [
-        ("/opt/consul/bin/run-consul", "--server"),
-        ("/opt/consul/bin/run-consul --server --client", "--client"),
-        ("/opt/consul/bin/run-consul --server --no-such-option", "--no-such-option"),
-        ("/opt/consul/bin/run-consul --server --enable-gossip-encryption", "gossip-encryption-key"),
-        ("/opt/nomad/bin/run-nomad", "--server"),
-        ("/opt/nomad/bin/run-nomad --server", "--num-servers"),
-        ("/opt/nomad/bin/run-nomad --server --num-servers 0", "--num-servers"),
-        ("/opt/nomad/bin/run-nomad --client --num-servers 3", "--num-servers"),
-    ],
-)
-def test_bad_options_are_refused(command: str, said: str, nomad_ami_host: Host) -> None:
-    agent = command.split("/")[2]
-    with nomad_ami_host.testinfra.sudo():
-        ended = nomad_ami_host.testinfra.run(command)
-    written = found(nomad_ami_host, f"find /opt/{agent}/config /etc/systemd/system/{agent}.service -type f")
-    assert ended.rc == 2, f"`{command}` ended with status {ended.rc}; expected 2. It said: {ended.stderr}"
-    assert said in ended.stderr, f"`{command}` does not name {said}, but says: {ended.stderr}"
-    assert not written, f"`{command}` was refused, but has written {', '.join(written)}"
+def test_no_node_id_or_raft_state_is_baked_in(nomad_ami_host: Host, launched: float) -> None:
+    state = baked_in.agent_state(nomad_ami_host, launched)
+    assert not state, "every host of the image would share these; remove them at the end of the build:\n" + lines(state)
 
 
 def test_no_ssh_key_is_let_in_but_the_runs(nomad_ami_host: Host) -> None:
-    own = public_line(nomad_ami_host.ssh.key_path).split()[1]
-    lines = found(nomad_ami_host, "find / -xdev -name 'authorized_keys*' -type f -exec cat {} +")
-    # cloud-init adds the same key for root, with a command that refuses logins.
-    others = [line for line in lines if line.strip() and not line.startswith("#") and own not in line]
-    assert not others, "every host of the image lets these in: " + ", ".join(line[-60:] for line in others)
+    keys = baked_in.authorized_keys(nomad_ami_host)
+    assert not keys, "every host of the image lets these in:\n" + lines(keys)
 
 
-def test_no_private_key_or_credential_is_left(nomad_ami_host: Host) -> None:
-    folders = " ".join(SEARCHED)
-    ours = r"^/etc/ssh/ssh_host_[a-z0-9]+_key$"
-    search = f"grep -rIlE {shlex.quote(SECRET)} --exclude-dir=site-packages --exclude-dir=dist-packages {folders}"
-    left = [path for path in found(nomad_ami_host, search) if not re.search(ours, path)]
-    left += found(nomad_ami_host, "find /root /home -name .aws -o -name '.*_history' -size +0")
-    assert not left, f"these hold a credential, or what was typed: {', '.join(left)}"
+def test_no_private_key_or_credential_is_left(nomad_ami_host: Host, launched: float) -> None:
+    files = baked_in.secrets(nomad_ami_host, launched)
+    assert not files, "anyone who can launch the image can read these; deliver them at boot instead:\n" + lines(files)
 
 
 def test_host_keys_are_the_hosts_own(nomad_ami_host: Host, launched: float) -> None:
-    keys = found(nomad_ami_host, "find /etc/ssh -name 'ssh_host_*_key'")
-    assert keys, "there is no host key at all"
-    old = older(nomad_ami_host, launched, "/etc/ssh/ssh_host_*")
+    keys = nomad_ami_host.run("sshd -T", sudo=True).stdout
+    named = [path + end for path in re.findall(r"(?m)^hostkey (.+)", keys) for end in ("", ".pub")]
+    assert named, "expected the host keys in the output of `sshd -T`, found none"
+    old = baked_in.from_image(nomad_ami_host, launched, named)
     assert not old, f"every host of the image has the same: {', '.join(old)}"
 
 
 def test_the_machine_id_is_the_hosts_own(nomad_ami_host: Host, launched: float) -> None:
-    machine_id = nomad_ami_host.run("cat /etc/machine-id").stdout.strip()
+    machine_id = nomad_ami_host.read("/etc/machine-id").strip()
     assert re.fullmatch(r"[0-9a-f]{32}", machine_id), f"/etc/machine-id is {machine_id!r}; expected 32 digits"
-    old = older(nomad_ami_host, launched, "/etc/machine-id", "/var/lib/dbus/machine-id")
+    old = baked_in.from_image(nomad_ami_host, launched, ["/etc/machine-id", "/var/lib/dbus/machine-id"])
     assert not old, f"every host of the image has the same: {', '.join(old)}; it must be empty in the image"
-    journals = found(nomad_ami_host, "find /var/log/journal -mindepth 1 -maxdepth 1 -type d -printf '%f\\n'")
-    others = sorted(set(journals) - {machine_id})
-    assert not others, f"/var/log/journal has the journals of other machines: {', '.join(others)}"
-
-
-def test_cloud_init_has_forgotten_the_builder(nomad_ami_host: Host, launched: float) -> None:
-    previous = nomad_ami_host.run("cat /var/lib/cloud/data/previous-instance-id", sudo=True).stdout.strip()
-    # Newer versions of cloud-init name the instance itself from the second stage on.
-    own = ("NO_PREVIOUS_INSTANCE_ID", nomad_ami_host.instance_id)
-    assert previous in own, f"cloud-init remembers {previous}: its state is in the image"
-    instances = found(nomad_ami_host, "ls /var/lib/cloud/instances")
-    assert instances == [nomad_ami_host.instance_id], f"cloud-init has the state of {', '.join(instances)}"
-    logs = older(nomad_ami_host, launched, "/var/log/cloud-init*.log", "/var/log/user-data.log")
-    begun = found(nomad_ami_host, "grep -c 'init-local' /var/log/cloud-init.log")
-    assert not logs, f"logs of the instance that the image was made from: {', '.join(logs)}"
-    assert begun != ["0"], "cloud-init has not run on this host"
-
-
-def test_nothing_of_the_build_is_left(nomad_ami_host: Host) -> None:
-    left = found(nomad_ami_host, "find /tmp /var/tmp -mindepth 1 -type f -not -path '*/systemd-private-*'")
-    left += found(nomad_ami_host, "find /tmp/nomad-testkit -maxdepth 0")
-    assert not left, f"these came with the image: {', '.join(left)}"
-
-
-def test_the_clock_shows_utc(nomad_ami_host: Host) -> None:
-    assert nomad_ami_host.run("date +%z").stdout.strip() == "+0000", "the time zone is not UTC"
 
 
 def test_the_kernel_can_run_nomads_tasks(nomad_ami_host: Host) -> None:
@@ -189,35 +145,66 @@ def test_the_kernel_can_run_nomads_tasks(nomad_ami_host: Host) -> None:
     assert not missing, f"the kernel has no {', '.join(sorted(missing))}"
 
 
-def test_enough_files_can_be_open(nomad_ami_host: Host) -> None:
-    shown = nomad_ami_host.run(
-        "ulimit -Hn; systemctl show --value -p DefaultLimitNOFILE; cat /proc/sys/fs/nr_open;"
-        " awk '/^Max open files/ {print $5}' /proc/1/limits"
-    ).stdout.split()
-    login, service, kernel, init = (math.inf if limit in ("unlimited", "infinity") else int(limit) for limit in shown)
-    # A login cannot have more than init, whose limit a container gets from the machine.
-    wanted = min(OPEN_FILES, init)
-    assert login >= wanted, f"ulimit -Hn is {login}; expected {wanted} or more (/etc/security/limits.conf)"
-    assert service >= OPEN_FILES, (
-        f"DefaultLimitNOFILE is {service}; expected {OPEN_FILES} or more (systemd-system.conf)"
-    )
-    assert kernel >= OPEN_FILES, f"fs.nr_open is {kernel}; expected {OPEN_FILES} or more (sysctl)"
+def test_it_boots_in_time_and_without_a_failed_unit(nomad_ami_host: Host, nomad_settings: Settings) -> None:
+    booted = boot.await_boot(nomad_ami_host, Deadline.after(nomad_settings.timeout))
+    assert not booted.failures, "\n".join(booted.failures.values())
+    if booted.seconds is not None:
+        assert booted.seconds <= BOOT_SECONDS, (
+            f"the boot took {booted.seconds:.1f} s; expected {BOOT_SECONDS:.0f} at most"
+        )
 
 
-def test_it_boots_in_time_and_without_a_failed_unit(nomad_ami_host: Host) -> None:
-    failed = found(nomad_ami_host, "systemctl list-units --failed --plain --no-legend")
-    assert not failed, "units have failed: " + ", ".join(failed)
-    shown = nomad_ami_host.run("systemctl show -p UserspaceTimestampMonotonic -p FinishTimestampMonotonic").stdout
-    moments = dict(line.split("=") for line in shown.split())
-    seconds = (int(moments["FinishTimestampMonotonic"]) - int(moments["UserspaceTimestampMonotonic"])) / 1e6
-    assert 0 < seconds <= BOOT_SECONDS, f"the boot took {seconds:.1f} s; expected at most {BOOT_SECONDS:.0f} s"
+def test_audit_warnings(
+    nomad_ami_host: Host,
+    nomad_target: Target,
+    nomad_settings: Settings,
+    _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019 - it has a value
+    request: pytest.FixtureRequest,
+) -> None:
+    """The rules about one host only warn: user data may still correct what they find."""
+    from nomad_testkit.audit import audit_image  # only here, since every run of the suite imports this module
+    from nomad_testkit.audit.result import apply_waivers
+
+    try:
+        boot.await_boot(nomad_ami_host, Deadline.after(nomad_settings.timeout))
+        report = audit_image(nomad_ami_host, nomad_target)
+    except TestkitError as error:
+        pytest.skip(f"not checked: {error}")
+    # A waiver that is unused here may be needed in a cluster.
+    result = replace(apply_waivers(report, _nomad_waivers, {}), unused=())
+    entries = result.entries()
+    record(request.node, [replace(one, status="warning") if one.status == "error" else one for one in entries])
+    if not result.checked_any:
+        pytest.skip("not checked: " + "; ".join(dict.fromkeys(result.not_checked.values())))
 
 
-def found(host: Host, command: str) -> list[str]:
-    """List the lines that a command prints, whatever its status."""
-    return host.run(command, sudo=True, check=False, timeout=300).stdout.splitlines()
+def test_it_comes_back_from_a_reboot(nomad_ami_host: Host, nomad_target: Target, nomad_settings: Settings) -> None:
+    host, deadline = nomad_ami_host, Deadline.after(nomad_settings.timeout)
+    machine_id, before = host.read("/etc/machine-id"), boot.await_boot(host, deadline)
+    after = boot.reboot(host, nomad_target.client("ec2"), deadline)
+    faults = [text for unit, text in after.failures.items() if unit not in before.failures]
+    for unit, state in after.agents.items():
+        if before.agents[unit].active == "active" and state.active != "active":
+            faults.append(f"{state}; expected active, as before")
+    if host.read("/etc/machine-id") != machine_id:
+        faults.append("/etc/machine-id has changed; expected the same, since node ids may be derived from it")
+    assert not faults, "after a reboot:\n" + lines(faults)
 
 
-def older(host: Host, launched: float, *patterns: str) -> list[str]:
-    """List the files, without links, that are older than the instance."""
-    return found(host, f"find {' '.join(patterns)} -maxdepth 0 -type f -size +0 -not -newermt @{launched:.0f}")
+def installed(host: Host, name: AgentName) -> Agent:
+    """Return an agent of the image, or skip the test: an image may have only one of the two."""
+    if name not in host.agents:
+        pytest.skip(f"the image has no {name}")
+    agent = host.agents[name]
+    assert agent.binary, f"found {agent.unit}, but no binary; expected {name} in its ExecStart or in PATH"
+    return agent
+
+
+def by_our_installer(host: Host, agent: Agent) -> bool:
+    """Whether the kit's installer has put its modules beside the binary; upstream's installers use the same paths."""
+    module = posixpath.join(posixpath.dirname(agent.binary), "host_commons.py")
+    return host.run(f"test -f {shlex.quote(module)}", sudo=True, check=False).status == 0
+
+
+def lines(findings: list[str]) -> str:
+    return "\n".join(f"  {finding}" for finding in findings)

@@ -7,23 +7,22 @@ These tests deploy two small clusters of their own, one after the other.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Cluster, Example, Settings, deployed
-from nomad_testkit.checks import AllocationsRunning, DeploymentSucceeds, ServiceHealthy
-from nomad_testkit.cluster.jobs import Job, prepare
-from nomad_testkit.errors import UsageError
+from nomad_testkit import Cluster, Example, Settings
+from nomad_testkit.checks import AllocationsRunning, DeploymentSucceeds, ServiceHealthy, node_ids
+from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.operations import Backup, restore, save
+from nomad_testkit.suite.own_clusters import need_agent, need_clients, own_cluster, read_values, write_value
 
 if TYPE_CHECKING:
     from nomad_testkit.targets import Target
 
-log = logging.getLogger(__name__)
 
 pytestmark = [
     pytest.mark.operations,
@@ -33,6 +32,7 @@ pytestmark = [
 ]
 
 HEALS = 240.0
+_WITHOUT_ACLS = "needs a cluster without ACLs: the backup would bring the lost cluster's tokens"
 OUTSIDE = {
     "Node": "outside",
     "Address": "192.0.2.7",
@@ -45,66 +45,60 @@ class Lost:
     """What is known of the lost cluster."""
 
     backup: Backup
-    job: Job
-    nodes: frozenset[str]
+    job_id: str
+    node_ids: frozenset[str]
 
 
-@pytest.fixture(scope="module", name="small")
-def _small(nomad_settings: Settings) -> Settings:
-    return replace(nomad_settings, servers=nomad_settings.servers or 1, clients=nomad_settings.clients or 1)
+def ids_of_nodes(cluster: Cluster) -> frozenset[str]:
+    """Return the ids of all nodes and members that the servers list."""
+    return frozenset(node for ids in node_ids(cluster).values() for node in ids.values() if node)
 
 
 @pytest.fixture(scope="module", name="lost")
-def _lost(small: Settings, nomad_example: Example, nomad_target: Target) -> Lost:
-    with deployed(small, nomad_example.with_settings(small), target=nomad_target, progress=log.info) as old:
-        assert old.consul.put_key("backups/key", b"\0saved\xff")
-        old.consul.put("/v1/catalog/register", OUTSIDE)
-        assert old.nomad.put_variable("backups/variable", {"value": "saved"})
-        job = Job(old.nomad, prepare(old.nomad, "web.nomad.hcl", count=len(old.clients)))
-        old.nomad.register(job.spec)
-        old.require(AllocationsRunning(job), ServiceHealthy(job.name, job.count), within=HEALS)
-        # A deployment that still ran would reach its progress deadline on the fresh cluster.
-        (deployment,) = old.nomad.job_deployments(job.id)
-        old.require(DeploymentSucceeds(job, deployment["ID"]), within=HEALS)
-        return Lost(save(old), job, frozenset(host.instance_id for host in old.hosts))
+def lost_fixture(nomad_settings: Settings, nomad_example: Example, nomad_target: Target) -> Lost:
+    """Deploy a cluster, save it while a job runs, and destroy it."""
+    need_agent(nomad_example, "nomad")
+    if nomad_example.security.acl:
+        pytest.skip(_WITHOUT_ACLS)
+    with own_cluster(nomad_settings, nomad_example, nomad_target, servers=1, clients=1) as old:
+        if old.secrets and (old.secrets.access.nomad_token or old.secrets.access.consul_token):
+            pytest.skip(_WITHOUT_ACLS)  # Terraform's ACLs are known only now
+        need_clients(old, 1)
+        write_value(old, "backups/value", "saved")
+        if old.has("consul"):
+            assert old.consul.put_key("backups/key", b"\0saved\xff")
+            old.consul.put("/v1/catalog/register", OUTSIDE)
+        with probe_job(old, "http", count=None) as job:
+            old.require(AllocationsRunning(job), ServiceHealthy(job.name, job.count), within=HEALS)
+            # A deployment that still ran would reach its progress deadline on the fresh cluster.
+            (deployment,) = old.nomad.job_deployments(job.id)
+            old.require(DeploymentSucceeds(job, deployment["ID"]), within=HEALS)
+            return Lost(save(old), job.id, ids_of_nodes(old))
 
 
 @pytest.fixture(scope="module")
-def nomad_cluster(lost: Lost, small: Settings, nomad_example: Example, nomad_target: Target) -> Iterator[Cluster]:
+def nomad_cluster(
+    lost: Lost, nomad_settings: Settings, nomad_example: Example, nomad_target: Target
+) -> Iterator[Cluster]:
     """The fresh cluster."""
-    with deployed(small, nomad_example.with_settings(small), target=nomad_target, progress=log.info) as cluster:
+    with own_cluster(nomad_settings, nomad_example, nomad_target, servers=1, clients=1) as cluster:
         yield cluster
 
 
-def test_a_damaged_snapshot_and_one_of_the_other_agent_are_refused(nomad_cluster: Cluster, lost: Lost) -> None:
-    consul, nomad = lost.backup.consul, lost.backup.nomad
-    wrong: dict[str, dict[str, Any]] = {
-        "is damaged.*of a consul client": {"consul": consul[: len(consul) // 2]},
-        "is damaged.*of a nomad client": {"nomad": nomad[:-20]},
-        "is one of nomad": {"consul": nomad},
-        "is one of consul": {"nomad": consul},
-    }
-    for message, snapshots in wrong.items():
-        with pytest.raises(UsageError, match=message):
-            restore(nomad_cluster, replace(lost.backup, **snapshots))
-    assert nomad_cluster.consul.get_key("backups/key") is None
-    assert nomad_cluster.nomad.variable("backups/variable") is None
-
-
 def test_a_fresh_cluster_goes_on_with_the_state_of_a_lost_one(nomad_cluster: Cluster, lost: Lost) -> None:
-    assert lost.nodes.isdisjoint(host.instance_id for host in nomad_cluster.hosts)
+    own = ids_of_nodes(nomad_cluster)
+    assert own.isdisjoint(lost.node_ids)
     restore(nomad_cluster, lost.backup)
 
-    consul, nomad = nomad_cluster.consul, nomad_cluster.nomad
-    assert consul.get_key("backups/key") == b"\0saved\xff"
-    (registered,) = consul.health("payments")
-    assert (registered["Node"]["Address"], registered["Service"]["Tags"]) == ("192.0.2.7", ["external"])
-    assert (nomad.variable("backups/variable") or {})["Items"] == {"value": "saved"}
-    assert nomad.job(lost.job.id)["Version"] == 0
+    assert read_values(nomad_cluster, "backups/value") == dict.fromkeys(nomad_cluster.agents, "saved")
+    if nomad_cluster.has("consul"):
+        assert nomad_cluster.consul.get_key("backups/key") == b"\0saved\xff"
+        (registered,) = nomad_cluster.consul.health("payments")
+        assert (registered["Node"]["Address"], registered["Service"]["Tags"]) == ("192.0.2.7", ["external"])
+    nomad = nomad_cluster.nomad
+    assert nomad.job(lost.job_id)["Version"] == 0
 
-    job = Job(nomad, nomad.job(lost.job.id))
+    job = Job(nomad, nomad.job(lost.job_id))
     nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, job.count), within=HEALS)
-    running = [alloc for alloc in job.allocations() if alloc["ClientStatus"] == "running"]
-    assert {alloc["NodeName"] for alloc in running} == {host.instance_id for host in nomad_cluster.clients}
-    assert lost.nodes.isdisjoint(node["Node"] for node in consul.nodes())
-    assert lost.nodes.isdisjoint(node["Name"] for node in nomad.nodes())
+    assert {alloc["NodeID"] for alloc in job.allocations() if alloc["ClientStatus"] == "running"} <= own
+    assert ids_of_nodes(nomad_cluster) == own

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-from typing import TYPE_CHECKING
+import http.client
+from contextlib import ExitStack, closing
+from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from nomad_testkit import Cluster, Example, Job
+from nomad_testkit import Cluster, Deadline, Example, Job, wait_until
 from nomad_testkit.checks import (
     AdvertisedAddresses,
     AllocationsRunning,
@@ -20,100 +21,53 @@ from nomad_testkit.checks import (
     NodesReady,
     NoFailedMembers,
     NotSplit,
+    Ok,
+    Pending,
     RaftPeers,
     Registered,
     ServiceGone,
     ServiceHealthy,
+    ServiceReachable,
     ServiceResolves,
     Spread,
     UnitsActive,
 )
-from nomad_testkit.errors import AgentApiError, CheckFailed
+from nomad_testkit.cluster.discovery import group_of
+from nomad_testkit.cluster.probe_jobs import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
+from nomad_testkit.nodes.agents import healthy_drivers
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from pathlib import Path
 
     from nomad_testkit.examples.example import AgentCounts
 
-# The fixture too, so that the tests have both topologies even where nomad_cluster is overridden.
-pytestmark = [
-    pytest.mark.nomad_topology("colocated", "separate", "encrypted"),
-    pytest.mark.usefixtures("nomad_topology"),
-]
+TOPOLOGIES = ("colocated", "separate", "encrypted")
 
+# The fixture too, so that the tests have both topologies even where nomad_cluster is overridden.
+pytestmark = [pytest.mark.nomad_topology(*TOPOLOGIES), pytest.mark.usefixtures("nomad_topology")]
 
 STARTS = 180.0
 """Seconds that tasks may take to start on a busy machine."""
 
-
-ANY_CLUSTER = pytest.mark.nomad_topology("colocated", "separate", "encrypted", "connected")
+ANY_CLUSTER = pytest.mark.nomad_topology(*TOPOLOGIES, "connected")
 """Marks the tests that also suit a cluster that others use: they read, and run small jobs."""
 
 
-@pytest.fixture(name="example", scope="module")
-def _example(nomad_cluster: Cluster) -> Example | None:
-    """The example as it was deployed, whatever the settings changed in it; None for a connected cluster."""
-    return nomad_cluster.example
-
-
 @pytest.fixture(name="sizes")
-def _sizes(nomad_cluster: Cluster, example: Example | None) -> AgentCounts:
-    return nomad_cluster.wanted_agents if example is None else example.sizes
-
-
-@pytest.fixture(name="driver", scope="module")
-def _driver(nomad_cluster: Cluster, example: Example | None) -> str:
-    """The driver of small jobs: exec. It copies a whole system first, so where others work it is raw_exec."""
-    if example is not None:
-        return "exec"
-    drivers = [node["Drivers"] for node in nomad_cluster.nomad.nodes() if node["Status"] == "ready"]
-    for driver in ("raw_exec", "exec"):
-        if drivers and all(states.get(driver, {}).get("Healthy") for states in drivers):
-            return driver
-    pytest.skip("expected the driver exec or raw_exec on every client")
-
-
-# Submitted for the whole module, before the first test that needs a job waits for it: a task takes seconds to start.
-
-
-@pytest.fixture(name="batch", scope="module")
-def _batch(nomad_cluster: Cluster, driver: str) -> Iterator[Job]:
-    with nomad_cluster.submitted("batch.nomad.hcl", message="read me back", driver=driver) as job:
-        yield job
-
-
-@pytest.fixture(name="examples_jobs", scope="module")
-def _examples_jobs(nomad_cluster: Cluster, example: Example | None, driver: str) -> Iterator[list[Job]]:
-    with contextlib.ExitStack() as submitted:
-        if example is None:
-            yield [submitted.enter_context(nomad_cluster.submitted("exec.nomad.hcl", driver=driver))]
-        else:
-            paths = sorted(example.folder.glob("*.nomad*"))
-            yield [submitted.enter_context(nomad_cluster.submitted(path)) for path in paths]
-
-
-@pytest.fixture(name="services", scope="module")
-def _services(nomad_cluster: Cluster) -> Iterator[dict[str, Job]]:
-    """A service on every client, by who registers it."""
-    count = len(nomad_cluster.nomad_clients)
-    with contextlib.ExitStack() as submitted:
-        yield {
-            provider: submitted.enter_context(
-                nomad_cluster.submitted("web.nomad.hcl", count=count, driver=driver, provider=provider)
-            )
-            for provider, driver in (("consul", "exec"), ("nomad", "raw_exec"))
-        }
+def _sizes(nomad_cluster: Cluster) -> AgentCounts:
+    """The sizes of the example as it was deployed, whatever the settings changed in it, or those of `connect`."""
+    return cast("Example", nomad_cluster.example).sizes if nomad_cluster.has("example") else nomad_cluster.wanted_agents
 
 
 @ANY_CLUSTER
-def test_it_forms(nomad_cluster: Cluster, example: Example | None, sizes: AgentCounts) -> None:
-    roles = (nomad_cluster.consul_servers, nomad_cluster.nomad_servers, nomad_cluster.nomad_clients)
-    assert tuple(map(len, roles)) == (sizes.consul_servers, sizes.nomad_servers, sizes.nomad_clients)
-    if example is not None:  # else hosts with Consul alone may belong to it
-        assert {host for role in roles for host in role} == set(nomad_cluster.hosts)
+def test_it_forms(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
+    found = (len(nomad_cluster.consul_servers), len(nomad_cluster.nomad_servers))
+    assert found == (sizes.consul_servers, sizes.nomad_servers)
+    if nomad_cluster.has("dedicated"):  # elsewhere only eligible clients count, which NodesReady checks
+        assert len(nomad_cluster.nomad_clients) == sizes.nomad_clients
+    servers = {"consul": sizes.consul_servers, "nomad": sizes.nomad_servers}
     nomad_cluster.require(
-        RaftPeers(sizes.consul_servers, ("consul",)),
-        RaftPeers(sizes.nomad_servers, ("nomad",)),
+        *(RaftPeers(servers[agent], (agent,)) for agent in nomad_cluster.agents),
         NotSplit(),
         Leader(),
         BootstrapExpectAgrees(),
@@ -123,11 +77,13 @@ def test_it_forms(nomad_cluster: Cluster, example: Example | None, sizes: AgentC
     )
 
 
+@pytest.mark.nomad_needs("scaling-group")
 def test_hosts_are_spread_over_zones(nomad_cluster: Cluster) -> None:
     """Each group is spread over the zones that offer its instance type."""
     filters = [{"Name": "tag:nomad-testkit-run", "Values": [nomad_cluster.run_id]}]
     autoscaling = nomad_cluster.target.client("autoscaling")
     groups = autoscaling.describe_auto_scaling_groups(Filters=filters)["AutoScalingGroups"]
+    groups = [group for group in groups if group_of(group) in nomad_cluster.sizes]
     assert groups
     for group in groups:
         ids = {instance["InstanceId"] for instance in group["Instances"]}
@@ -137,85 +93,102 @@ def test_hosts_are_spread_over_zones(nomad_cluster: Cluster) -> None:
         assert max(counts.values()) - min(counts.values()) <= 1, f"{group['AutoScalingGroupName']}: {counts}"
 
 
-@pytest.mark.usefixtures("services", "batch", "examples_jobs")
-@pytest.mark.parametrize(
-    ("spec", "reasons"),
-    [
-        ("memory", ["memory", "exhausted", "1048576 MB asked for", "MB available on a client"]),
-        ("constraint", ["constraint"]),
-        (
-            "missing-attr",
-            ["${platform.aws.placement.availability-zone}", "${attr.platform.aws.placement.availability-zone}"],
-        ),
-        ("datacenter", ["no nodes in datacenters [dc1]"]),
-    ],
-)
-def test_a_job_that_cannot_be_placed_fails_fast_with_nomads_reasons(
-    spec: str, reasons: list[str], nomad_cluster: Cluster
-) -> None:
-    path = f"unplaceable/{spec}.nomad.hcl"
-    # Nomad 1.11.2 and newer refuses a misspelt attribute at once.
-    with pytest.raises((CheckFailed, AgentApiError)) as caught, nomad_cluster.submitted(path) as job:
-        # Far longer than the whole suite may take: the check must not wait for it.
-        nomad_cluster.require(AllocationsRunning(job), within=3600)
-    if spec == "datacenter":
-        reasons = [*reasons, *(client.instance.availability_zone for client in nomad_cluster.clients)]
-    for reason in reasons:
-        assert reason in str(caught.value)
+@ANY_CLUSTER
+@pytest.mark.nomad_needs("nomad")
+def test_clients_are_registered_with_a_healthy_driver(nomad_cluster: Cluster) -> None:
+    """Nomad calls a client ready also if it can run nothing."""
+    nomad_cluster.require(NodesReady(), AdvertisedAddresses())
 
+    def look() -> Ok[None] | Pending:
+        idle = [node for node in nomad_cluster.nomad.nodes() if node["Status"] == "ready" and not healthy_drivers(node)]
+        return Pending("; ".join(f"{node['Name']} {driver_states(node)}" for node in idle)) if idle else Ok(None)
 
-def test_the_environment_redirects_nothing(
-    nomad_cluster: Cluster, sizes: AgentCounts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for name in ("NOMAD_ADDR", "CONSUL_HTTP_ADDR", "HTTP_PROXY", "http_proxy", "AWS_ENDPOINT_URL"):
-        monkeypatch.setenv(name, "http://127.0.0.1:9")
-    monkeypatch.setenv("NOMAD_TOKEN", "another cluster's")
-    monkeypatch.setenv("CONSUL_HTTP_TOKEN", "another cluster's")
-    monkeypatch.setenv("AWS_PROFILE", "another account's")
-    # A new host, because nomad_cluster's hosts keep the clients that they made before the environment changed.
-    fresh = Cluster.from_description(nomad_cluster.describe(), target=nomad_cluster.target)
-    try:
-        fresh.require(RaftPeers(sizes.nomad_servers), NodesReady(sizes.nomad_clients))
-    finally:
-        fresh.close()
-    ids = {host.instance_id for host in nomad_cluster.hosts}
-    reservations = nomad_cluster.target.client("ec2").describe_instances(InstanceIds=sorted(ids))["Reservations"]
-    assert {instance["InstanceId"] for reservation in reservations for instance in reservation["Instances"]} == ids
+    wait_until("a healthy driver on every client", look, deadline=Deadline.after(60))
 
 
 @ANY_CLUSTER
-def test_a_batch_job_completes_and_its_log_is_read_back(nomad_cluster: Cluster, batch: Job) -> None:
-    nomad_cluster.require(BatchCompleted(batch, output="read me back"), within=STARTS)
-
-
-@ANY_CLUSTER
-def test_the_examples_jobs_run(nomad_cluster: Cluster, example: Example | None, examples_jobs: list[Job]) -> None:
-    assert examples_jobs, f"{example and example.folder} has no job, such as web.nomad.hcl"
-    nomad_cluster.require(*map(AllocationsRunning, examples_jobs), within=STARTS)
-
-
-def test_services_run_on_every_client(nomad_cluster: Cluster, sizes: AgentCounts, services: dict[str, Job]) -> None:
-    clients = sizes.nomad_clients
-    for provider, job in services.items():
-        nomad_cluster.require(
-            AllocationsRunning(job),
-            Spread(job, clients=clients),
-            ServiceHealthy(job.name, clients),
-            ServiceResolves(job.name),
-            within=STARTS,
-        )
-        if provider == "consul":
-            instances = [instance["Service"] for instance in nomad_cluster.consul.health(job.name, passing=True)]
+@pytest.mark.nomad_needs("nomad")
+def test_a_batch_job_completes_and_its_log_is_read_back(nomad_cluster: Cluster) -> None:
+    """With each driver on each client that calls it healthy; where others work, a single task."""
+    with ExitStack() as stack:
+        if nomad_cluster.has("dedicated"):
+            drivers = {driver for client in probe_clients(nomad_cluster) for driver in healthy_drivers(client)}
+            probes = [probe_job(nomad_cluster, "batch", count=None, driver=name) for name in DRIVERS if name in drivers]
         else:
-            instances = nomad_cluster.nomad.get(f"/v1/service/{job.name}")
-        # It is asked for its own page: security groups do not open the ports of jobs.
-        client = nomad_cluster.clients[0]
-        (port,) = [instance["Port"] for instance in instances if instance["Address"] == client.private_ip]
-        page = client.run(f"curl -sf http://{client.private_ip}:{port}/").stdout
-        assert page != "", provider
-    for job in services.values():
-        job.stop(within=STARTS)
-    nomad_cluster.require(*(ServiceGone(job.name) for job in services.values()))
+            probes = [probe_job(nomad_cluster, "batch")]
+        jobs = [stack.enter_context(probe) for probe in probes]
+        nomad_cluster.require(*(BatchCompleted(job, output=MESSAGE) for job in jobs), within=STARTS)
+
+
+@ANY_CLUSTER
+@pytest.mark.nomad_needs("nomad")
+def test_the_examples_jobs_run(nomad_cluster: Cluster) -> None:
+    """The job files in the example's folder; without any, a probe."""
+    with ExitStack() as stack:
+        files = _own_job_files(cast("Example", nomad_cluster.example)) if nomad_cluster.has("example") else []
+        submissions = [nomad_cluster.submitted(file) for file in files] or [probe_job(nomad_cluster, "service")]
+        jobs = [stack.enter_context(submission) for submission in submissions]
+        # A periodic or parameterized job has no allocations: it is enough that Nomad has accepted it.
+        if checks := [_outcome(job) for job in jobs if not job.launches]:
+            nomad_cluster.require(*checks, within=STARTS)
+
+
+def _own_job_files(example: Example) -> list[Path]:
+    """List an example's jobs, but not copies of the bundled ones, which need raw_exec and python3."""
+
+    def files(folder: Path) -> list[Path]:
+        return sorted(file for pattern in ("*.nomad", "*.nomad.hcl", "*.nomad.json") for file in folder.glob(pattern))
+
+    folders = [Example.load(f"nomad-consul-{topology}-cluster").folder for topology in TOPOLOGIES]
+    bundled = {file.read_bytes() for folder in folders for file in files(folder)}
+    return [file for file in files(example.folder) if file.read_bytes() not in bundled]
+
+
+def _outcome(job: Job) -> BatchCompleted | AllocationsRunning:
+    return BatchCompleted(job) if job.spec["Type"] in ("batch", "sysbatch") else AllocationsRunning(job)
+
+
+@pytest.mark.nomad_needs("nomad")
+def test_services_run_on_every_client(nomad_cluster: Cluster) -> None:
+    """One service is registered by Nomad itself, and one in Consul if the cluster has it."""
+    with ExitStack() as stack:
+        jobs = [
+            stack.enter_context(probe_job(nomad_cluster, "http", count=None, provider=agent, stop_within=STARTS))
+            for agent in nomad_cluster.agents
+        ]
+        for job in jobs:
+            nomad_cluster.require(
+                AllocationsRunning(job),
+                Spread(job, clients=job.count),
+                ServiceHealthy(job.name, job.count),
+                ServiceResolves(job.name),
+                within=STARTS,
+            )
+            assert MESSAGE in _page(nomad_cluster, job)
+        if _opens_job_ports(nomad_cluster):
+            nomad_cluster.require(ServiceReachable(jobs[0].name))
+    nomad_cluster.require(*(ServiceGone(job.name) for job in jobs))
+
+
+def _opens_job_ports(cluster: Cluster) -> bool:
+    """Whether the deployment opened the ports of jobs, on an image without a firewall; elsewhere the audit warns."""
+    return all(
+        f"job_ports_{host.instance.group}" in cluster.outputs and host.instance.image_id == cluster.target.own_image
+        for host in cluster.nomad_clients
+    )
+
+
+def _page(cluster: Cluster, job: Job) -> str:
+    """Fetch a probe's page from one of its own hosts: security groups may close the ports of jobs to others."""
+    running = next(alloc for alloc in job.allocations() if alloc["ClientStatus"] == "running")
+    (port,) = job.nomad.get(f"/v1/allocation/{running['ID']}")["AllocatedResources"]["Shared"]["Ports"]
+    address = job.nomad.node(running["NodeID"])["HTTPAddr"].rpartition(":")[0].strip("[]")
+    host = next(host for host in cluster.nomad_clients if {address, port["HostIP"]} & host.addresses)
+    with closing(http.client.HTTPConnection(port["HostIP"], port["Value"])) as connection:
+        connection.sock = host.ssh.dial(port["HostIP"], port["Value"])
+        connection.sock.settimeout(STARTS)
+        connection.request("GET", "/")
+        return connection.getresponse().read().decode()
 
 
 # These two come late, because they would have to wait: Consul first checks Nomad's health up to ten seconds after its
@@ -223,14 +196,13 @@ def test_services_run_on_every_client(nomad_cluster: Cluster, sizes: AgentCounts
 
 
 @ANY_CLUSTER
+@pytest.mark.nomad_needs("consul")
 def test_everything_is_registered_in_the_one_consul_cluster(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
     nomad_cluster.require(
         ConsulAgents(),
-        NodesReady(sizes.nomad_clients),
         Registered("consul", sizes.consul_servers),
         Registered("nomad", sizes.nomad_servers),
-        Registered("nomad-client", sizes.nomad_clients),
-        AdvertisedAddresses(),
+        Registered("nomad-client"),
     )
 
 

@@ -1,28 +1,36 @@
-"""A cluster with TLS, encrypted gossip and ACLs refuses strangers."""
+"""A cluster with TLS, encrypted gossip and ACLs refuses strangers.
+
+Ports are probed from their own host, so that a security group or a bind address hides no defect of an agent.
+"""
 
 from __future__ import annotations
 
 import json
+import shlex
 import socket
 import ssl
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterator, Mapping
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from nomad_testkit import Cluster, Host
-from nomad_testkit.checks import BatchCompleted
-from nomad_testkit.cluster.clients import ConsulClient, NomadClient
-from nomad_testkit.cluster.clients.access import CONSUL_HTTP_PORT, CONSUL_HTTPS_PORT, NOMAD_HTTP_PORT
-from nomad_testkit.cluster.secrets import CA, CONSUL_AGENT, CONSUL_NOMAD, KIT_CERT, KIT_KEY, RunSecrets, new_gossip_key
+from nomad_testkit.checks import AGENTS, AgentName
+from nomad_testkit.checks.per_agent import hosts_of, servers_of
+from nomad_testkit.cluster.secrets import CA, KIT_CERT, KIT_KEY, RunSecrets, new_gossip_key
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-from nomad_testkit.errors import AgentApiError
+from nomad_testkit.faults.changes import delete_data
+from nomad_testkit.nodes.inventory import with_port
+from nomad_testkit.suite.own_clusters import read_values, write_value
 
 pytestmark = pytest.mark.encrypted
 
 TLS_ALERTS = (ssl.SSLError, ConnectionResetError)
+TIMEOUT = 30.0
 INTRUDER = "intruder"
 UNREADABLE = "no installed keys could decrypt the message"
 """Serf's error for a message with another key; with capitals in older agents."""
@@ -34,81 +42,93 @@ def _secrets(nomad_cluster: Cluster) -> RunSecrets:
     return nomad_cluster.secrets
 
 
-class Outsider:
-    """A stranger's API clients for the agents of one host."""
-
-    def __init__(self, host: Host, verify: bool | Path, token: str | None = None) -> None:
-        self._verify = str(verify) if isinstance(verify, Path) else verify
-        self.consul = ConsulClient(f"https://{host.address}:{CONSUL_HTTPS_PORT}", token, verify=self._verify)
-        self.nomad = NomadClient(f"https://{host.address}:{NOMAD_HTTP_PORT}", token, verify=self._verify)
+def apis(cluster: Cluster) -> Iterator[tuple[Host, AgentName]]:
+    """Yield each agent of a cluster with its host."""
+    return ((host, agent) for agent in cluster.agents for host in hosts_of(cluster, agent))
 
 
-def refusal(call: Callable[[], object]) -> AgentApiError:
-    """Return the error of a refused call."""
-    with pytest.raises(AgentApiError) as caught:
-        call()
-    return caught.value
+def connect_to_api(host: Host, name: AgentName) -> socket.socket:
+    """Open a TCP connection to the port of an agent's HTTPS API."""
+    agent = host.agent(name)
+    port = agent.https_port or agent.http_port
+    for address in ("127.0.0.1", agent.address, host.private_ip):
+        with suppress(ConnectionRefusedError):
+            connection = host.ssh.dial(address, port)
+            connection.settimeout(TIMEOUT)
+            return connection
+    pytest.fail(f"{host}: expected the API of {name} on port {port}, found it closed")
+
+
+def tls_context(ca: Path | None, *certificate: Path) -> ssl.SSLContext:
+    """Return a client's context that trusts a CA, or else the CAs of this machine."""
+    context = ssl.create_default_context(cafile=ca)
+    if certificate:
+        context.load_cert_chain(*map(str, certificate))
+    return context
+
+
+def request(connection: socket.socket, line: str, token: str | None = None) -> tuple[int, str]:
+    """Send one request, such as ``GET /v1/jobs``, and return the status and the body of the response."""
+    method, path = line.split()
+    with closing(HTTPConnection("localhost")) as client:
+        client.sock = connection
+        client.request(method, path, headers={"Authorization": f"Bearer {token}"} if token else {})
+        response = client.getresponse()
+        return response.status, response.read().decode().strip()
 
 
 # -- TLS
 
 
 def test_plain_http_is_refused(nomad_cluster: Cluster) -> None:
-    for host in nomad_cluster.hosts:
-        off = refusal(lambda: ConsulClient(f"http://{host.address}:{CONSUL_HTTP_PORT}").get("/v1/status/leader"))  # noqa: B023
-        assert off.status is None  # refused, or dropped by the security group
-        for port in (CONSUL_HTTPS_PORT, NOMAD_HTTP_PORT):
-            spoken = refusal(lambda: NomadClient(f"http://{host.address}:{port}").get("/v1/status/leader"))  # noqa: B023
-            assert (spoken.status, spoken.message.strip()) == (400, "Client sent an HTTP request to an HTTPS server.")
+    for host, agent in apis(nomad_cluster):
+        answer = request(connect_to_api(host, agent), "GET /v1/status/leader")
+        assert answer == (400, "Client sent an HTTP request to an HTTPS server."), f"{agent} on {host}"
+        if agent == "consul":  # it has another port for plain HTTP
+            plain = host.consul.agent()["DebugConfig"]["HTTPAddrs"] or []
+            exposed = [address for address in plain if not address.startswith(("tcp://127.", "tcp://[::1]", "unix:"))]
+            assert exposed == [], f"consul on {host} serves plain HTTP to other hosts"
 
 
 def test_only_the_runs_ca_verifies_an_api(nomad_cluster: Cluster, tmp_path: Path) -> None:
     other = tmp_path / "other-ca.pem"
     other.write_text(CertificateAuthority("another CA").cert_pem)
-    for host in nomad_cluster.hosts:
-        for verify in (other, True):  # True: the CAs of this machine
-            outsider = Outsider(host, verify)
-            for call in (outsider.consul.leader, outsider.nomad.leader):
-                error = refusal(call)
-                assert error.status is None
-                assert "certificate verify failed" in error.message
-        assert host.consul.leader()
-        assert host.nomad.leader()
+    strangers = tls_context(other), tls_context(None)
+    for host, agent in apis(nomad_cluster):
+        for context in strangers:
+            with connect_to_api(host, agent) as connection, pytest.raises(ssl.SSLCertVerificationError):
+                context.wrap_socket(connection, server_hostname=host.private_ip).close()
+        assert host.api(agent).leader()
 
 
-@pytest.mark.parametrize(
-    ("agent", "port", "speaks_tls"), [("consul", 8300, b"\x03"), ("nomad", 4647, b"\x04")], ids=["consul", "nomad"]
-)
+def shake_hands(server: Host, agent: AgentName, secrets: RunSecrets, *certificate: Path) -> None:
+    """Open a TLS connection to a server's RPC port. Raises ssl.SSLError if it is refused."""
+    context = tls_context(secrets.folder / CA, *certificate)
+    # With TLS 1.3 the handshake succeeds for the client before the server checks its certificate.
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    address, _, port = server.rpc_address(agent).rpartition(":")
+    with server.ssh.dial(address.strip("[]"), int(port)) as connection:
+        connection.settimeout(TIMEOUT)
+        # The first byte selects the protocol: RPCTLS in Consul's and RpcTLS in Nomad's `pool` package.
+        connection.sendall(b"\x03" if agent == "consul" else b"\x04")
+        context.wrap_socket(connection, server_hostname=server.private_ip).close()
+
+
+@pytest.mark.parametrize("agent", [pytest.param(name, marks=pytest.mark.nomad_needs(name)) for name in AGENTS])
 def test_rpc_accepts_only_certificates_of_the_runs_ca(
-    agent: str, port: int, speaks_tls: bytes, nomad_cluster: Cluster, secrets: RunSecrets, tmp_path: Path
+    agent: AgentName, nomad_cluster: Cluster, secrets: RunSecrets, tmp_path: Path
 ) -> None:
-    """The first byte selects the protocol: RPCTLS in Consul's and RpcTLS in Nomad's `pool` package."""
-    stranger = CertificateAuthority("another CA").issue([f"server.{nomad_cluster.target.region}.{agent}"])
-    (tmp_path / "stranger.pem").write_text(stranger.cert_pem + stranger.key_pem)
-
-    def shake_hands(host: Host, *certificate: str | Path) -> None:
-        context = ssl.create_default_context(cafile=str(secrets.folder / CA))
-        # With TLS 1.3 the handshake succeeds for the client before the server checks its certificate.
-        context.maximum_version = ssl.TLSVersion.TLSv1_2
-        if certificate:
-            context.load_cert_chain(*map(str, certificate))
-        with socket.create_connection((host.address, port), timeout=10) as connection:
-            connection.sendall(speaks_tls)
-            with context.wrap_socket(connection, server_hostname=host.address):
-                pass
-
-    for host in nomad_cluster.consul_servers if agent == "consul" else nomad_cluster.nomad_servers:
-        ours = secrets.folder / KIT_CERT, secrets.folder / KIT_KEY
-        if agent == "consul":
-            shake_hands(host, *ours)
-        else:
-            # Nomad also requires the name of an agent of its region in the certificate.
-            with pytest.raises(TLS_ALERTS, match=r"(?i)bad.certificate"):
-                shake_hands(host, *ours)
+    for host in servers_of(nomad_cluster, agent):
+        known = host.agent(agent)
+        name = f"server.{known.datacenter if agent == 'consul' else known.region}.{agent}"
+        stranger = CertificateAuthority("another CA").issue([name])
+        (tmp_path / "stranger.pem").write_text(stranger.cert_pem + stranger.key_pem)
+        if agent == "consul":  # Nomad may also require the name of an agent in the certificate
+            shake_hands(host, agent, secrets, secrets.folder / KIT_CERT, secrets.folder / KIT_KEY)
         with pytest.raises(TLS_ALERTS, match=r"(?i)unknown.ca|bad.certificate"):
-            shake_hands(host, tmp_path / "stranger.pem")
+            shake_hands(host, agent, secrets, tmp_path / "stranger.pem")
         with pytest.raises(TLS_ALERTS, match=r"(?i)bad.certificate|certificate.required|handshake.failure"):
-            shake_hands(host)
+            shake_hands(host, agent, secrets)
 
 
 # -- gossip
@@ -120,49 +140,62 @@ def _key(request: pytest.FixtureRequest) -> dict[str, str]:
     return {"encrypt": new_gossip_key()} if request.param == "another key" else {}
 
 
+@pytest.mark.nomad_needs("consul")
 def test_a_consul_agent_without_the_gossip_key_cannot_join(nomad_cluster: Cluster, key: dict[str, str]) -> None:
-    host, address = nomad_cluster.clients[0], f"{nomad_cluster.consul_servers[0].private_ip}:8301"
+    host = nomad_cluster.consul_servers[0]
+    member = host.consul.agent()["Member"]
+    address = with_port(member["Addr"], member["Port"])
+    (serf_port,) = free_ports(host, 1)
     config = {
         "node_name": INTRUDER,
-        "datacenter": nomad_cluster.consul.agent()["Config"]["Datacenter"],
-        "bind_addr": host.private_ip,
-        "ports": {"serf_lan": 18301, **dict.fromkeys(("http", "https", "dns", "grpc", "grpc_tls"), -1)},
+        "datacenter": host.agent("consul").datacenter,
+        "bind_addr": member["Addr"],
+        "ports": {"serf_lan": serf_port, **dict.fromkeys(("http", "https", "dns", "grpc", "grpc_tls"), -1)},
         "retry_join": [address],
         "retry_max": 1,
         "retry_interval": "1s",
         **key,
     }
-    said = run_until_it_gives_up(host, "/opt/consul/bin/consul agent -config-file", config)
+    said = run_until_it_gives_up(host, "consul", "-config-file", config)
     assert f"failed to join {address}: {UNREADABLE if key else ''}" in said.lower()
     for server in nomad_cluster.consul_servers:
         assert INTRUDER not in {member["Name"] for member in server.consul.members()}
 
 
+@pytest.mark.nomad_needs("nomad")
 def test_a_nomad_server_without_the_gossip_key_cannot_join(nomad_cluster: Cluster, key: dict[str, str]) -> None:
-    host, address = nomad_cluster.clients[0], f"{nomad_cluster.nomad_servers[0].private_ip}:4648"
-    region = nomad_cluster.nomad.agent()["config"]["Region"]
+    host = nomad_cluster.nomad_servers[0]
+    member, region = host.nomad.agent()["member"], host.agent("nomad").region
+    address = with_port(member["Addr"], member["Port"])
     join = {"retry_join": [address], "retry_max": 1, "retry_interval": "1s"}
     config = {
         "name": INTRUDER,
         "region": region,
-        "bind_addr": host.private_ip,
-        "ports": {"http": 14646, "rpc": 14647, "serf": 14648},
+        "bind_addr": member["Addr"],
+        "ports": dict(zip(("http", "rpc", "serf"), free_ports(host, 3), strict=True)),
         "consul": {"auto_advertise": False, "server_auto_join": False, "client_auto_join": False},
         "server": {"enabled": True, "bootstrap_expect": 3, "server_join": join, **key},
     }
-    said = run_until_it_gives_up(host, "/opt/nomad/bin/nomad agent -config", config)
+    said = run_until_it_gives_up(host, "nomad", "-config", config)
     assert f"failed to join {address}: {UNREADABLE if key else ''}" in said.lower()
     for server in nomad_cluster.nomad_servers:
         assert f"{INTRUDER}.{region}" not in {member["Name"] for member in server.nomad.members()}
 
 
-def run_until_it_gives_up(host: Host, command: str, config: Mapping[str, Any]) -> str:
+def free_ports(host: Host, count: int) -> list[int]:
+    """Return ports on which a host does not listen, below those that Nomad and the kernel hand out."""
+    sockets = host.run("cat /proc/net/tcp* /proc/net/udp*").stdout
+    return [port for port in range(18000, 18100) if f":{port:04X} " not in sockets][:count]
+
+
+def run_until_it_gives_up(host: Host, agent: AgentName, option: str, config: Mapping[str, Any]) -> str:
     """Run another agent on a host until it gives up joining, and return its output."""
     folder = f"/run/{INTRUDER}-{uuid.uuid4().hex[:8]}"
     host.run(f"mkdir -m 0700 {folder}", sudo=True)
     try:
         host.put(json.dumps(config), f"{folder}/config.json", mode=0o600, sudo=True)
-        line = f"timeout 60 {command} {folder}/config.json -data-dir {folder}/data"
+        binary = shlex.quote(host.agent(agent).binary)
+        line = f"timeout 60 {binary} agent {option} {folder}/config.json -data-dir {folder}/data"
         done = host.run(line, sudo=True, check=False, timeout=90)
     finally:
         host.run(f"rm -rf {folder}", sudo=True)
@@ -173,87 +206,31 @@ def run_until_it_gives_up(host: Host, command: str, config: Mapping[str, Any]) -
 # -- ACLs
 
 
-def denied(calls: Sequence[Callable[[], object]]) -> list[int | None]:
-    """Return the HTTP statuses of refused calls."""
-    return [refusal(call).status for call in calls]
+PROTECTED = {
+    "consul": ("GET /v1/agent/self", "GET /v1/kv/secret", "GET /v1/acl/tokens", "PUT /v1/kv/secret"),
+    "nomad": (
+        *("GET /v1/agent/self", "GET /v1/agent/members", "GET /v1/nodes", "GET /v1/jobs", "GET /v1/acl/tokens"),
+        "DELETE /v1/job/job",
+    ),
+}
 
 
 @pytest.mark.parametrize("token", [None, str(uuid.UUID(int=0xDEAD))], ids=["anonymous", "made up"])
 def test_requests_without_a_token_are_denied(token: str | None, nomad_cluster: Cluster, secrets: RunSecrets) -> None:
-    for host in nomad_cluster.hosts:
-        outsider = Outsider(host, secrets.folder / CA, token)
-        consul, nomad = outsider.consul, outsider.nomad
-        reading: list[Callable[[], object]] = [
-            consul.agent,
-            lambda consul=consul: consul.get_key("secret"),  # type: ignore[misc]
-            lambda consul=consul: consul.get("/v1/acl/tokens"),  # type: ignore[misc]
-            nomad.agent,
-            nomad.members,
-            nomad.nodes,
-            lambda nomad=nomad: nomad.get("/v1/jobs"),  # type: ignore[misc]
-            lambda nomad=nomad: nomad.get("/v1/acl/tokens"),  # type: ignore[misc]
-        ]
-        writing: list[Callable[[], object]] = [
-            lambda consul=consul: consul.put_key("secret", "mine"),  # type: ignore[misc]
-            lambda nomad=nomad: nomad.deregister("job"),  # type: ignore[misc]
-        ]
-        assert set(denied([*reading, *writing])) == {403}
-
-
-def test_anonymous_requests_see_what_consuls_dns_shows_anyone(nomad_cluster: Cluster, secrets: RunSecrets) -> None:
-    anonymous = Outsider(nomad_cluster.consul_servers[0], secrets.folder / CA).consul
-    assert {"consul", "nomad", "nomad-client"} <= set(anonymous.services())
-    assert {node["Node"] for node in anonymous.nodes()} == {host.instance_id for host in nomad_cluster.hosts}
+    context = tls_context(secrets.folder / CA, secrets.folder / KIT_CERT, secrets.folder / KIT_KEY)
+    for host, agent in apis(nomad_cluster):
+        statuses = {}
+        for line in PROTECTED[agent]:
+            connection = context.wrap_socket(connect_to_api(host, agent), server_hostname=host.private_ip)
+            statuses[line] = request(connection, line, token)[0]
+        assert statuses == dict.fromkeys(PROTECTED[agent], 403), f"{agent} on {host}"
 
 
 def test_the_runs_tokens_work(nomad_cluster: Cluster) -> None:
-    for host in nomad_cluster.hosts:
-        assert host.consul.agent()["Config"]["NodeName"] == host.instance_id
-        assert host.nomad.agent()["config"]["ACL"]["Enabled"] is True
-    assert nomad_cluster.consul.put_key("nomad-testkit/mine", "yes") is True
-    assert nomad_cluster.consul.get_key("nomad-testkit/mine") == b"yes"
-    nomad_cluster.consul.raw.kv.delete("nomad-testkit/mine")
-    assert nomad_cluster.consul.get_key("nomad-testkit/mine") is None
-
-
-def test_the_agents_own_tokens_have_least_privileges(nomad_cluster: Cluster, secrets: RunSecrets) -> None:
-    host = nomad_cluster.consul_servers[0]
-    for name in (CONSUL_AGENT, CONSUL_NOMAD):
-        consul = Outsider(host, secrets.folder / CA, secrets[name]).consul
-        assert consul.nodes() != []
-        assert denied([lambda: consul.put_key("x", "y"), lambda: consul.get("/v1/acl/tokens")]) == [403, 403]  # noqa: B023
-
-
-KEY = "nomad-testkit/greeting"
-READS = """
-job "reads" {
-  type = "batch"
-  group "one" {
-    consul {}
-    task "cat" {
-      driver = "raw_exec"
-      config {
-        command = "/bin/cat"
-        args    = ["local/value"]
-      }
-      template {
-        destination = "local/value"
-        data        = <<-EOF
-          {{ key "nomad-testkit/greeting" }} {{ with nomadVar "nomad/jobs" }}{{ .greeting }}{{ end }}
-        EOF
-      }
-    }
-  }
-}
-"""
-
-
-def test_a_job_reads_consuls_keys_and_nomads_variables(nomad_cluster: Cluster) -> None:
-    """With Nomad 1.10 and newer it logs in to Consul with its workload identity, or its template waits for ever."""
-    assert nomad_cluster.consul.put_key(KEY, "hello from Consul")
-    assert nomad_cluster.nomad.put_variable("nomad/jobs", {"greeting": "and from Nomad"})
-    try:
-        with nomad_cluster.submitted(READS) as job:
-            nomad_cluster.require(BatchCompleted(job, output="hello from Consul and from Nomad"), within=120)
-    finally:
-        nomad_cluster.consul.delete_key(KEY)
+    for host, agent in apis(nomad_cluster):
+        assert host.api(agent).get("/v1/acl/tokens"), f"{agent} on {host}"
+    name = "nomad-testkit/mine"
+    write_value(nomad_cluster, name, "yes")
+    assert read_values(nomad_cluster, name) == dict.fromkeys(nomad_cluster.agents, "yes")
+    delete_data(nomad_cluster, [], prefix=name, variable=True)
+    assert read_values(nomad_cluster, name) == {}

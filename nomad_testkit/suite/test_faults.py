@@ -8,16 +8,14 @@ These tests have a cluster of each topology to themselves, which has to be healt
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Iterator
-from dataclasses import replace
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Cluster, Deadline, Example, Host, Settings, deployed
+from nomad_testkit import Cluster, Deadline, Example, Host, Settings
 from nomad_testkit.checks import (
-    AGENTS,
     AgentName,
     AllocationsRunning,
     DeploymentSucceeds,
@@ -33,9 +31,18 @@ from nomad_testkit.checks import (
     leader_of,
     node_ids,
 )
-from nomad_testkit.errors import CheckFailed, FaultError
+from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.faults import Fault, Faults, Workload, watching_leaders, writing
 from nomad_testkit.operations import require_healthy
+from nomad_testkit.suite.own_clusters import (
+    leaves_consul,
+    need_clients,
+    need_nftables,
+    need_spare_server,
+    own_cluster,
+    require_forgotten,
+)
 
 if TYPE_CHECKING:
     from nomad_testkit.targets import Target
@@ -49,24 +56,19 @@ pytestmark = [
 ]
 
 CLIENTS = 3
-PEER_RETURNS = "1s"
-"""Time until a returned server gets its vote back, instead of the default 10 s."""
-CONSUL_HTTP = 8500
 
 Report = Callable[[str, object], None]
 
 
 @pytest.fixture(scope="module")
-def nomad_cluster(nomad_settings: Settings, nomad_example: Example, nomad_target: Target) -> Iterator[Cluster]:
+def nomad_cluster(
+    nomad_settings: Settings, nomad_topology: str, nomad_example: Example, nomad_target: Target
+) -> Iterator[Cluster]:
     """A cluster for these tests alone, with as many clients as they need unless the user sets a number."""
-    settings, sizes = nomad_settings, nomad_example.size_variables("nomad_clients")
-    if settings.clients is None and len(sizes) == 1 and None not in sizes:
-        settings = replace(settings, clients=CLIENTS)
-    example = nomad_example.with_settings(settings)
-    with deployed(settings, example, target=nomad_target, progress=log.info) as cluster:
-        for client in (cluster.consul, cluster.nomad):
-            path = "/v1/operator/autopilot/configuration"
-            client.put(path, {**client.get(path), "ServerStabilizationTime": PEER_RETURNS})
+    # The user's example is that of both topologies, and is tested once.
+    if (nomad_example.roles.topology == "separate") != (nomad_topology == "separate"):
+        pytest.skip(f"needs a {nomad_topology} cluster; the same test runs on this example under the other topology")
+    with own_cluster(nomad_settings, nomad_example, nomad_target, clients=CLIENTS) as cluster:
         yield cluster
 
 
@@ -77,18 +79,18 @@ def healthy(nomad_cluster: Cluster, heal: float) -> None:
 
 
 @pytest.fixture(name="heal")
-def _heal(nomad_settings: Settings) -> float:
+def heal_fixture(nomad_settings: Settings) -> float:
     return nomad_settings.heal_timeout
 
 
 @pytest.fixture(name="record")
-def _record(request: pytest.FixtureRequest) -> Report:
+def record_fixture(request: pytest.FixtureRequest) -> Report:
     """Return a function that adds a figure to the report; record_property warns for the xunit2 family."""
     return lambda name, value: request.node.user_properties.append((name, value))
 
 
 @pytest.fixture(name="workload")
-def _workload(nomad_cluster: Cluster, healthy: None, heal: float, record: Report) -> Iterator[Workload]:
+def workload_fixture(nomad_cluster: Cluster, healthy: None, heal: float, record: Report) -> Iterator[Workload]:
     """Write to registers throughout the test; no acknowledged write may be lost at its end."""
     with writing(nomad_cluster) as workload:
         yield workload
@@ -102,8 +104,9 @@ def require_health(cluster: Cluster, within: float) -> None:
 
 
 @pytest.fixture(name="require_reelected")
-def _require_reelected(nomad_cluster: Cluster, nomad_settings: Settings, record: Report) -> Callable[..., None]:
+def require_reelected_fixture(nomad_cluster: Cluster, nomad_settings: Settings, record: Report) -> Callable[..., None]:
     """Return a function that requires a new leader in time, and reports how long the election took."""
+    need_spare_server(nomad_cluster)
 
     def require(fault: Fault, agent: AgentName, old: Host, *without: Host) -> None:
         deadline = Deadline.after(nomad_settings.election_timeout)
@@ -114,29 +117,26 @@ def _require_reelected(nomad_cluster: Cluster, nomad_settings: Settings, record:
     return require
 
 
-def reaches(one: Host, other: Host, port: int = CONSUL_HTTP) -> bool:
-    """Return whether Consul on another host answers a host."""
-    url = f"http://{other.private_ip}:{port}/v1/status/leader"
-    return one.run(f"curl -s --connect-timeout 1 -m 5 -o /dev/null {url}", check=False).status == 0
-
-
+@pytest.mark.nomad_needs("nomad")
 def test_killed_leaders_are_replaced_and_a_deployment_in_progress_goes_on(
     nomad_cluster: Cluster,
     nomad_faults: Faults,
+    require_reelected: Callable[..., None],
     workload: Workload,
     heal: float,
-    require_reelected: Callable[..., None],
 ) -> None:
+    need_clients(nomad_cluster, 1)
     before = node_ids(nomad_cluster)
-    old = {agent: leader_of(nomad_cluster, agent) for agent in AGENTS}
+    old = {agent: leader_of(nomad_cluster, agent) for agent in nomad_cluster.agents}
     clients = len(nomad_cluster.clients)
-    with nomad_cluster.submitted("web.nomad.hcl", count=clients, min_healthy_time="8s") as job:
+    with probe_job(nomad_cluster, "http", count=clients, min_healthy_time=8) as job:
         nomad_cluster.require(AllocationsRunning(job), within=heal)
         (deployment,) = nomad_cluster.nomad.job_deployments(job.id)
         assert deployment["Status"] == "running"
-        with nomad_faults.kill("nomad", old["nomad"]) as nomad, nomad_faults.kill("consul", old["consul"]) as consul:
-            require_reelected(nomad, "nomad", old["nomad"])
-            require_reelected(consul, "consul", old["consul"])
+        with ExitStack() as faults:
+            killed = {agent: faults.enter_context(nomad_faults.kill(agent, old[agent])) for agent in reversed(old)}
+            for agent, fault in killed.items():
+                require_reelected(fault, agent, old[agent])
             workload.await_writes(heal)
         nomad_cluster.require(
             DeploymentSucceeds(job, deployment["ID"]),
@@ -150,18 +150,16 @@ def test_killed_leaders_are_replaced_and_a_deployment_in_progress_goes_on(
 def test_a_frozen_leader_is_replaced_and_never_leads_beside_the_new_one(
     nomad_cluster: Cluster,
     nomad_faults: Faults,
+    require_reelected: Callable[..., None],
     workload: Workload,
     heal: float,
-    require_reelected: Callable[..., None],
 ) -> None:
-    old = {agent: leader_of(nomad_cluster, agent) for agent in AGENTS}
+    old = {agent: leader_of(nomad_cluster, agent) for agent in nomad_cluster.agents}
     with watching_leaders(nomad_cluster):
-        with (
-            nomad_faults.freeze("consul", old["consul"]) as consul,
-            nomad_faults.freeze("nomad", old["nomad"]) as nomad,
-        ):
-            require_reelected(consul, "consul", old["consul"])
-            require_reelected(nomad, "nomad", old["nomad"])
+        with ExitStack() as faults:
+            frozen = {agent: faults.enter_context(nomad_faults.freeze(agent, old[agent])) for agent in old}
+            for agent, fault in frozen.items():
+                require_reelected(fault, agent, old[agent])
             workload.await_writes(heal)
         require_health(nomad_cluster, heal)
 
@@ -169,21 +167,22 @@ def test_a_frozen_leader_is_replaced_and_never_leads_beside_the_new_one(
 def test_a_minority_refuses_writes_and_has_no_leader(
     nomad_cluster: Cluster,
     nomad_faults: Faults,
+    require_reelected: Callable[..., None],
     workload: Workload,
     heal: float,
-    require_reelected: Callable[..., None],
 ) -> None:
-    old = {agent: leader_of(nomad_cluster, agent) for agent in AGENTS}
-    # Colocated, both leaders together could be the majority of three servers.
-    apart = old["nomad"] not in nomad_cluster.consul_servers
-    minority = (old["consul"], old["nomad"]) if apart else (old["consul"],)
+    old = {agent: leader_of(nomad_cluster, agent) for agent in nomad_cluster.agents}
+    need_nftables(nomad_cluster.hosts)
+    servers = {agent: set(servers_of(nomad_cluster, agent)) for agent in old}
+    # Both leaders together could be the majority of an agent's three servers.
+    leaders = list(dict.fromkeys(old.values()))
+    minority = leaders if all(len(hosts.intersection(leaders)) == 1 for hosts in servers.values()) else leaders[:1]
     with watching_leaders(nomad_cluster), nomad_faults.isolate(*minority) as fault:
-        require_reelected(fault, "consul", old["consul"], *minority)
-        if old["nomad"] in minority:
-            require_reelected(fault, "nomad", old["nomad"], *minority)
-        nomad_cluster.require(
-            RefusesWrites("consul", (old["consul"],)), RefusesWrites("nomad", (minority[-1],)), within=heal
-        )
+        for agent, leader in old.items():
+            if leader in minority:
+                require_reelected(fault, agent, leader, *minority)
+        cut_off = {agent: tuple(hosts.intersection(minority)) for agent, hosts in servers.items()}
+        nomad_cluster.require(*(RefusesWrites(agent, hosts) for agent, hosts in cut_off.items() if hosts), within=heal)
         workload.await_writes(heal)
 
 
@@ -198,180 +197,61 @@ def test_all_servers_are_rebooted_at_once(
     workload.await_writes(heal)
 
 
+@pytest.mark.nomad_needs("nomad", "scaling-group")
 def test_lost_clients_work_is_done_elsewhere_and_they_are_replaced(
     nomad_cluster: Cluster, nomad_faults: Faults, heal: float
 ) -> None:
-    left, lost, *_ = nomad_cluster.clients
-    names = (left.instance_id, lost.instance_id)
-    with nomad_cluster.submitted("web.nomad.hcl", count=CLIENTS) as job:
-        nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, CLIENTS), within=heal)
+    need_clients(nomad_cluster, CLIENTS)
+    left, lost, *_ = clients = nomad_cluster.clients
+    names, count = (left.instance_id, lost.instance_id), len(clients)
+    # A host without power cannot leave Consul, so an operator has to remove it.
+    staying = [
+        host for host in (left, lost) if nomad_cluster.has("consul") and (host is lost or not leaves_consul(host))
+    ]
+    to_remove = [host.consul.agent()["Config"]["NodeName"] for host in staying]
+    with probe_job(nomad_cluster, "http", count=count) as job:
+        nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, count), within=heal)
         with nomad_faults.terminate_instance(lost, power_cut=True), nomad_faults.terminate_instance(left):
-            nomad_cluster.require(RunsElsewhere(job, names), NodeGone(left.instance_id), within=heal)
-            # Nobody tells Consul that a host without power has left. The check says so, and what to do.
-            with pytest.raises(CheckFailed, match=f"consul force-leave -prune {lost.instance_id}"):
-                nomad_cluster.require(NodeGone(lost.instance_id), within=1)
-            nomad_cluster.consul.force_leave(lost.instance_id)
-            nomad_cluster.require(NodeGone(lost.instance_id), ServiceHealthy(job.name, CLIENTS), within=heal)
+            nomad_cluster.require(RunsElsewhere(job, names), within=heal)
+            for name in to_remove:
+                nomad_cluster.consul.force_leave(name)
+            for host in (left, lost):
+                require_forgotten(nomad_cluster, host, heal)
+            nomad_cluster.require(ServiceHealthy(job.name, count), within=heal)
         assert not {host.instance_id for host in nomad_cluster.clients} & set(names)
-        nomad_cluster.require(NodesReady(CLIENTS), within=heal)
+        nomad_cluster.require(NodesReady(count), within=heal)
 
 
+@pytest.mark.nomad_needs("scaling-group")
 def test_terminated_servers_are_replaced_and_leave_no_stale_peer(
     nomad_cluster: Cluster,
     nomad_faults: Faults,
+    require_reelected: Callable[..., None],
     workload: Workload,
     heal: float,
-    require_reelected: Callable[..., None],
 ) -> None:
-    old = leader_of(nomad_cluster, "consul")
+    agent = nomad_cluster.agents[0]
+    old = leader_of(nomad_cluster, agent)
     with watching_leaders(nomad_cluster), nomad_faults.terminate_instance(old, power_cut=True) as fault:
-        require_reelected(fault, "consul", old)
+        require_reelected(fault, agent, old)
     assert old not in nomad_cluster.hosts
     require_health(nomad_cluster, heal)
-    nomad_cluster.require(NodeGone(old.instance_id), within=heal)
+    require_forgotten(nomad_cluster, old, heal)
     workload.await_writes(heal)
 
 
+@pytest.mark.nomad_needs("nomad", "scaling-group")
 def test_a_stopped_client_comes_back_as_the_same_node_or_is_replaced(
     nomad_cluster: Cluster, nomad_faults: Faults, heal: float
 ) -> None:
+    need_clients(nomad_cluster, 2)
     back, away = nomad_cluster.clients[:2]
+    leaves = nomad_cluster.has("consul") and leaves_consul(back)
     before = node_ids(nomad_cluster)
     with nomad_faults.stop_instance(back):
-        nomad_cluster.require(NodeGone(back.instance_id), within=heal)
+        if leaves:
+            nomad_cluster.require(NodeGone(back.instance_id), within=heal)
     with nomad_faults.stop_instance(away, replaced=True):
         pass
     assert (back in nomad_cluster.hosts, away in nomad_cluster.hosts) == (True, False)
     nomad_cluster.require(SameNodes(before, (back,)), NodesReady(len(nomad_cluster.clients)), within=heal)
-
-
-def test_the_network_fails_as_it_is_told_and_ssh_goes_on(nomad_cluster: Cluster, nomad_faults: Faults) -> None:
-    server, another = nomad_cluster.consul_servers[:2]
-    client, other = nomad_cluster.clients[:2]
-    assert reaches(client, server)
-    with nomad_faults.partition([client], [server]):
-        assert (reaches(client, server), reaches(client, another), reaches(other, server)) == (False, True, True)
-    with nomad_faults.partition([client], [server], one_way=True):
-        assert not reaches(client, server)
-        assert "fault" not in client.run("nft list tables", sudo=True).stdout  # only what arrives at the server
-    with nomad_faults.block_port(CONSUL_HTTP, server), nomad_faults.partition([other], [another]):
-        assert (reaches(client, server), reaches(server, server), reaches(other, another)) == (False, True, False)
-        assert reaches(client, another)
-    with nomad_faults.lose(0.3, server):
-        answered = int(client.run(ASK_DNS.format(address=server.private_ip), timeout=120).stdout)
-        assert 30 < answered < 95  # of 100, when 70 are to be expected
-    assert nomad_cluster.consul.put_key("nomad-testkit/large", "x" * LARGE)
-    download = f"curl -sf -m 60 -o /dev/null -w '%{{speed_download}}' '{_large(server)}'"
-    assert float(client.run(download).stdout) > 10 * SLOW * 1024
-    with nomad_faults.throttle(SLOW, client):
-        assert float(client.run(download).stdout) < 2 * SLOW * 1024
-    assert reaches(client, server)
-    for host in (server, another, client, other):
-        assert "fault" not in host.run("nft list tables", sudo=True).stdout
-
-
-LARGE = 400_000
-SLOW = 50
-# One question a socket, as a resolver does it; those that get no answer are counted by who is left.
-ASK_DNS = """python3 - <<'EOF'
-import socket
-question = bytes.fromhex("000101000001000000000000") + b"\\x06consul\\x07service\\x06consul\\0" + bytes([0, 1, 0, 1])
-sockets = [socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(100)]
-for one in sockets:
-    one.settimeout(2)
-    one.sendto(question, ("{address}", 8600))
-answered = 0
-for one in sockets:
-    try:
-        answered += bool(one.recv(2000))
-    except TimeoutError:
-        [each.settimeout(0.001) for each in sockets]
-print(answered)
-EOF"""
-
-
-def _large(host: Host) -> str:
-    return f"http://{host.private_ip}:{CONSUL_HTTP}/v1/kv/nomad-testkit/large?raw"
-
-
-DELAY = 0.3
-
-
-def round_trip(one: Host, other: Host) -> float:
-    """Measure the seconds for a connection from one host to another; the least of several, since a machine is busy."""
-    url = f"http://{other.private_ip}:{CONSUL_HTTP}/v1/status/leader"
-    connect = f"curl -s -m 30 -o /dev/null -w '%{{time_connect}}\\n' {url}"
-    return min(map(float, one.run(f"for i in 1 2 3 4 5; do {connect}; done", timeout=240).stdout.split()))
-
-
-def test_a_hosts_packets_are_delayed_and_those_of_others_are_not(nomad_cluster: Cluster, nomad_faults: Faults) -> None:
-    server, pair = nomad_cluster.consul_servers[0], nomad_cluster.clients[:2]
-    before = {host: host.run(DELAYED, sudo=True, check=False).stdout for host in pair}
-    least = 0.9 * DELAY
-    # Each host is delayed once, so that both bounds are seen to tell a delayed host from another.
-    for host, other in (pair, reversed(pair)):
-        with nomad_faults.delay(DELAY, host):
-            assert round_trip(host, server) >= least > round_trip(other, server)
-            # The server's packets arrive in time, and the host's answers do not.
-            assert round_trip(server, host) >= least
-            assert other.run(DELAYED, sudo=True, check=False).stdout == before[other]
-            with pytest.raises(FaultError, match="delays packets already"), nomad_faults.delay(1, host):
-                pytest.fail("a second delay was made")
-        assert round_trip(host, server) < least
-        assert host.run(DELAYED, sudo=True, check=False).stdout == before[host]
-
-
-# Everything on a host that a delay may leave.
-DELAYED = """
-tc qdisc; nft list tables; ip rule; ip -o link; ls -d /run/nomad-testkit*; systemctl list-units --all 'nomad-testkit*'
-"""
-
-
-def test_a_disk_is_full_for_a_while(nomad_cluster: Cluster, nomad_faults: Faults) -> None:
-    host = nomad_cluster.clients[0]
-    host.run("mkdir -p /mnt/small && mount -t tmpfs -o size=16m small /mnt/small", sudo=True)
-    try:
-        with nomad_faults.fill_disk(host, "/mnt/small"):
-            written = host.run("sh -c 'echo more > /mnt/small/file'", sudo=True, check=False)
-            assert (written.status != 0, host.run("stat -f -c %a /mnt/small").stdout) == (True, "0\n")
-        assert host.run("ls /mnt/small", sudo=True).stdout in ("", "file\n")
-        assert host.run("stat -f -c %a /mnt/small").stdout != "0\n"
-    finally:
-        host.run("umount /mnt/small", sudo=True)
-    with pytest.raises(FaultError, match=r"are free in /, and at most \d+ MiB may be taken"):
-        nomad_faults.fill_disk(host, most=1).__enter__()
-
-
-def test_a_fault_is_undone_when_the_test_fails(nomad_cluster: Cluster, nomad_faults: Faults) -> None:
-    host = nomad_cluster.clients[0]
-
-    def failing() -> None:
-        with nomad_faults.stop("nomad", host):
-            assert host.unit_state("nomad").active == "active", "it fails here"
-
-    with pytest.raises(AssertionError, match="it fails here"):
-        failing()
-    assert host.unit_state("nomad").active in ("active", "activating")
-    # One that was never left by its block is undone by the fixture.
-    fault = nomad_faults.block_port(1234, host)
-    fault.__enter__()
-    nomad_faults.undo()
-    assert "fault" not in host.run("nft list tables", sudo=True).stdout
-
-
-def test_a_clock_is_shifted_where_it_is_the_hosts_own(nomad_cluster: Cluster, nomad_faults: Faults) -> None:
-    host = nomad_cluster.clients[0]
-    if host.run("systemd-detect-virt --container", check=False).status == 0:
-        with pytest.raises(FaultError, match=r"has no clock of its own: it is a container \(systemd-nspawn\)"):
-            nomad_faults.shift_clock(60, host).__enter__()
-        assert reaches(host, nomad_cluster.consul_servers[0])
-        return
-
-    def ahead() -> float:
-        return float(host.run("date +%s").stdout) - time.time()
-
-    before = ahead()
-    with nomad_faults.shift_clock(60, host):
-        assert ahead() - before == pytest.approx(60, abs=10)
-    assert ahead() == pytest.approx(before, abs=10)
-    assert reaches(host, nomad_cluster.consul_servers[0])

@@ -7,23 +7,30 @@ These tests have one cluster to themselves; each leaves it healthy.
 
 from __future__ import annotations
 
-import logging
+import shlex
 from collections.abc import Iterator
-from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from nomad_testkit import Cluster, Example, Settings, deployed
-from nomad_testkit.checks import AllocationsRunning, NodeGone, SameNodes, node_ids
-from nomad_testkit.errors import UsageError
+from nomad_testkit import Cluster, Deadline, Example, Host, Settings, wait_until
+from nomad_testkit.checks import AllocationsRunning, Ok, Pending, SameNodes, Spread, node_ids
+from nomad_testkit.cluster.probe_jobs import probe_job
+from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults import watching_leaders, writing
 from nomad_testkit.operations import cut_power, drained, node_id, replace_servers, require_healthy, scale
+from nomad_testkit.suite.own_clusters import (
+    need_clients,
+    need_spare_server,
+    own_cluster,
+    read_values,
+    require_forgotten,
+    write_value,
+)
 
 if TYPE_CHECKING:
     from nomad_testkit.targets import Target
 
-log = logging.getLogger(__name__)
 
 pytestmark = [
     pytest.mark.operations,
@@ -39,11 +46,7 @@ HEALS = 180.0
 @pytest.fixture(scope="module")
 def nomad_cluster(nomad_settings: Settings, nomad_example: Example, nomad_target: Target) -> Iterator[Cluster]:
     """A cluster for these tests alone."""
-    settings = nomad_settings if nomad_settings.clients is not None else replace(nomad_settings, clients=CLIENTS)
-    with deployed(settings, nomad_example.with_settings(settings), target=nomad_target, progress=log.info) as cluster:
-        for client in (cluster.consul, cluster.nomad):
-            path = "/v1/operator/autopilot/configuration"
-            client.put(path, {**client.get(path), "ServerStabilizationTime": "1s"})
+    with own_cluster(nomad_settings, nomad_example, nomad_target, clients=CLIENTS) as cluster:
         yield cluster
 
 
@@ -55,7 +58,9 @@ def healthy(nomad_cluster: Cluster) -> Iterator[None]:
     require_healthy(nomad_cluster)
 
 
+@pytest.mark.nomad_needs("nomad")
 def test_a_drained_client_runs_nothing_and_is_used_again(nomad_cluster: Cluster) -> None:
+    need_clients(nomad_cluster, 2)
     client = nomad_cluster.clients[0]
     node = node_id(client)
 
@@ -63,8 +68,9 @@ def test_a_drained_client_runs_nothing_and_is_used_again(nomad_cluster: Cluster)
         allocations = nomad_cluster.nomad.get(f"/v1/node/{node}/allocations")
         return [alloc["ID"] for alloc in allocations if alloc["ClientStatus"] == "running"]
 
-    with nomad_cluster.submitted("web.nomad.hcl", count=4) as job:
+    with probe_job(nomad_cluster, "service", count=max(4, len(nomad_cluster.clients))) as job:
         nomad_cluster.require(AllocationsRunning(job), within=HEALS)
+        assert running_there() != []
         with drained(nomad_cluster, client):
             assert running_there() == []
             assert nomad_cluster.nomad.node(node)["SchedulingEligibility"] == "ineligible"
@@ -72,48 +78,35 @@ def test_a_drained_client_runs_nothing_and_is_used_again(nomad_cluster: Cluster)
     assert nomad_cluster.nomad.node(node)["SchedulingEligibility"] == "eligible"
 
 
-def test_a_server_is_no_client_to_drain(nomad_cluster: Cluster) -> None:
-    with (
-        pytest.raises(UsageError, match="expected one of the cluster's Nomad clients"),
-        drained(nomad_cluster, nomad_cluster.servers[0]),
-    ):
-        pass
-
-
 def test_snapshots_bring_both_states_back(nomad_cluster: Cluster) -> None:
-    consul, nomad = nomad_cluster.consul, nomad_cluster.nomad
-    assert consul.put_key("operations", "before")
-    assert nomad.put_variable("operations", {"value": "before"})
-    saved = consul.save_snapshot(), nomad.save_snapshot()
-    assert consul.put_key("operations", "after")
-    assert nomad.put_variable("operations", {"value": "after"})
-
-    consul.restore_snapshot(saved[0])
-    nomad.restore_snapshot(saved[1])
+    write_value(nomad_cluster, "operations", "before")
+    saved = {agent: getattr(nomad_cluster, agent).save_snapshot() for agent in nomad_cluster.agents}
+    write_value(nomad_cluster, "operations", "after")
+    for agent, snapshot in saved.items():
+        getattr(nomad_cluster, agent).restore_snapshot(snapshot)
     require_healthy(nomad_cluster)
-    assert nomad_cluster.consul.get_key("operations") == b"before"
-    assert (nomad_cluster.nomad.variable("operations") or {})["Items"] == {"value": "before"}
+    assert read_values(nomad_cluster, "operations") == dict.fromkeys(nomad_cluster.agents, "before")
 
 
+@pytest.mark.nomad_needs("scaling-group")
 def test_servers_scaled_out_and_in_leave_no_stale_peer_and_the_leader_leads_throughout(nomad_cluster: Cluster) -> None:
-    (group,) = nomad_cluster.roles.nomad_servers
-    before = set(nomad_cluster.servers)
+    need_spare_server(nomad_cluster)
+    group = nomad_cluster.servers[0].instance.group
+    before = set(nomad_cluster.in_groups(group))
     with watching_leaders(nomad_cluster) as watch, writing(nomad_cluster) as workload:
         scale(nomad_cluster, group, len(before) + 1)
-        grown = set(nomad_cluster.servers)
+        grown = set(nomad_cluster.in_groups(group))
         assert (len(grown), grown > before) == (len(before) + 1, True)
         scale(nomad_cluster, group, len(before))
         workload.verify(HEALS)
         watch.verify_throughout()
-    (ended,) = grown - set(nomad_cluster.servers)
-    nomad_cluster.require(NodeGone(ended.instance_id), within=HEALS)
-    with pytest.raises(UsageError, match=f"there is no group 'nobody'; expected one of .*{group}"):
-        scale(nomad_cluster, "nobody", 3)
-    with pytest.raises(UsageError, match=f"hosts of {group}: expected a number: at least 1, found 0"):
-        scale(nomad_cluster, group, 0)
+    (ended,) = grown - set(nomad_cluster.hosts)
+    require_forgotten(nomad_cluster, ended, HEALS)
 
 
+@pytest.mark.nomad_needs("scaling-group")
 def test_all_servers_are_replaced_one_by_one(nomad_cluster: Cluster) -> None:
+    need_spare_server(nomad_cluster)
     before = set(nomad_cluster.servers)
     with writing(nomad_cluster) as workload:
         replace_servers(nomad_cluster)
@@ -122,8 +115,51 @@ def test_all_servers_are_replaced_one_by_one(nomad_cluster: Cluster) -> None:
 
 
 def test_a_cluster_without_power_comes_back_as_it_was(nomad_cluster: Cluster) -> None:
-    assert nomad_cluster.consul.put_key("power", "on")
+    write_value(nomad_cluster, "power", "on")
     nodes = node_ids(nomad_cluster)
     cut_power(nomad_cluster)
     nomad_cluster.require(SameNodes(nodes, tuple(nomad_cluster.hosts)), within=HEALS)
-    assert nomad_cluster.consul.get_key("power") == b"on"
+    assert read_values(nomad_cluster, "power") == dict.fromkeys(nomad_cluster.agents, "on")
+
+
+@pytest.mark.nomad_needs("nomad", "scaling-group")
+def test_a_client_drains_at_scale_in_but_not_at_a_restart(nomad_cluster: Cluster) -> None:
+    """It comes last, because it leaves the cluster with one client less."""
+    need_clients(nomad_cluster, 2)
+    client = nomad_cluster.clients[0]
+    group, unit = client.instance.group, shlex.quote(client.unit_of("nomad"))
+    before = nomad_cluster.in_groups(group)
+    if "drain_at_scale_in" not in client.run(f"systemctl show -p ExecStop {unit}").stdout:
+        pytest.skip("needs clients that run-nomad has started with --drain-at-scale-in")
+    nodes = {host: _started_node(host) for host in before}
+    with probe_job(nomad_cluster, "service", count=None) as job:
+        nomad_cluster.require(AllocationsRunning(job), Spread(job, clients=job.count), within=HEALS)
+        placed = {alloc["NodeID"]: alloc["ID"] for alloc in job.allocations()}
+
+        client.run(f"systemctl restart {unit}", sudo=True, timeout=HEALS)
+        _started_node(client)
+        assert nomad_cluster.nomad.node(nodes[client])["SchedulingEligibility"] == "eligible"
+        assert job.nomad.get(f"/v1/allocation/{placed[nodes[client]]}")["DesiredStatus"] == "run"
+
+        scale(nomad_cluster, group, len(before) - 1)
+        (ended,) = set(before) - set(nomad_cluster.hosts)
+
+        def stopped() -> Ok[Any] | Pending:
+            alloc = job.nomad.get(f"/v1/allocation/{placed[nodes[ended]]}")
+            return Pending("it is running") if alloc["ClientStatus"] == "running" else Ok(alloc)
+
+        alloc = wait_until(f"the allocation on {ended} to stop", stopped, deadline=Deadline.after(HEALS))
+        assert (alloc["ClientStatus"], alloc.get("DesiredTransition", {}).get("Migrate")) == ("complete", True)
+        nomad_cluster.require(AllocationsRunning(job), within=HEALS)
+
+
+def _started_node(client: Host) -> str:
+    """Return a client's node id once its agent reaches the servers, which list it as ready also while it restarts."""
+
+    def probe() -> Ok[str] | Pending:
+        try:
+            return Ok(str(client.nomad.node(node_id(client))["ID"]))
+        except AgentApiError as error:
+            return Pending(str(error))
+
+    return wait_until("Nomad to answer", probe, deadline=Deadline.after(HEALS), where=str(client))

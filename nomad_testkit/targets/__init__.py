@@ -6,7 +6,7 @@ Only this package knows how they differ.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, cast
 
 from nomad_testkit.errors import Requirement, UsageError
@@ -17,7 +17,20 @@ if TYPE_CHECKING:
     from nomad_testkit.events import Progress
     from nomad_testkit.settings import Settings
 
-__all__ = ["Source", "Target", "attach_target", "has_ec2", "open_target", "requirements", "seconds_to_end"]
+__all__ = [
+    "Source",
+    "Target",
+    "attach_target",
+    "has_ec2",
+    "open_target",
+    "remedy_for_ami",
+    "requirements",
+    "seconds_to_end",
+    "without_stored_ami",
+]
+
+_AT_START = ("region", "users", "machine_ports", "egress", "cached_releases", "unlimited")
+"""The settings that take effect when an embedded EC2 starts."""
 
 
 def requirements(settings: Settings, *, progress: Progress) -> list[Requirement]:
@@ -41,8 +54,7 @@ def seconds_to_end(settings: Settings) -> float:
 def open_target(settings: Settings, *, progress: Progress) -> AbstractContextManager[Target]:
     """Open the target that the settings name; leaving the context releases it and proves that nothing is left.
 
-    For an AMI that `nomad-testkit ami build` made, this is the embedded EC2 that the AMI lives in, which outlasts the
-    context.
+    For an AMI that a release up to 0.3 built, this is the embedded EC2 that holds it, which outlasts the context.
 
     Raise PreflightError with everything that this machine or the account lacks, UsageError if a setting cannot be used,
     and Ec2Error if the embedded EC2 cannot be opened.
@@ -55,8 +67,27 @@ def open_target(settings: Settings, *, progress: Progress) -> AbstractContextMan
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     if settings.ami and (home := home_of(settings.ami)) is not None:
+        if given := [settings.source(name) for name in _AT_START if settings.source(name) != "default"]:
+            progress(
+                f"no effect: {', '.join(given)}. An earlier release built {settings.ami} in an embedded EC2 that is "
+                "running already; build the AMI again to use it with other settings"
+            )
         return EmbeddedTarget.attach(home)
     return EmbeddedTarget.open(settings, progress=progress)
+
+
+def remedy_for_ami(target: Target, image_id: str) -> str:
+    """Return the end of an error about an AMI that a target does not have: what to do, if there is more to say."""
+    from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+    return f"; {target.remedy_for(image_id)}" if isinstance(target, EmbeddedTarget) else ""
+
+
+def without_stored_ami(target: Target, image_id: str) -> AbstractContextManager[bool]:
+    """Take an AMI that `ami build` stored on this machine out of a target for a block; yield whether it was one."""
+    from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+    return target.without_built(image_id) if isinstance(target, EmbeddedTarget) else nullcontext(False)
 
 
 def attach_target(description: Mapping[str, Any]) -> AbstractContextManager[Target]:

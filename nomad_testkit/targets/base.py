@@ -143,6 +143,10 @@ class Target(Source, Protocol):
         """Return how many more hosts fit; None if only the API knows."""
         ...
 
+    def api_failures(self) -> Sequence[str]:
+        """List the server errors, dropped connections and retried requests that its API has logged, oldest first."""
+        ...
+
     def lost(self) -> str | None:
         """Return why the target died, or None while it lives."""
         ...

@@ -10,7 +10,7 @@ from nomad_testkit.modules.network import Instance
 from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, checked_run_id, tag_value
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.clients.access import HostAccess
+    from nomad_testkit.nodes.access import Access
 
 
 CONNECTED = "connected"
@@ -41,7 +41,7 @@ class Source(Protocol):
         """Return the address at which this machine reaches an instance."""
         ...
 
-    def access(self, instance: Instance) -> HostAccess | None:
+    def access(self, instance: Instance) -> Access | None:
         """Return how to reach an instance's agents and its shell; None if the run's own key and secrets do."""
         ...
 
@@ -61,7 +61,7 @@ class OnEc2(ABC):
         """Find the instances of a run by their tags, terminated ones too."""
         return instances(self.client, run_id, terminated=True)
 
-    def access(self, instance: Instance) -> HostAccess | None:
+    def access(self, instance: Instance) -> Access | None:
         """Return None: the run has a key and secrets of its own."""
         return None
 

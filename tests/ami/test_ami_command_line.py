@@ -1,15 +1,16 @@
 """Build, deploy and delete AMIs on the command line, and find out that their cloud is gone."""
 
+import json
 import os
 import signal
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from command_line import call, json_answer
 from pytest_runs import Project, supervisors_of
 
 from nomad_testkit.runs.run import Run
+from nomad_testkit.targets.embedded.imported import images_path
 
 
 @pytest.fixture
@@ -18,28 +19,27 @@ def project(project: Project) -> Iterator[Project]:
         yield project
 
 
-def test_an_ami_lives_until_it_is_deleted_with_its_cloud(project: Project) -> None:
+def test_a_built_ami_needs_no_cloud_and_its_hosts_outlive_it(project: Project) -> None:
     build = project.start_module("nomad_testkit", "ami", "build")
     assert build.await_end() == 0, build.text
     ami = build.text.splitlines()[-1]
     (listed,) = json_answer("ami", "list")["amis"]
     assert (listed["ami"], listed["state"], listed["target"]) == (ami, "available", "embedded")
     assert listed["name"].startswith("nomad-consul-nt-")
+    assert Run.every() == []
 
-    options = ("--ami", ami, "--servers", "1", "--clients", "1", "--name", "dev")
+    options = ("--ami", ami, "--servers", "1", "--clients", "1", "--name", "dev", "--region", "eu-west-1")
     up = project.start_module("nomad_testkit", "up", "nomad-consul-colocated-cluster", *options)
     assert up.await_end() == 0, up.text
-    run, cloud = Run.find("dev").description(), Run.find(listed["run_id"]).description()["target"]
-    assert run["target"]["warden_pid"] == cloud["warden_pid"]
-    assert {host["image_id"] for host in run["hosts"]} == {ami}
+    hosts = Run.find("dev").description()["hosts"]
+    assert {host["image_id"] for host in hosts} == {ami}
+    assert "eu-west-1" in json.dumps(hosts)  # an option that takes effect when a cloud starts
 
-    # The cloud of the AMI outlives the cluster, and ends with the AMI.
-    assert call("down", "dev").exit_code == 0
-    assert json_answer("ami", "list")["amis"] == [listed]
-    result = call("ami", "delete", ami)
-    assert (result.exit_code, "is destroyed: 2 resources" in result.stdout) == (0, True), result.output
-    assert not Path(cloud["state_dir"]).exists()
+    assert "its files stay" in call("ami", "delete", ami).stdout
     assert json_answer("ami", "list") == {"amis": []}
+    assert json_answer("check")["holds"] is True
+    assert call("down", "dev").exit_code == 0
+    assert list(images_path().iterdir()) == []
 
 
 def test_a_cluster_with_a_killed_cloud_is_reported_gone_and_removed(project: Project) -> None:

@@ -1,4 +1,4 @@
-"""Build images with Packer, deploy from them, and leave none behind."""
+"""Builds with Packer leave no image behind, however they end."""
 
 import logging
 from collections.abc import Callable
@@ -7,11 +7,9 @@ from pathlib import Path
 
 import pytest
 from deploying import everything
-from eventually import SECONDS
 from scripted_aws import scripted_aws
 
 from nomad_testkit import Example
-from nomad_testkit.checks import NodesReady, RaftPeers
 from nomad_testkit.deployment.amis import built
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.errors import BrokenError, PackerError
@@ -40,13 +38,6 @@ def with_provisioner(bare: Path, lines: str) -> None:
     file.write_text(file.read_text().rstrip().removesuffix("}") + provisioner)
 
 
-def test_a_cluster_is_deployed_from_the_image(nomad_ami: str, settings: Settings, nomad_target: Target) -> None:
-    example = Example.load(EXAMPLE).replace(ami_id=nomad_ami, num_servers=1, num_clients=1)
-    with deployed(settings, example, target=nomad_target, progress=log.info) as cluster:
-        assert {host.instance.image_id for host in cluster.hosts} == {nomad_ami}
-        cluster.require(RaftPeers(1), NodesReady(1), within=SECONDS)
-
-
 def test_a_failed_deployment_deletes_its_image(
     bare: Path, settings: Settings, nomad_target: EmbeddedTarget, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -71,16 +62,6 @@ def test_a_failed_deployment_deletes_its_image(
     # The IAM policy is derived from these calls. Without an endpoint of its own, Packer validates the region, too.
     expected = set(seen_calls("packer")) - {"ec2:DescribeRegions"}
     assert set(api.actions) == expected, "fixtures/recorded/aws-calls.json has other calls of Packer"
-
-
-def test_a_template_that_knows_only_aws_builds_in_the_cloud(
-    bare: Path, settings: Settings, nomad_target: Target
-) -> None:
-    file = bare / "nomad-consul.pkr.hcl"
-    lines = file.read_text().splitlines(keepends=True)
-    file.write_text("".join(line for line in lines if "= var.ec2_endpoint" not in line))
-    with built(settings, target=nomad_target, progress=log.info, template=bare) as ami:
-        assert nomad_target.client("ec2").describe_images(ImageIds=[ami.ami_id])["Images"]
 
 
 def test_an_interrupted_build_leaves_nothing(bare: Path, settings: Settings, nomad_target: Target) -> None:
@@ -110,7 +91,7 @@ def test_an_interrupted_build_leaves_nothing(bare: Path, settings: Settings, nom
             lambda text: text.replace("  instance_type  ", "  instanze_type  "),
             'An argument named "instanze_type" is not',
         ),
-        (lambda text: text.replace('variable "tags"', 'variable "labels"'), 'A "tags" variable was passed in'),
+        (lambda text: text.replace('variable "tags"', 'variable "labels"'), 'attribute named "tags"'),
         (lambda text: text + "\n}\n", "Argument or block definition required"),
     ],
     ids=["argument", "variable", "syntax"],

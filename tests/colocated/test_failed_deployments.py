@@ -132,7 +132,7 @@ def test_an_image_that_does_not_exist(deploy: Deploy, variant: Variant) -> None:
 
 
 def test_clients_whose_role_may_not_look_for_servers(deploy: Deploy, variant: Variant) -> None:
-    example = variant(change=('"consul-iam-policies", ', ""), num_clients=1)
+    example = variant(change=('"consul-iam-policies",', ""), num_clients=1)
     said = failure(deploy, example, WaitTimeout, timeout=60)
     refused, *lines = said_by("clients-0", said).splitlines()
     role = r"nomad-example-client-nt-\w+-\w+"

@@ -11,8 +11,9 @@ from eventually import SECONDS, eventually
 from verdicts import pending
 
 from nomad_testkit import Cluster, Example
-from nomad_testkit.checks import Check, Leader, NodesReady, RaftPeers, ServiceResolves, UnitsActive
+from nomad_testkit.checks import Check, Leader, NodesReady, RaftPeers, ServiceReachable, ServiceResolves, UnitsActive
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.errors import CheckFailed, HostError
 from nomad_testkit.settings import Settings
@@ -42,7 +43,6 @@ class Needed:
 
 
 NEEDED = [
-    Needed(8600, ServiceResolves("nomad"), "DNS"),
     Needed(4646, RaftPeers(SERVERS, ("nomad",)), "did not answer", "this machine", "Nomad HTTP API"),
     Needed(8500, RaftPeers(SERVERS, ("consul",)), "did not answer", "this machine", "Consul HTTP API"),
     Needed(8300, Leader(("consul",)), "no consul leader on", "servers", "Consul server RPC", "consul"),
@@ -126,6 +126,22 @@ def test_a_rule_that_is_needed(row: Needed, running: Cluster) -> None:
         restart(chosen, row.agent)  # agents try again ever more seldom
     running.require(row.breaks, NodesReady(CLIENTS), Leader(), within=SECONDS)
     assert running.missing_rules() == []
+
+
+def test_dns_is_queried_through_ssh_without_its_rule(running: Cluster) -> None:
+    with without(running, "servers", 8600), met_anew(running) as cluster:
+        cluster.require(ServiceResolves("nomad"), within=SECONDS)
+
+
+def test_the_ports_of_jobs_need_their_rule(running: Cluster) -> None:
+    """With one client, a server calls."""
+    with probe_job(running, "http") as job:
+        running.require(ServiceReachable(job.name), within=SECONDS)
+        with without(running, "clients", 20000) as group:
+            rule = f"no inbound rule of {group} ({running.outputs['asg_name_clients']}) lets them in"
+            eventually("the check to fail", lambda: ServiceReachable(job.name).verdict(running), pending(rule).__eq__)
+            with pytest.raises(CheckFailed, match=r"servers-\d.* cannot reach clients-0.*, tcp \d+: no response"):
+                running.require(ServiceReachable(job.name), within=0)
 
 
 def test_ssh_needs_its_rule(running: Cluster) -> None:

@@ -1,15 +1,42 @@
 """`connect` and the checks on clusters that nomad_testkit did not make, each in a network of its own."""
 
 import json
+import os
+import signal
 import sys
+import uuid
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
 import pytest
 from eventually import eventually
-from plain_agents import CLOUDS, Network, PlainCluster, call, network, programs, start_nomad, started
+from plain_agents import (
+    CLOUDS,
+    LOAD_BALANCER,
+    Network,
+    PlainCluster,
+    call,
+    kill,
+    network,
+    programs,
+    start_nomad,
+    started,
+)
 
-LOAD_BALANCER = Path(__file__).parents[1] / "support/load_balancer.py"
+CONNECT_PROXY = """
+import http.server, select, socket, sys
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_CONNECT(self):
+        near, far = self.connection, socket.create_connection((sys.argv[1], 4646))
+        self.send_response(200)
+        self.end_headers()
+        while data := (side := select.select([near, far], [], [])[0][0]).recv(65536):
+            (far if side is near else near).sendall(data)
+
+http.server.ThreadingHTTPServer(("127.0.0.1", 3128), Handler).serve_forever()
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -133,3 +160,80 @@ def test_a_load_balancer_before_the_servers(cluster: PlainCluster, tmp_path: Pat
         code, found = verdicts(user, env)
         assert (code, not_ok(found)) == (0, set())
         call(user, env, "down")
+
+
+def test_another_cluster_at_the_same_address_is_refused(tmp_path: Path) -> None:
+    """It has the same names and addresses too."""
+    drain = "nomad_cluster.nomad.put(f'/v1/node/{nomad_cluster.nomad.nodes()[0][\"ID\"]}/eligibility', {})"
+    with network(tmp_path) as made:
+        staging = start_nomad(made)
+        assert call(made, {}, "connect", "staging", "--allow-faults").returncode == 0
+        kill(staging)
+        start_nomad(made)
+        for command in (["check"], ["status"], ["job", "run", "batch.nomad.hcl"], ["shell", "-c", drain]):
+            done = call(made, {}, *command)
+            assert (done.returncode, "expected staging, found a cluster" in done.stdout + done.stderr) == (1, True)
+        assert call(made, {}, "connect", "staging").returncode == 0
+        assert verdicts(made, {})[0] == 0
+        call(made, {}, "down")
+
+
+def test_a_cluster_whose_servers_were_all_replaced_is_the_same(tmp_path: Path) -> None:
+    """It has ACLs, and nomad_testkit does not run between the replacements."""
+    nomad, token = programs()["nomad"], str(uuid.uuid4())
+    env = {"NOMAD_ADDR": "http://127.0.0.9:4646", "NOMAD_TOKEN": token}
+
+    def start(number: int) -> Any:
+        address = f"127.0.0.{number}"
+        role = {"bootstrap_expect": 1} if number == 1 else {"server_join": {"retry_join": ["127.0.0.1"]}}
+        facts = {
+            "name": f"server-{number}",
+            "bind_addr": address,
+            "advertise": dict.fromkeys(("http", "rpc", "serf"), address),
+            "data_dir": str(tmp_path / address),
+            "acl": {"enabled": True},
+            "leave_on_terminate": True,
+            "autopilot": {"server_stabilization_time": "1s"},
+            "server": {"enabled": True, **role},
+        }
+        (tmp_path / f"{address}.json").write_text(json.dumps(facts))
+        return made.start(nomad, "agent", f"-config={tmp_path / address}.json", "-log-level=ERROR")
+
+    def api(path: str) -> str:
+        return made.run(nomad, "operator", "api", "-X", "GET", path, env=env, check=False).stdout
+
+    with network(tmp_path) as made:
+        made.start(sys.executable, str(LOAD_BALANCER), "127.0.0.9", "4646", "127.0.0.1", "127.0.0.2")
+        old = start(1)
+        (tmp_path / "token").write_text(token)
+        bootstrap = [nomad, "acl", "bootstrap", str(tmp_path / "token")]
+        eventually("a leader", lambda: made.run(*bootstrap, env=env, check=False).returncode == 0)
+        eventually("the keyring", lambda: "kid" in api("/.well-known/jwks.json"))
+        assert call(made, env, "connect", "prod").returncode == 0
+        start(2)
+        eventually("two voters", lambda: api("/v1/operator/raft/configuration").count('"Voter":true') == 2)
+        os.killpg(old.pid, signal.SIGTERM)
+        eventually("the new server alone", lambda: api("/v1/status/peers").strip() == '["127.0.0.2:4647"]')
+        done = call(made, env, "check", "leader")
+        assert (done.returncode, "leader is server-2" in done.stdout) == (0, True), done
+        call(made, env, "down")
+
+
+def test_tls_and_proxies_work_as_with_nomad(cluster: PlainCluster, tmp_path: Path) -> None:
+    inside, env = cluster.network, {**cluster.environment, "NOMAD_TOKEN": f"{cluster.reader}\n", "NOMAD_CACERT": ""}
+    (tmp_path / "authorities").mkdir()
+    (tmp_path / "authorities/any name.crt").write_bytes(Path(cluster.environment["NOMAD_CACERT"]).read_bytes())
+    inside.start(sys.executable, "-c", CONNECT_PROXY, cluster.addresses["server-1"])
+    trusting = {"NOMAD_CAPATH": str(tmp_path / "authorities")}
+    for more in (
+        trusting,
+        {"NOMAD_SKIP_VERIFY": "true", "NOMAD_TLS_SERVER_NAME": "another", "PYTHONWARNINGS": "error:Unverified"},
+        {**trusting, "HTTPS_PROXY": "http://127.0.0.1:9", "NO_PROXY": "", "no_proxy": "", "CONSUL_HTTP_ADDR": ""},
+    ):
+        done = call(inside, env | more, "connect", "prod")
+        assert (done.returncode, done.stderr) == (0, ""), more
+    env |= {**trusting, "NOMAD_ADDR": "https://nomad.example:4646", "HTTPS_PROXY": "127.0.0.1:3128", "NO_PROXY": "-"}
+    eventually("the proxy", lambda: call(inside, env, "connect", "prod").stderr, lambda said: not said, seconds=60)
+    assert "prod (" in call(inside, env, "status").stdout
+    assert call(inside, env, "check", "leader").returncode == 0
+    call(inside, env, "down")

@@ -1,6 +1,7 @@
 """What one does with a connected cluster: look at it, run the harmless tests, and compare it before and after."""
 
 import json
+import re
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -42,12 +43,21 @@ def _run(inside: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
 def test_the_harmless_tests_pass_and_leave_nothing(inside: Network, run: Run) -> None:
     suite = ["--pyargs", "nomad_testkit.suite", "-m", "connected", "--nomad-attach", "dev", "--nomad-report", "r.html"]
     done = inside.run(sys.executable, "-m", "pytest", *suite, check=False)
-    assert " 5 passed" in done.stdout, done.stdout
-    assert (
-        "checks not looked at: RaftPeers consul, ConsulAgents, Registered; needs a cluster with Consul" in done.stdout
-    )
+    assert " 5 passed, 1 skipped" in done.stdout, done.stdout
+    assert "AdvertisedAddresses; needs a cluster that nomad_testkit deployed" in done.stdout
     assert "<html" in Path("r.html").read_text()
     assert json.loads(run("job", "status", "--json").stdout) == {"jobs": []}
+
+
+def test_the_audit_and_its_tests_agree(inside: Network, run: Run) -> None:
+    found = json.loads(run("audit", "--json").stdout)
+    suite = ["--pyargs", "nomad_testkit.suite", "-m", "audit", "--nomad-attach", "dev", "--nomad-audit-strict", "-v"]
+    printed = inside.run(sys.executable, "-m", "pytest", *suite, check=False).stdout
+    outcomes = dict.fromkeys(found["passed"], "PASSED")
+    outcomes |= {one["rule"]: "SKIPPED" for one in found["not_checked"]}
+    outcomes |= {one["rule"]: "FAILED" for one in found["findings"]}
+    assert set(outcomes.values()) == {"PASSED", "SKIPPED", "FAILED"}  # a development agent, without SSH
+    assert dict(re.findall(r"test_rule\[([\w-]+)\] ([A-Z]+)", printed)) == outcomes
 
 
 def test_the_job_of_a_killed_test_is_named_with_what_removes_it(inside: Network, run: Run) -> None:

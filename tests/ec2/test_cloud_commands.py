@@ -14,8 +14,7 @@ ec2 = boto3.client("ec2")
 image = ec2.describe_images(Owners=["self"])["Images"][0]["ImageId"]
 ec2.run_instances(ImageId=image, InstanceType="t3.micro", MinCount=1, MaxCount=1)
 END
-export AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true
-nomad-testkit cloud run python -c '
+nomad-testkit cloud run env AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true python -c '
 import boto3
 ec2 = boto3.client("ec2")
 print(ec2.meta.endpoint_url, len(ec2.describe_instances()["Reservations"]))

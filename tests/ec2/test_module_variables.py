@@ -309,7 +309,8 @@ def test_security_groups(made: Deployed) -> None:
         assert blocks == {"172.31.64.0/20", "172.31.240.0/28", *made.target.inbound_cidrs}
     consul_client = {("tcp", 8301), ("udp", 8301), ("tcp", 8500), ("tcp", 8501)}
     nomad = {*(("tcp", port) for port in (4646, 4647, 14648)), ("udp", 14648)}
-    assert ports(clients["IpPermissions"]) == {("tcp", 22)} | consul_client | nomad
+    jobs = {(protocol, port) for protocol in ("tcp", "udp") for port in range(20000, 32001)}
+    assert ports(clients["IpPermissions"]) == {("tcp", 22)} | consul_client | nomad | jobs
     (outbound,) = clients["IpPermissionsEgress"]
     assert {one["CidrIp"] for one in outbound["IpRanges"]} == {"172.31.0.0/16", "0.0.0.0/0"}
 

@@ -48,3 +48,41 @@ def test_its_files_move_with_it(launch: Launch) -> None:
     assert volume in left
     assert copy not in left
     api.delete_volume(VolumeId=volume)
+
+
+FORMATTING = r"""#!/bin/bash -ex
+test -b /dev/xvdf
+test "$(lsblk -dnpo NAME,FSTYPE,MOUNTPOINT | awk 'NF == 1' | xargs)" = "/dev/nvme1n1 /dev/nvme2n1"
+if blkid /dev/xvdf || mount /dev/xvdf /mnt; then exit 1; fi
+mkdir /data /logs
+mkfs.ext4 -m 0 -L data "$(readlink -f /dev/sdf)"
+mkfs -t xfs /dev/nvme2n1
+echo 'LABEL=data /data ext4 defaults,nofail 0 2' >> /etc/fstab
+echo "UUID=$(blkid -s UUID -o value /dev/xvdg) /logs xfs noatime,noexec 0 2" >> /etc/fstab
+echo 'tmpfs /mnt tmpfs defaults 0 0' >> /etc/fstab
+mount -a
+ip -brief address show ens5 > /data/done
+"""
+SIZES = "df -m --output=size,target /data /logs | tail -2"
+
+
+def test_user_data_formats_and_mounts_them(launch: Launch) -> None:
+    devices = [*data(2), {"DeviceName": "/dev/sdg", "Ebs": {"VolumeSize": 1}}]
+    with launch(BlockDeviceMappings=devices, UserData=FORMATTING) as box:
+        box.await_user_data()
+        assert box.private_ip in box.run("cat /data/done || cat /var/log/cloud-init-output.log")
+        assert box.run(SIZES).split() == ["2048", "/data", "1024", "/logs"]
+        assert "noexec" in box.run("mountpoint /mnt && findmnt -no OPTIONS /logs")
+        assert "is mounted" in box.run("! mkfs.ext4 /dev/xvdf 2>&1")
+        box.run("! head -c 1 /dev/xvdf")
+        image = box.api.create_image(InstanceId=box.instance_id, Name="formatted", NoReboot=True)["ImageId"]
+        box.await_image(image)
+        box.run("umount /dev/xvdf && test ! -e /data/done && /bin/mount -t ext4 /dev/xvdf /srv")
+        box.run("test -e /srv/done")
+    # Its /etc/fstab names the volumes, and without user data their names lead to folders.
+    with launch(ImageId=image) as second:
+        second.await_user_data()
+        assert second.run(SIZES).split() == ["2048", "/data", "1024", "/logs"]
+        assert box.private_ip in second.run("cat /data/done")
+        assert "existing filesystem" in second.run("umount /logs && ! mkfs.xfs /dev/sdg 2>&1")
+        assert second.run("umount /data && mkfs.ext4 /dev/sdf && mount /dev/sdf /data && ls /data") == "lost+found\n"

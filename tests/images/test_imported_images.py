@@ -187,5 +187,7 @@ def test_the_bundled_suites_pass_on_a_release_with_agents(release: str, image: I
             *small,
         ]
         assert subprocess.run(suite, cwd=tmp_path, check=False).returncode == 0
+        own = [sys.executable, "-m", "pytest", "tests/ami/test_bundled_image.py", "--nomad-ami", ami, *small]
+        assert subprocess.run(own, cwd=Path(__file__).parents[2], check=False).returncode == 0
     finally:
         nomad_testkit("ami", "delete", ami)

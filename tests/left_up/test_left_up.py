@@ -1,4 +1,4 @@
-"""A cluster and an AMI that an earlier release left up: this release uses them, spares them, and takes them down.
+"""Clusters and an AMI that an earlier release left up: this release uses them, spares them, and takes them down.
 
 Not in the usual suites: each release is installed from its commit, and boots real hosts.
 """
@@ -12,9 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from plain_agents import PlainCluster, call, network
 
 CHECKOUT = Path(__file__).parents[2]
-RELEASES = {"0.1": "d6973f5", "0.2": "640c02b"}
+RELEASES = {"0.1": "d6973f5", "0.2": "640c02b", "0.3": "9c87e51c"}
+WITHOUT_CONNECT = ("0.1", "0.2")
+CORRECTED_KEYS = {".variables.AWS_SECRET_ACCESS_KEY"}
+"""Keys that `--json` must not print: 0.1 printed this secret, and `env` names its file instead."""
 SMALL = ("--servers", "1", "--timeout", "600")
 ATTACHED = """
 def test_leader(nomad_cluster):
@@ -52,20 +56,24 @@ def uv(*words: str | Path) -> None:
     subprocess.run(["uv", *words], check=True)
 
 
-@pytest.fixture(scope="module", params=RELEASES)
-def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Release:
+def installed(release: str, folder: Path) -> Release:
     """Install an earlier release from its commit, with a state folder of its own."""
-    folder = tmp_path_factory.mktemp(f"release-{request.param}")
     source, venv, empty = folder / "source", folder / "venv", folder / "empty"
     for made in (source, empty):
         made.mkdir()
-    commit = RELEASES[request.param]
+    commit = RELEASES[release]
     packed = subprocess.run(["git", "-C", CHECKOUT, "archive", commit], capture_output=True, check=False)
     assert packed.returncode == 0, f"expected a clone with the whole history: {packed.stderr.decode()}"
     subprocess.run(["tar", "--extract", "--directory", source], input=packed.stdout, check=True)
     uv("venv", "--quiet", "--python", sys.executable, venv)
     uv("pip", "install", "--quiet", "--python", venv, source)
     return Release(venv / "bin", empty, {**os.environ, "NOMAD_TESTKIT_STATE": str(folder / "state")})
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Release:
+    """Each earlier release."""
+    return installed(request.param, tmp_path_factory.mktemp(f"release-{request.param}"))
 
 
 @pytest.fixture(scope="module")
@@ -98,6 +106,23 @@ def test_a_cluster_is_used(today: Release, kept: str) -> None:
     assert "1 passed" in today.run("pytest", "-p", "no:cacheprovider", "--nomad-attach", kept, "test_attached.py")
 
 
+def json_keys(value: object, path: str = "") -> set[str]:
+    """Return the paths of all keys in a JSON value, such as ``.runs[].name``."""
+    if isinstance(value, list):
+        return {key for item in value for key in json_keys(item, f"{path}[]")}
+    items = value.items() if isinstance(value, dict) else ()
+    return {key for name, item in items for key in (f"{path}.{name}", *json_keys(item, f"{path}.{name}"))}
+
+
+def test_json_has_the_keys_that_scripts_read(earlier: Release, today: Release, kept: str, ami: str) -> None:
+    gone = {}
+    for line in (f"status {kept}", f"check --name {kept}", f"env --name {kept}", "ami list", "doctor"):
+        then, now = (json_keys(json.loads(release.kit(*line.split(), "--json"))) for release in (earlier, today))
+        assert then
+        gone[line] = then - now - CORRECTED_KEYS
+    assert {line: keys for line, keys in gone.items() if keys} == {}
+
+
 def test_an_ami_is_deployed_from_and_kept(earlier: Release, today: Release, ami: str) -> None:
     assert f"{ami}  " in today.kit("ami", "list")
     today.kit("up", "nomad-consul-colocated-cluster", "--name", "copy", "--ami", ami, "--clients", "0", *SMALL)
@@ -120,3 +145,24 @@ def test_releases_spare_each_others_clouds(earlier: Release, today: Release, kep
 def test_a_cluster_is_taken_down(today: Release, kept: str) -> None:
     assert "is destroyed: " in today.kit("down", kept)
     assert today.kit("cloud", "list").startswith("no embedded EC2 is up")
+
+
+@pytest.mark.parametrize("release", [release for release in RELEASES if release not in WITHOUT_CONNECT])
+def test_a_connected_cluster_is_used_and_forgotten(release: str, tmp_path: Path) -> None:
+    """With ACLs and mutual TLS, so that the stored connection has to get the token and the certificates."""
+    earlier = installed(release, tmp_path)
+    test = earlier.folder / "test_attached.py"
+    test.write_text(ATTACHED)
+    with network(tmp_path) as inside:
+        cluster = PlainCluster(inside)
+        state = {"NOMAD_TESTKIT_STATE": earlier.environment["NOMAD_TESTKIT_STATE"]}
+        env = {**cluster.environment, **state, "NOMAD_TOKEN": cluster.reader}
+        inside.run(str(earlier.programs / "nomad-testkit"), "connect", "prod", "--servers", "3", env=env)
+        checked = call(inside, env, "check", "--json")
+        assert checked.returncode == 0, checked.stdout + checked.stderr
+        assert {check["verdict"] for check in json.loads(checked.stdout)["checks"]} == {"ok"}
+        (run,) = json.loads(call(inside, env, "status", "--json").stdout)["runs"]
+        assert (run["state"], run["down"], len(run["hosts"])) == ("up", [], 5)
+        attached = ("-m", "pytest", "-p", "no:cacheprovider", "--nomad-attach", "prod", str(test))
+        assert "1 passed" in inside.run(sys.executable, *attached, env=env).stdout
+        assert "nothing was destroyed" in call(inside, env, "down", "prod").stdout

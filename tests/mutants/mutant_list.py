@@ -29,13 +29,21 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("checks/registration.py", "checks_registration checks_services"): [
         ("ServiceInstance.parse", 'if check["Status"] != "passing"', 'if check["Status"] == "critical"'),
         ("ServiceInstance.parse", 'service["Address"] or node["Address"]', 'node["Address"]'),
-        ("_is_ready", '"eligible"', 'node["SchedulingEligibility"]'),
-        ("NodesReady.judge", "len(versions) <= 1", "len(versions) <= 2"),
-        ("NodesReady.judge", "ready == sorted(clients) and ", ""),
+        ("Registered.judge", "if wrong:", "if False:"),
     ],
+    ("checks/nodes.py", "checks_registration"): [
+        ("_is_ready", '"eligible"', 'node["SchedulingEligibility"]'),
+        ("NodesReady._faults", "len(versions) <= 1", "len(versions) <= 2"),
+        ("NodesReady._faults", "on_host[host] == 1", "on_host[host] >= 0"),
+    ],
+    ("cluster/matching.py", "checks_names"): [
+        ("HostIndex._find", "named_after, by_address, by_name)", "named_after, by_name, by_address)"),
+        ("HostIndex.current", "agent.live, has_id", "True, has_id"),
+    ],
+    ("cluster/check.py", "checks_vacuous"): [("Check._look", "and is_empty(observed)", "and False")],
     ("checks/services.py", "checks_services"): [
         ("ServiceResolves._faults", "set(view.addresses) - known", "set()"),
-        ("ServiceGone._faults", 'view.dns_code != "NXDOMAIN"', 'view.dns_code == "NOERROR"'),
+        ("ServiceGone._faults", 'view.dns_code not in ("NXDOMAIN", "")', 'view.dns_code == "NOERROR"'),
     ],
     ("checks/units.py", "checks_units"): [
         ("UnitsActive.judge", "if state.failed:", "if False:"),
@@ -56,11 +64,19 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("cluster/check.py", "checks_unseen"): [
         ("require", "if not held:", "if False:"),
-        ("observed_or_not", "is_connected(cluster) and (", "("),
+        ("observed_or_not", "is_shared(cluster) and (", "("),
         ("Check.verdict", "isinstance(verdict, Broken | NotLookedAt)", "isinstance(verdict, Broken)"),
     ],
     ("cluster/left_jobs.py", "left_jobs"): [("_described", ".alive:", ".alive is None:")],
     ("faults/fault.py", "faults_connected"): [("checked_hosts", "cluster.require_faults_allowed()", "pass")],
+    ("targets/connected/credentials.py", "connected_credentials"): [
+        ("Gate.admit", ' or request.method != "GET"', ""),
+        ("Gate._token", " and not objection(self._current(), self._agent, token)", ""),
+    ],
+    ("targets/connected/identity.py", "connected_credentials"): [("difference", 'matches("keys") is False or', "")],
+    ("targets/connected/writes.py", "connected_writes"): [
+        ("WritePolicy._job_objection", "namespace != self._source.connection.namespace", "False"),
+    ],
     ("cli/check.py", "cli_check"): [("_counted", "not isinstance(one.verdict, NotLookedAt) and", "")],
     ("cluster/answers.py", "checks_frame checks_require"): [
         ("ask_every", "if not hosts:", "if False:"),
@@ -75,7 +91,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_differing", "len(values) > 1", "len(values) > 2"),
         ("AdvertisedAddresses.judge", "if not claims:", "if False:"),
     ],
-    ("cluster/clients/session.py", "clients_agents"): [("AgentClient._read", '"true") != "true"', '"true") == "0"')],
+    ("nodes/clients/session.py", "clients_agents"): [("AgentClient._read", '"true") != "true"', '"true") == "0"')],
     # Refused before anything is made
     ("deployment/tag_in_use.py", "tag_in_use"): [
         ("", '"stopping", "stopped")', ")"),
@@ -283,7 +299,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("WorkerGroup._await_the_last", 'last.acquire("the other workers to end")', "pass"),
     ],
     ("cluster/jobs.py", "jobs"): [
-        ("Job._deregister", "error.status is None or error.status >= 500", "error.status is None"),
+        ("Job._deregister", "error.is_transient", "error.status is None"),
+        ("Job._ended", "not error.is_transient", "False"),
         ("Job._ended", "not in _ENDED", 'not in (*_ENDED, "pending")'),
     ],
     ("faults/workload.py", "workload"): [

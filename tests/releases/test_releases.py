@@ -8,6 +8,7 @@ import ast
 import dataclasses
 import inspect
 import re
+import shlex
 import shutil
 import sys
 import warnings
@@ -18,10 +19,12 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import click
 import pytest
 import release_surface
 
 from nomad_testkit import Cluster, Example
+from nomad_testkit.cli import main
 from nomad_testkit.report.history.store import RunHistory
 from nomad_testkit.runs.run import Run
 
@@ -31,10 +34,6 @@ CORRECTED = {
     "nomad_testkit.checks.ClusterView.obstacles(self)": "views may have them, and need not",
     "nomad_testkit.checks.base.ClusterView.obstacles(self)": "views may have them, and need not",
     "nomad_testkit.checks.healing.Attempt(acknowledged, error=..., leader=...)": "0.2 has the leader second",
-    **dict.fromkeys(
-        [f"nomad-testkit bench soak{option}" for option in ("", " --help", " --runs", " --seed")],
-        "it is a test of this project",
-    ),
 }
 """What earlier releases had that is wrong now, and why; the changelog names what users may notice."""
 
@@ -110,10 +109,34 @@ def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     assert broken == {}
 
 
+def unparsed(line: str) -> str | None:
+    """Say why a command line does not fit the commands, options and arguments; nothing is run, and no value read."""
+    command: click.Command = main
+    words = shlex.split(line)[1:]
+    while isinstance(command, click.Group) and words and words[0] in command.commands:
+        command = command.commands[words.pop(0)]
+    context = click.Context(command, **command.context_settings)
+    try:
+        values, rest, _ = command.make_parser(context).parse_args(words)
+    except click.UsageError as error:
+        return error.format_message()
+    missing = [one.name for one in command.params if one.required and not isinstance(values.get(one.name), str | tuple)]
+    return f"{rest} is too much, {missing} is missing" if rest or missing else None
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_command_lines_of_its_pages_still_fit(release: str) -> None:
+    lines = (HERE / release / "commands.txt").read_text().splitlines()
+    assert len(lines) > 30
+    assert {line: why for line in lines if (why := unparsed(line))} == {}
+
+
 def programs() -> Iterator[Any]:
     for release in RELEASES:
         text = (HERE / release / "programs.md").read_text()
-        for title, program in re.findall(r"## (.*)\n\n```python\n(.*?)```", text, re.DOTALL):
+        found = re.findall(r"## ([^\n]*)\n\n```python\n(.*?)```", text, re.DOTALL)
+        assert len(found) == text.count("```python"), f"{release}: expected a heading right above each program"
+        for title, program in found:
             yield pytest.param(program, id=f"{release}: {title}")
 
 

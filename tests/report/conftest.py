@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from made_reports import green, interrupted, large, red, red_night, without_cluster
+from made_reports import audited, green, interrupted, large, red, red_night, without_cluster
 
 from nomad_testkit.report.page import write
 
@@ -39,6 +39,7 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
         "large": large(),
         "small": large(6),
         "interrupted": interrupted(),
+        "audited": audited(),
         "without": without_cluster(),
     }
     return {name: write(report, folder / f"{name}.html") for name, report in reports.items()}

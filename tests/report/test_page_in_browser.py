@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 OpenPage = Callable[..., Any]
 PHONE, DESK = 360, 1280
-NAMES = ("green", "red", "red night", "large", "interrupted", "without")
+NAMES = ("green", "red", "red night", "large", "interrupted", "audited", "without")
 
 
 def box(found: Locator) -> dict[str, float]:

@@ -69,6 +69,9 @@ class FakeMachines:
     def snapshot_volume(self, volume_id: str, snapshot_id: str) -> None:
         pass
 
+    def include_image(self, image: object, snapshots: object) -> None:
+        pass
+
     def delete_volume(self, name: str) -> None:
         pass
 

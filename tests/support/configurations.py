@@ -1,7 +1,7 @@
 """Small Terraform configurations without providers, and workspaces for them."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -63,13 +63,14 @@ def applying(
     suggested: Mapping[str, Any] | None = None,
     given: Mapping[str, Any] | None = None,
     environ: Mapping[str, str] | None = None,
+    var_files: Sequence[Path] = (),
 ) -> Applying:
     """Put a configuration into a workspace in `run_folder`; `environ` is added to this process's environment."""
     run_folder.mkdir(mode=0o700, exist_ok=True)
     environ = {**os.environ, "TF_CLI_CONFIG_FILE": os.devnull, **(environ or {})}
     workspace = Workspace.load(run_folder) or Workspace.create(
         run_folder,
-        Configuration.read(configuration),
+        Configuration.read(configuration).with_var_files(var_files),
         tool,
         suggested=suggested or {},
         given=given or {},

@@ -33,6 +33,7 @@ class FakeTarget(OnEc2):
 
 class FakeExample:
     variables = {"num_clients": 1}
+    knows_roles = True
 
     def __init__(self, topology="colocated"):
         from nomad_testkit.examples.example import Roles
@@ -41,7 +42,7 @@ class FakeExample:
         servers = ("servers",) if topology == "colocated" else ("nomad_servers",)
         self.roles = Roles(("servers",), servers, ("clients",))
 
-    def deployed(self, outputs):
+    def deployed(self, outputs, roles=None):
         return self
 
     def with_settings(self, settings):

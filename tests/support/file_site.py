@@ -9,13 +9,16 @@ from dataclasses import dataclass, field
 from local_server import QuietHandler, serving
 
 BREAKS_OFF = 200
+STALLS = 201
+SILENT = 202
 
 
 @dataclass
 class FileSite:
     """Serves `files` by path, after one request for each of `failures`.
 
-    A failure is a status, 0 for no failure, or 200 for a connection that breaks off in the middle.
+    A failure is a status, 0 for no failure, BREAKS_OFF or STALLS for a connection that does so in the middle, or SILENT
+    for one without any response. The last two last until the client gives up.
     """
 
     url: str
@@ -44,13 +47,18 @@ def file_site(tls: ssl.SSLContext | None = None) -> Iterator[FileSite]:
             site.requests.append(self.path)
             content = site.content(self.path)
             failure = site.failures.pop(0) if site.failures else 0
-            if content is None or failure not in (0, BREAKS_OFF):
+            if failure == SILENT:
+                self.rfile.read()
+                return
+            if content is None or failure not in (0, BREAKS_OFF, STALLS):
                 self.send_error(failure or 404)
                 return
             self.send_response(200)
             self.send_header("Content-Length", str(len(content)))
             self.end_headers()
-            self.wfile.write(content[: len(content) // 2] if failure == BREAKS_OFF else content)
+            self.wfile.write(content[: len(content) // 2] if failure else content)
+            if failure == STALLS:
+                self.rfile.read()
 
     with serving(Handler, tls) as port:
         site = FileSite(f"http{'s' if tls else ''}://127.0.0.1:{port}")

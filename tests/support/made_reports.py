@@ -260,6 +260,17 @@ def interrupted() -> RunReport:
     return made.report(ended=BEGAN + 95, outcome="interrupted")
 
 
+def audited() -> RunReport:
+    """A run whose audit has an entry of every kind."""
+    found = f"/etc/nomad.d/{'long' * 30}.hcl: {HOSTILE}"
+    entry = {"hosts": [f"clients-{number}" for number in range(12)], "found": found, "remedy": "Set Restart=always."}
+    tests = [
+        phases(f"test_audit.py::test_rule[{status}]", [], findings=[{"status": status, "rule": "no-restart", **entry}])
+        for status in ("not checked", "waived", "unused waiver", "warning", "error")
+    ]
+    return collector(*tests).report(ended=BEGAN + 4, outcome="passed")
+
+
 def without_cluster() -> RunReport:
     """A run without clusters."""
     return collector(phases("tests/test_a.py::test_a", [])).report(ended=BEGAN + 4, outcome="passed")

@@ -1,5 +1,6 @@
-"""OpenTofu and the AWS provider, from conda-forge: what a user has who deploys with Terraform."""
+"""OpenTofu and its providers, from conda-forge: what a user has who deploys with Terraform."""
 
+import json
 import tempfile
 from pathlib import Path
 
@@ -9,8 +10,9 @@ from nomad_testkit.images.agents.conda import install_package
 from nomad_testkit.images.cache import Cache
 
 OPENTOFU, PROVIDER = "1.11.5", "6.46.0"
-_PLACE = f"hashicorp/aws/{PROVIDER}/linux_{machine_architecture()}"
-"""Of the provider, in a registry's part of a mirror (https://opentofu.org/docs/cli/config/config-file/)."""
+OLD_PROVIDER = "4.67.0"
+"""The last version that ignores AWS_ENDPOINT_URL."""
+UTILITY_PROVIDERS = {"local": "2.5.2", "null": "3.2.4", "random": "3.7.2", "tls": "4.0.5"}
 
 
 def _package(name: str, version: str, files: dict[str, str], cache: Cache, progress: Progress) -> Path:
@@ -32,7 +34,22 @@ def get_opentofu(cache: Cache, progress: Progress) -> Path:
     return _package("opentofu", OPENTOFU, {"bin/tofu": "tofu"}, cache, progress) / "tofu"
 
 
-def get_provider_mirror(cache: Cache, progress: Progress) -> Path:
-    """Return a folder for `provider_installation`, in which OpenTofu finds the AWS provider."""
-    files = {f"plugins/registry.terraform.io/{_PLACE}": f"registry.opentofu.org/{_PLACE}"}
-    return _package("terraform-provider-aws", PROVIDER, files, cache, progress)
+def get_provider_mirror(cache: Cache, progress: Progress, version: str = PROVIDER, *, name: str = "aws") -> Path:
+    """Return a folder for `provider_installation`, in which OpenTofu finds one provider."""
+    # https://opentofu.org/docs/cli/config/config-file/
+    place = f"hashicorp/{name}/{version}/linux_{machine_architecture()}"
+    files = {f"plugins/registry.terraform.io/{place}": f"registry.opentofu.org/{place}"}
+    return _package(f"terraform-provider-{name}", version, files, cache, progress)
+
+
+def get_utility_mirrors(cache: Cache, progress: Progress) -> list[Path]:
+    """Return the folders in which OpenTofu finds the providers local, null, random and tls."""
+    return [get_provider_mirror(cache, progress, version, name=name) for name, version in UTILITY_PROVIDERS.items()]
+
+
+def cli_configuration(mirror: Path, folder: Path, *more: Path) -> Path:
+    """Write a file for TF_CLI_CONFIG_FILE, by which OpenTofu installs providers from these mirrors alone."""
+    blocks = "".join(f"  filesystem_mirror {{\n    path = {json.dumps(str(path))}\n  }}\n" for path in (mirror, *more))
+    file = folder / "tofurc"
+    file.write_text(f"provider_installation {{\n{blocks}}}\n")
+    return file

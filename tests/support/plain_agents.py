@@ -27,7 +27,8 @@ CLOUDS = "env_aws,env_azure,env_digitalocean,env_gce"
 
 # What docs/how-to/connect.md says that a token needs.
 PAGE = Path(__file__).parents[2] / "docs/how-to/connect.md"
-READER = PAGE.read_text().partition("```hcl\n")[2].partition("```")[0]
+READER, SUBMITTER, CONSUL_READER = (block.partition("```")[0] for block in PAGE.read_text().split("```hcl\n")[1:])
+LOAD_BALANCER = Path(__file__).with_name("load_balancer.py")
 
 
 class Network:
@@ -58,9 +59,9 @@ class Network:
         assert not check or done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
         return done
 
-    def start(self, *command: str) -> subprocess.Popen[bytes]:
-        """Start a process here, which writes to a file in the folder."""
-        with (self.folder / f"{uuid.uuid4()}.log").open("wb") as log:
+    def start(self, *command: str, log_name: str = "") -> subprocess.Popen[bytes]:
+        """Start a process here, which appends to a file in the folder."""
+        with (self.folder / f"{log_name or uuid.uuid4()}.log").open("ab") as log:
             made = subprocess.Popen(
                 self.inside(*command), stdout=log, stderr=log, env=clean_environment(), start_new_session=True
             )
@@ -189,8 +190,7 @@ class PlainCluster:
 
     def stop(self, name: str) -> None:
         """Kill an agent, as if its host had lost its power."""
-        os.killpg(self.agents[name].pid, 9)
-        self.agents[name].wait()
+        kill(self.agents[name])
 
     def cli(self, *arguments: str) -> Done:
         """Run Nomad's own command line with the management token."""
@@ -203,10 +203,11 @@ def call(inside: Network, env: Mapping[str, str], *arguments: str) -> Done:
     return inside.run(*NOMAD_TESTKIT, *arguments, env=env, check=False)
 
 
-def started(inside: Network, *command: str, ready: Sequence[str]) -> None:
+def started(inside: Network, *command: str, ready: Sequence[str]) -> subprocess.Popen[bytes]:
     """Start an agent, and wait until a command of its own succeeds."""
-    inside.start(*command)
+    agent = inside.start(*command)
     eventually(f"{' '.join(ready)}", lambda: inside.run(*ready, check=False).returncode == 0)
+    return agent
 
 
 def process_on(instance_id: str) -> int:
@@ -217,10 +218,16 @@ def process_on(instance_id: str) -> int:
     return int(first)
 
 
-def start_nomad(inside: Network) -> None:
+def start_nomad(inside: Network) -> subprocess.Popen[bytes]:
     """Start `nomad agent -dev` in a network."""
     nomad, file = programs()["nomad"], inside.folder / "nomad.json"
     file.write_text(json.dumps({"client": {"options": {"fingerprint.denylist": CLOUDS}}}))
-    started(
+    return started(
         inside, nomad, "agent", "-dev", f"-config={file}", "-log-level=ERROR", ready=[nomad, "node", "status", "-self"]
     )
+
+
+def kill(agent: subprocess.Popen[bytes]) -> None:
+    """Kill an agent, as if its host had lost its power."""
+    os.killpg(agent.pid, 9)
+    agent.wait()

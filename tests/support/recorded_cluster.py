@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,13 +12,13 @@ from typing import Any
 import pytest
 import requests
 
-from nomad_testkit.cluster.agents import AGENTS, AgentName
-from nomad_testkit.cluster.clients import dns
-from nomad_testkit.cluster.clients.dns import DnsAnswer
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.modules.bundle import fixtures_dir
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.agents import AGENTS, Agent, AgentName
+from nomad_testkit.nodes.clients import dns
+from nomad_testkit.nodes.clients.dns import DnsAnswer
 from nomad_testkit.ssh import CommandResult
 
 
@@ -53,7 +54,8 @@ class RecordedHost(Host):
         address = facts["private_ip"]
         zone = facts["availability_zone"]
         instance = Instance(instance_id, group, "running", address, address, zone, "ami-1")
-        super().__init__(instance, address=address, ssh_user="admin", key_path=Path("no-key"))
+        agents = [Agent(name, unit=name) for name in AGENTS]
+        super().__init__(instance, address=address, ssh_user="admin", key_path=Path("no-key"), agents=agents)
         self.answers = answers
         self.nomad._session.mount("http://", Replay(answers.setdefault("nomad", {}), instance_id))
         self.consul._session.mount("http://", Replay(answers.get("consul", {}), instance_id))
@@ -74,6 +76,7 @@ class RecordedCluster:
     agents: tuple[AgentName, ...] = AGENTS
     names: Mapping[str, str] = field(default_factory=dict)
     stopped: Sequence[Instance] = ()
+    former_hosts: Mapping[str, Host] = field(default_factory=dict)
 
     @property
     def hosts(self) -> Sequence[Host]:
@@ -115,10 +118,21 @@ class RecordedCluster:
         return Job(self.servers[0].nomad, bodies[0])
 
 
-def recorded(name: str, monkeypatch: pytest.MonkeyPatch | None = None) -> RecordedCluster:
-    """Load a recording; with `monkeypatch`, its DNS answers too."""
+def _with_host_names(answers: Any, hosts: Mapping[str, Mapping[str, str]]) -> Any:
+    """Rename the agents in recorded answers as EC2 names their hosts, such as ``ip-172-31-16-11``."""
+    text = json.dumps(answers)
+    for instance_id, facts in hosts.items():
+        name = f"ip-{facts['private_ip'].replace('.', '-')}"
+        text = re.sub(f'{instance_id}(?!": )', name, text)  # a key tells which host gave the answer
+    return json.loads(text)
+
+
+def recorded(name: str, monkeypatch: pytest.MonkeyPatch | None = None, *, host_names: bool = False) -> RecordedCluster:
+    """Load a recording; with `monkeypatch`, its DNS answers too. With `host_names` agents have their default names."""
     recording = json.loads((fixtures_dir() / "recorded" / f"{name}.json").read_text(encoding="utf-8"))
     answers: dict[str, Any] = recording["answers"]
+    if host_names:
+        answers = _with_host_names(answers, recording["hosts"])
     groups = {
         group: [RecordedHost(one, recording["hosts"][one], group, answers) for one in recording[group]]
         for group in ("servers", "clients")

@@ -1,7 +1,7 @@
 """List what a release lets its users write, a line each: names with their arguments, commands, settings, fixtures.
 
 Run it with the Python of an environment that has the release, and redirect what it prints to
-``tests/releases/0.3/surface.txt``.
+``tests/releases/N/surface.txt``.
 """
 
 import importlib

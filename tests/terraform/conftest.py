@@ -1,12 +1,11 @@
-"""OpenTofu and the AWS provider for all tests of this folder."""
+"""OpenTofu and its providers for all tests of this folder."""
 
-import json
 import logging
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from opentofu import get_opentofu, get_provider_mirror
+from opentofu import cli_configuration, get_opentofu, get_provider_mirror, get_utility_mirrors
 
 from nomad_testkit.examples.terraform_tool import Tool, checked
 from nomad_testkit.images.cache import Cache
@@ -18,10 +17,9 @@ log = logging.getLogger(__name__)
 
 @pytest.fixture(scope="session", autouse=True)
 def provider(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Let OpenTofu find the AWS provider on this machine, as users do who reach no registry."""
-    configuration = tmp_path_factory.mktemp("opentofu") / "tofurc"
-    mirror = json.dumps(str(get_provider_mirror(Cache(), log.info)))
-    configuration.write_text(f"provider_installation {{\n  filesystem_mirror {{\n    path = {mirror}\n  }}\n}}\n")
+    """Let OpenTofu find its providers on this machine, as users do who reach no registry."""
+    aws, others = get_provider_mirror(Cache(), log.info), get_utility_mirrors(Cache(), log.info)
+    configuration = cli_configuration(aws, tmp_path_factory.mktemp("opentofu"), *others)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TF_CLI_CONFIG_FILE", str(configuration))
         yield

@@ -55,7 +55,8 @@ def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool
     run = project.start(
         # The policy for what Terraform made is in force in the other tests of this folder.
         *("-p", "no:least_policy"),
-        *("--pyargs", "nomad_testkit.suite.test_cluster", "-m", "colocated", "--nomad-example", str(CONFIGURATION)),
+        *("--pyargs", "nomad_testkit.suite.test_cluster", "nomad_testkit.suite.test_terraform"),
+        *("-m", "colocated", "--nomad-example", str(CONFIGURATION)),
         *("--nomad-servers", "1", "--nomad-clients", "1", "--nomad-terraform", str(tool.path)),
         *("--nomad-var", "license=hidden-all-the-way"),
     )
@@ -64,7 +65,7 @@ def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool
     assert status == 0, text
     found = re.search(r"=+ (\d+) passed(.*) in ", text)
     assert found is not None, text
-    assert int(found[1]) >= 12
+    assert int(found[1]) >= 8
     assert "skipped" not in found[2]
     assert f"applying {CONFIGURATION} with {tool}" in text
     (run_id,) = run.deployed

@@ -6,11 +6,14 @@ test_terraform_cluster.py has what happens when it is interrupted or its process
 import json
 import re
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 from configurations import OUTPUTS, applying, write
 
+from nomad_testkit.deployment.terraform.second_plan import plan
 from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
+from nomad_testkit.examples.configuration import Configuration
 from nomad_testkit.examples.terraform_tool import Tool
 from nomad_testkit.wait import Deadline
 
@@ -34,7 +37,7 @@ def names(folder: Path) -> set[str]:
 def test_what_does_not_validate_is_refused_in_the_programs_own_words(tool: Tool, tmp_path: Path) -> None:
     folder = write(tmp_path / "mine", main=FIRST, outputs='output "x" {\n  value = terraform_data.frist.id\n}\n')
     with pytest.raises(ExampleError) as caught:
-        applying(tool, folder, tmp_path / "run").prepare()
+        applying(tool, folder, tmp_path / "run").apply()
     text = str(caught.value)
     assert f"{folder}: `{tool.path.name} validate` refuses it; its output:\nError: Reference" in text
     assert "on outputs.tf line 2" in text
@@ -211,3 +214,75 @@ def test_what_is_left_outside_of_a_cloud_that_has_gone(tool: Tool, tmp_path: Pat
     assert one.workspace.elsewhere() == ["module.servers.local_file.key"]
     path.write_text("{")
     assert one.workspace.elsewhere() == [f"everything in {path}, which cannot be read here"]
+
+
+def test_tfvars_are_read_as_the_program_reads_them(tool: Tool, tmp_path: Path) -> None:
+    sources = ("terraform.tfvars", "terraform.tfvars.json", "a.auto.tfvars.json", "b.auto.tfvars", "other.tfvars")
+    texts = {}
+    for number, source in enumerate(sources):  # each file sets one variable fewer than the one before it
+        values = {f"v{index}": source for index in range(number, len(sources))}
+        lines = [f'{name} = "{value}"\n' for name, value in values.items()]
+        texts[source] = json.dumps(values) if source.endswith(".json") else "".join(lines)
+    texts["terraform.tfvars"] += 'v5 = <<-EOT\n  a\\n\n    $${b}\n  EOT\nv6 = { k = ["\\u00e4\\t%%{c}", 2, true] }\n'
+    declared = "".join(f'variable "v{n}" {{}}\noutput "v{n}" {{ value = var.v{n} }}\n' for n in range(7))
+    folder = write(tmp_path / "mine", main=declared, **texts)
+    assert Configuration.read(folder).assigned({}) == applying(tool, folder, tmp_path / "run").apply()
+
+
+@pytest.mark.parametrize(
+    ("tfvars", "error"),
+    [
+        ('phrase = "@"\n', "Output: (hidden)"),
+        ('phrase = "@\n', "on terraform.tfvars line 1"),
+        ('phrase "@"\n', "on terraform.tfvars line 1"),
+        ('phrase = "@${x}"\nphrase = "another"\n', "on terraform.tfvars line 2"),
+    ],
+)
+def test_no_error_and_no_log_shows_a_sensitive_value_of_tfvars(
+    tfvars: str, error: str, tool: Tool, tmp_path: Path
+) -> None:
+    secret = f"plum-{uuid4().hex[:10]}"
+    failing = """
+variable "phrase" { sensitive = true }
+resource "terraform_data" "first" {
+  provisioner "local-exec" { command = "echo ${nonsensitive(var.phrase)}; false" }
+}
+"""
+    folder = write(tmp_path / "mine", main=failing, **{"terraform.tfvars": tfvars.replace("@", secret)})
+    one = applying(tool, folder, tmp_path / "run")
+    with pytest.raises((ExampleError, TerraformError), match=re.escape(error)) as caught:
+        one.apply()
+    assert secret not in "\n".join([str(caught.value), *one.said, one.workspace.log.read_text()])
+
+
+def test_a_second_plan_lists_what_would_change_without_secrets(tool: Tool, tmp_path: Path) -> None:
+    main = """
+variable "phrase" { sensitive = true }
+variable "size" {}
+resource "terraform_data" "steady" { input = var.phrase }
+resource "terraform_data" "updated" { input = { size = var.size, note = "${var.phrase}-${var.size}", same = 1 } }
+resource "terraform_data" "replaced" { triggers_replace = var.size }
+output "size" { value = var.size }
+"""
+    folder = write(tmp_path / "mine", main=main)
+    file = tmp_path / "mine.tfvars"
+    file.write_text(f'phrase = "{SECRET}"\r\nsize = 1\r\n', encoding="utf-16")
+    one = applying(tool, folder, tmp_path / "run", var_files=[file])
+    file.unlink()
+    assert one.apply() == {"size": 1}
+    assert plan(one.workspace, one.runner, Deadline.after(60)) == []
+    one.workspace.give({"size": 2})
+    state = (one.workspace.directory / "terraform.tfstate").read_text()
+    assert "\n".join(map(str, plan(one.workspace, one.runner, Deadline.after(60)))).splitlines() == [
+        "replace terraform_data.replaced",
+        "    triggers_replace: 1 -> 2, which forces the replacement",
+        "update terraform_data.updated",
+        "    input.note: (hidden) -> (hidden)",
+        "    input.size: 1 -> 2",
+        "    output: (3 items) -> (known after apply)",
+        "update output.size",
+        "    value: 1 -> 2",
+    ]
+    assert (one.workspace.directory / "terraform.tfstate").read_text() == state
+    assert not list(one.workspace.folder.glob("plan-*"))
+    assert len(one.destroy()) == 3

@@ -191,15 +191,16 @@ def test_what_is_not_answered_is_left_out_of_a_state_and_waited_for_no_longer() 
 
 def test_elections_are_read_from_the_journals_of_servers_that_answer() -> None:
     journal = """\
-1766077526.123456 i-1 consul[311]: 2025-12-18T17:05:26.123Z [INFO]  agent.server: cluster leadership acquired
-1766077520.5 i-1 nomad[412]:     2025-12-18T17:05:20.500Z [INFO]  nomad: cluster leadership acquired
+consul 1766077526.123456 i-1 consul[311]: 2025-12-18T17:05:26.123Z [INFO]  agent.server: cluster leadership acquired
+nomad 1766077520.5 i-1 start.sh[412]:     2025-12-18T17:05:20.500Z [INFO]  nomad: cluster leadership acquired
 """
 
     def host(name: str, answer: Any) -> Any:
-        return SimpleNamespace(instance_id=name, run=agents(run=answer).run)
+        return SimpleNamespace(instance_id=name, known_agents={}, run=agents(run=answer).run)
 
     servers = [host("i-1", SimpleNamespace(stdout=journal)), host("i-2", HostError("it was killed"))]
-    found = elections(cast("Any", SimpleNamespace(consul_servers=servers, nomad_servers=servers)))
+    shared = [*servers, host("another team's", SimpleNamespace(stdout=journal))]
+    found = elections(cast("Any", SimpleNamespace(consul_servers=shared, nomad_servers=servers, own_hosts=servers)))
     assert found == [Election(1766077520.5, "Nomad", "i-1"), Election(1766077526.123456, "Consul", "i-1")]
 
 

@@ -13,22 +13,22 @@ import nomad_testkit
 PACKAGE = Path(nomad_testkit.__file__).parent
 
 # Each name may import only names above it, or to its left. A name stands for a module or for a folder of modules, and
-# those may import each other. Some parts of cluster/ know no cluster, and have places of their own.
+# those may import each other.
 LAYERS = """
-    errors programs setup
+    errors programs downloads setup
     wait files events redaction
     old_names
-    ssh_keys ssh settings
+    ssh_keys ssh_channels ssh settings
     modules
     images
     examples
     runs
     ec2
-    cluster.agents cluster.references cluster.clients
+    nodes
     targets
     cluster
     checks
-    faults operations
+    faults operations inspection audit
     deployment
     report
     plugin
@@ -39,12 +39,23 @@ LEVEL = {name: level for level, name in enumerate(LAYERS.split())}
 IMPORT_PYTEST = ("plugin", "suite")
 
 # What users may import, and so all that the bundled suite does, but for tests of the kit's own inside.
-PUBLIC = [f"nomad_testkit.{name}" for name in (*nomad_testkit.__all__, "checks", "faults", "operations", "errors")]
+PUBLIC = [
+    f"nomad_testkit.{name}"
+    for name in (*nomad_testkit.__all__, "audit", "checks", "faults", "operations", "errors", "cluster.probe_jobs")
+]
 INSIDE = {
-    "test_ami": "examples.login_key",
-    "test_backups": "cluster.jobs",
-    "test_encrypted": "cluster.clients cluster.clients.access cluster.secrets ec2.vpc.certificates",
-    "test_upgrade": "targets",
+    "test_ami": "inspection audit.result plugin.audit_hooks",
+    "test_audit": "audit.result plugin.audit_hooks",
+    "test_cluster": "cluster.discovery nodes.agents",
+    "own_clusters": "checks.per_agent faults.network",
+    "test_backups": "cluster.jobs suite.own_clusters",
+    "test_encrypted": (
+        "nodes.inventory checks.per_agent cluster.secrets ec2.vpc.certificates faults.changes suite.own_clusters"
+    ),
+    "test_faults": "checks.per_agent suite.own_clusters",
+    "test_linearizability": "suite.own_clusters",
+    "test_operations": "suite.own_clusters",
+    "test_upgrade": "images.agents.versions suite.own_clusters targets",
 }
 
 
@@ -64,8 +75,7 @@ def dotted(path: Path) -> str:
 
 def part_of(name: str) -> str:
     """Return the name in LAYERS that a dotted name within the package belongs to."""
-    folder, module = [*name.split("."), ""][:2]
-    return f"{folder}.{module}" if f"{folder}.{module}" in LEVEL else folder
+    return name.partition(".")[0]
 
 
 def imports_of(source: str, *, for_types: bool = True) -> list[tuple[int, str]]:

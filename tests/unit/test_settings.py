@@ -22,7 +22,7 @@ def test_defaults_need_nothing() -> None:
         (
             "target=embedded, region=us-east-1, egress=off, cached_releases=off, unlimited=off, timeout=300, "
             "election_timeout=30, heal_timeout=120, fault_time=30, keep=off, pause=off, "
-            "artifacts=nomad-artifacts, consul_version=1.16.3, nomad_version=1.11.3 (default)"
+            "artifacts=nomad-artifacts, consul_version=1.16.3, nomad_version=1.11.3, bootstrap_acls=off (default)"
         )
     ]
 
@@ -195,3 +195,9 @@ def test_what_is_attached_to_overrides_what_says_less_how_to_deploy() -> None:
         "timeout=90 (environment variable NOMAD_TESTKIT_TIMEOUT)",
         "attach=dev (option --nomad-attach)",
     ]
+
+
+def test_a_token_in_place_of_its_source_is_refused_and_not_shown() -> None:
+    with pytest.raises(SettingsError, match="expected KIND=SOURCE") as caught:
+        Settings.load(options={"nomad_credential": ["nomad_token=0a1b2c3d-1111-2222-3333-444455556666"]})
+    assert "0a1b2c3d" not in str(caught.value)

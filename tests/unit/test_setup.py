@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit import errors, programs, setup
+from nomad_testkit import downloads, errors, programs, setup
 from nomad_testkit.errors import PreflightError, TestkitError
 from nomad_testkit.images.cache import Cache
 
@@ -26,6 +26,7 @@ def commands(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[list[str]]
         return ""
 
     monkeypatch.setattr(setup, "run", run)
+    monkeypatch.setattr(setup, "run_download", run)
     monkeypatch.setattr(setup, "find", lambda name: f"/bin/{name}")
     monkeypatch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path))
     return noted
@@ -54,6 +55,11 @@ def test_packages_are_named_before_they_are_installed(
     monkeypatch.setattr(setup, "find", lambda name: None)
     with pytest.raises(PreflightError, match="apt-get to install them: nftables, debian-archive-keyring"):
         setup.prepare_machine()
+
+
+def test_haproxy_is_installed_without_its_service(commands: list[list[str]]) -> None:
+    setup.install(["haproxy"])
+    assert commands[2:] == [["/bin/update-rc.d", "haproxy", "disable"], ["/bin/service", "haproxy", "stop"]]
 
 
 def test_a_file_is_found_by_its_path_and_a_program_beyond_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -86,7 +92,7 @@ def test_the_cache_folder_is_the_caches(environment: dict[str, str], monkeypatch
 def test_tox_is_installed_once_and_again_where_it_was_half_done(tmp_path: Path, commands: list[list[str]]) -> None:
     folder = setup.tox_environment(tmp_path)
     assert commands[0] == [sys.executable, "-m", "venv", str(folder)]
-    assert commands[1][-4:] == ["install", "--quiet", *setup.TOX]
+    assert commands[1][-2 - len(setup.TOX) :] == ["install", "--quiet", *setup.TOX]
     assert setup.tox_environment(tmp_path) == folder
     assert len(commands) == 2
     (folder / "complete").unlink()
@@ -136,7 +142,7 @@ def test_the_commands_environment(
     assert found["PATH"] == f"/tox/bin:{os.environ['PATH']}"
 
 
-@pytest.mark.parametrize("module", [setup, programs, errors])
+@pytest.mark.parametrize("module", [setup, downloads, programs, errors])
 def test_only_the_standard_library_is_imported(module: Any) -> None:
     imported = set()
     for node in ast.walk(ast.parse(Path(module.__file__).read_text())):
@@ -144,7 +150,7 @@ def test_only_the_standard_library_is_imported(module: Any) -> None:
             imported |= {alias.name.split(".")[0] for alias in node.names}
         elif isinstance(node, ast.ImportFrom):
             imported.add(str(node.module) if "nomad_testkit" in str(node.module) else str(node.module).split(".")[0])
-    assert imported - set(sys.stdlib_module_names) <= {"nomad_testkit.errors", "nomad_testkit.programs"}
+    assert imported - set(sys.stdlib_module_names) <= {own.__name__ for own in (downloads, errors, programs)}
 
 
 def test_what_only_some_tests_need_is_installed_by_them(

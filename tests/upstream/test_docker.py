@@ -1,4 +1,4 @@
-"""Nomad runs containers on an image with Debian's docker.io, as upstream's image has it."""
+"""Nomad runs containers, also the probes, on an image with Debian's docker.io, as upstream's image has it."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -7,7 +7,8 @@ import pytest
 from eventually import SECONDS
 
 from nomad_testkit import Example
-from nomad_testkit.checks import AllocationsRunning, ServiceHealthy
+from nomad_testkit.checks import AllocationsRunning, BatchCompleted, ServiceHealthy
+from nomad_testkit.cluster.probe_jobs import MESSAGE, probe_job
 from nomad_testkit.deployment.amis import built
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.settings import Settings
@@ -25,3 +26,8 @@ def test_a_container_serves_its_port(nomad_settings: Settings, tmp_path: Path, m
             cluster.clients[0].run("tar -C /bin -c busybox | docker import - busybox:local", sudo=True)
             with cluster.submitted(Path(__file__).with_name("docker.nomad.hcl")) as job:
                 cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, 1), within=SECONDS)
+            with (
+                probe_job(cluster, "batch", driver="docker") as batch,
+                probe_job(cluster, "http", driver="docker") as web,
+            ):
+                cluster.require(BatchCompleted(batch, output=MESSAGE), ServiceHealthy(web.name, 1), within=SECONDS)

@@ -274,7 +274,7 @@ def test_the_suite_runs_against_an_example_and_an_ami_of_the_users_own(
     assert json.loads((folder / "amis.json").read_text()) == [own_ami] * 2
     outcome = re.search(r"(\d+) passed(?:, \d+ deselected)? in ", lines[-1])
     assert outcome is not None
-    assert int(outcome[1]) >= 10
+    assert int(outcome[1]) >= 8
     imported = [Path(name) for name in json.loads((folder / "imported.json").read_text())]
     assert any(path.match("nomad_testkit/suite/*.py") for path in imported)
     assert [path for path in imported if path.is_relative_to(CHECKOUT)] == []

@@ -1,15 +1,15 @@
-"""Measure how long a deployment takes on this machine."""
+"""Measure how long a deployment takes on this machine, and what a killed one leaves."""
 
 from __future__ import annotations
 
 import os
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from nomad_testkit.cli.group import FAILED, json_option, main, say
+from nomad_testkit.cli.group import FAILED, answer, json_option, main, say
 from nomad_testkit.cli.options import Whole
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import Settings
@@ -22,7 +22,7 @@ DEFAULT_EXAMPLE = "nomad-consul-colocated-cluster"
 
 @main.group()
 def bench() -> None:
-    """Measure how long a deployment takes on this machine."""
+    """Measure deployments on this machine."""
 
 
 def _numbers(context: click.Context, parameter: click.Parameter, value: str | None) -> list[int]:
@@ -96,3 +96,20 @@ def deploy(
         save.write_text(dump(measured), encoding="utf-8")
     if WORSE in text:
         raise SystemExit(FAILED)
+
+
+@bench.command("soak", short_help="Kill deployments, and check that nothing is left.")
+@click.option("--runs", type=Whole(min=1), default=200, show_default=True, help="How many deployments to kill.")
+@click.option("--seed", type=int, default=1, show_default=True, help="Chooses the moments.")
+@json_option
+def bench_soak(runs: int, seed: int, as_json: bool) -> None:
+    """Deploy one server again and again, kill each deployment at a random moment, and check that nothing is left.
+
+    The whole machine is compared with its state before, so nothing else may start clusters, containers or servers
+    meanwhile.
+    """
+    from nomad_testkit.cli.bench.soak import run_soak, summary
+
+    whole, ended = run_soak(runs, seed=seed, progress=say)
+    facts = {"seed": seed, "seconds": whole, "runs": [asdict(one) for one in ended]}
+    answer(facts, summary(ended, whole=whole, seed=seed), as_json=as_json)

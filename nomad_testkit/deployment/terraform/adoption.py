@@ -1,13 +1,17 @@
-"""Find hosts that Terraform created, by auto scaling group or by tag, and add the run's tags to them."""
+"""Find the hosts that Terraform created, and add the run's tags to them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import json
+from collections.abc import Callable, Collection, Iterable, Mapping
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
 
+from nomad_testkit.deployment.terraform.groups import Group, groups_in
+from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
-from nomad_testkit.examples.cluster_outputs import GroupOutputs
+from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, tag_list
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, probe_aws
 from nomad_testkit.targets.base import Target, find_instances
@@ -15,16 +19,55 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 INTERVAL = 1.0
 """Seconds between two polls of a group that is still growing."""
+_CLOCK_SKEW = timedelta(minutes=5)
+
+
+def find_groups(example: TerraformExample, state: State) -> list[Group]:
+    """List the groups that the outputs name, then the others in the state. Raise DeployError if there is none."""
+    hinted, outputs = [], state.outputs
+    for hint in dict.fromkeys(example.group_outputs.values()):
+        if any(outputs.get(name) in (None, "") for name in hint.needed):
+            continue
+        if hint.asg_name:
+            hinted.append(Group(hint.group, asg_name=str(outputs[hint.asg_name]), output=hint.asg_name))
+        else:
+            tag = (str(outputs[hint.tag_key]), str(outputs[hint.tag_value]))
+            hinted.append(Group(hint.group, tag=tag, size=int(outputs[hint.num])))
+    # Two outputs may name the same hosts, which can have only one name.
+    hinted = list({group.asg_name or group.tag: group for group in reversed(hinted)}.values())[::-1]
+    if groups := [*hinted, *groups_in(state, besides=hinted)]:
+        return groups
+    types = ", ".join(sorted({resource.type for resource in state.resources})) or "no resource"
+    shown = ", ".join(f"{key}={json.dumps(value)[:60]}" for key, value in state.public_outputs.items()) or "none"
+    raise DeployError(
+        f"{example.folder}: found no hosts; its state has {types}; its outputs: {shown}; expected an aws_instance or "
+        "an aws_autoscaling_group, or the outputs asg_name_servers and asg_name_clients"
+    )
+
+
+def refuse_older(groups: Iterable[Group], state: State, target: Target, since: datetime) -> None:
+    """Raise DeployError if outputs name hosts that existed before the apply: the teardown would destroy them."""
+    own = {resource.values.get("name") for resource in state.of_type("aws_autoscaling_group")}
+    try:
+        for group in groups:
+            if group.tag:
+                found = _bearers(target.client("ec2"), *group.tag)
+                made = {f"the instance {name}": facts["LaunchTime"] for name, facts in found.items()}
+            elif group.output and group.asg_name not in own:
+                made = {f"the auto scaling group {group.asg_name}": _described(target, group)["CreatedTime"]}
+            else:
+                continue
+            for what in (what for what, moment in made.items() if moment < since - _CLOCK_SKEW):
+                raise DeployError(
+                    f"the outputs of the group {group.name} lead to {what}, which is older than this run; expected "
+                    "hosts that the configuration creates. For an existing cluster, use `nomad-testkit connect`"
+                )
+    except AWS_ERRORS as error:
+        raise DeployError(f"the hosts that the outputs name could not be found: {describe_error(error)}") from error
 
 
 def adopt(
-    groups: Iterable[GroupOutputs],
-    outputs: Mapping[str, Any],
-    *,
-    run_id: str,
-    target: Target,
-    tags: Mapping[str, str],
-    deadline: Deadline,
+    groups: Iterable[Group], *, run_id: str, target: Target, tags: Mapping[str, str], deadline: Deadline
 ) -> dict[str, int]:
     """Tag the hosts of each group, and its auto scaling group, with the run's tags; return the hosts by group.
 
@@ -33,32 +76,30 @@ def adopt(
     """
     counts = {}
     for group in groups:
-        own = {**tags, RUN_TAG: run_id, GROUP_TAG: group.group}
+        own = {**tags, RUN_TAG: run_id, GROUP_TAG: group.name}
         try:
-            counts[group.group] = _adopt(group, outputs, own, target, deadline)
+            counts[group.name] = _adopt(group, own, target, deadline)
         except AWS_ERRORS as error:
             raise DeployError(
-                f"the hosts of the group {group.group} could not be found or tagged: {describe_error(error)}"
+                f"the hosts of the group {group.name} could not be found or tagged: {describe_error(error)}"
             ) from error
     return counts
 
 
-def _adopt(
-    group: GroupOutputs, outputs: Mapping[str, Any], tags: Mapping[str, str], target: Target, deadline: Deadline
-) -> int:
+def _adopt(group: Group, tags: Mapping[str, str], target: Target, deadline: Deadline) -> int:
     ec2 = target.client("ec2")
-    find: Callable[[], list[str]]
+    find: Callable[[], Collection[str]]
     if group.asg_name:
-        name = str(outputs[group.asg_name])
-        wanted = int(_described(target, group.asg_name, name)["DesiredCapacity"])
+        wanted = int(_described(target, group)["DesiredCapacity"])
         # Tag the group first, so that it launches tagged hosts from now on.
-        marks = {"ResourceId": name, "ResourceType": "auto-scaling-group", "PropagateAtLaunch": True}
+        marks = {"ResourceId": group.asg_name, "ResourceType": "auto-scaling-group", "PropagateAtLaunch": True}
         target.client("autoscaling").create_or_update_tags(Tags=[{**marks, **tag} for tag in tag_list(tags)])
-        where, find = f"auto scaling group {name}", partial(_members, target, group.asg_name, name)
+        where, find = f"auto scaling group {group.asg_name}", partial(_members, target, group)
+    elif group.tag:
+        wanted, where, find = group.size, "tag {} = {}".format(*group.tag), partial(_bearers, ec2, *group.tag)
     else:
-        key, value = str(outputs[group.tag_key]), str(outputs[group.tag_value])
-        wanted = int(outputs[group.num])
-        where, find = f"tag {key} = {value}", partial(_bearers, ec2, key, value)
+        ec2.create_tags(Resources=list(group.instance_ids), Tags=tag_list(tags))
+        return len(group.instance_ids)
     tagged: set[str] = set()
 
     def probe() -> Ok[int] | Pending:
@@ -74,28 +115,29 @@ def _adopt(
         raise DeployError(f"{error}; see the scaling activities of the group") from error
 
 
-def _described(target: Target, output: str, name: str) -> Mapping[str, Any]:
-    """Return the facts of the auto scaling group that an output names."""
+def _described(target: Target, group: Group) -> Mapping[str, Any]:
+    """Return the facts of an auto scaling group."""
     autoscaling = target.client("autoscaling")
-    answer = autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])
+    answer = autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[group.asg_name])
     groups: list[Mapping[str, Any]] = answer["AutoScalingGroups"]
     if groups:
         return groups[0]
     pages = autoscaling.get_paginator("describe_auto_scaling_groups").paginate()
-    there = sorted(group["AutoScalingGroupName"] for page in pages for group in page["AutoScalingGroups"])
+    there = sorted(one["AutoScalingGroupName"] for page in pages for one in page["AutoScalingGroups"])
+    source = f"the output {group.output} is" if group.output else "the state has"
     raise DeployError(
-        f"the output {output} is {name!r}, which is no auto scaling group in {target.region}; "
+        f"{source} {group.asg_name!r}, which is no auto scaling group in {target.region}; "
         f"expected one of: {', '.join(there[:10]) or 'none exists'}"
     )
 
 
-def _members(target: Target, output: str, name: str) -> list[str]:
-    hosts = _described(target, output, name)["Instances"]
+def _members(target: Target, group: Group) -> list[str]:
+    hosts = _described(target, group)["Instances"]
     return [
         host["InstanceId"] for host in hosts if not host["LifecycleState"].startswith(("Terminating", "Terminated"))
     ]
 
 
-def _bearers(ec2: Any, key: str, value: str) -> list[str]:
+def _bearers(ec2: Any, key: str, value: str) -> Mapping[str, Any]:
     filters = {f"tag:{key}": [value], "instance-state-name": ["pending", "running"]}
-    return list(find_instances(ec2, filters))
+    return find_instances(ec2, filters)

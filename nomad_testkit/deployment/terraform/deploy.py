@@ -1,34 +1,44 @@
 """Deploy with Terraform or OpenTofu: apply the configuration, tag its hosts, and destroy them from its state.
 
-The testkit finds a cluster's hosts by the run's tags. A user's configuration does not set them, so the groups that its
-outputs name are tagged once they exist.
+The testkit finds a cluster's hosts by the run's tags. A user's configuration does not set them, so the hosts in its
+state are tagged once they exist.
 """
 
 from __future__ import annotations
 
-import json
 import os
-from collections.abc import Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from nomad_testkit.deployment.apply import Applied, Context, apply
 from nomad_testkit.deployment.plan import Plan, key_pair_step
+from nomad_testkit.deployment.role_discovery import is_bastion
 from nomad_testkit.deployment.terraform.account_guard import guard_account
-from nomad_testkit.deployment.terraform.adoption import adopt
-from nomad_testkit.deployment.terraform.environment import environment
+from nomad_testkit.deployment.terraform.adoption import adopt, find_groups, refuse_older
+from nomad_testkit.deployment.terraform.environment import environment, ignored_values
 from nomad_testkit.deployment.terraform.process import Runner
+from nomad_testkit.deployment.terraform.proxy_guard import guard_proxy
+from nomad_testkit.deployment.terraform.recorded import report_recorded
+from nomad_testkit.deployment.terraform.stand_in import choose_stand_in, reporting_stand_in, stand_in_variables
+from nomad_testkit.deployment.terraform.strays import terminate_strays
+from nomad_testkit.deployment.terraform.tag_guard import ignore_run_tags
 from nomad_testkit.deployment.terraform.workspace import STATE, Workspace
-from nomad_testkit.errors import DeployError, TerraformError, TestkitError
+from nomad_testkit.errors import DeployError, SettingsError, TerraformError, TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.examples.cluster_outputs import ROLES
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.examples.terraform_tool import Tool, checked, find_tool
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.images.cache import Cache
-from nomad_testkit.modules.network import address_blocks
 from nomad_testkit.modules.steps import RUN_TAG
 from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.base import Target, find_instances
+from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.source import instances
 from nomad_testkit.wait import Deadline
 
 DESTROY_SECONDS = 1800.0
@@ -44,48 +54,61 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
     The setting `terraform` names the program, by default one in PATH; `progress` gets its output.
 
     Raise PreflightError if no suitable program is found, ExampleError if it rejects the configuration, TerraformError
-    if the apply fails, and DeployError if its outputs do not name the hosts. What was created so far is in the state:
+    if the apply fails, and DeployError if it has no hosts. What was created so far is in the state:
     `destroy_terraform` destroys it.
     """
+    from nomad_testkit.deployment.terraform.preparation import prepare
+
     run, target, tags = context.run, context.target, context.tags
+    started = datetime.now(UTC)
     tool = find_tool(context.settings.terraform, example.folder)
     context.progress(f"applying {example.folder} with {tool}" + (f", {tool.why}" if tool.why else ""))
-    # A configuration's own choice of an image does not exist in the embedded EC2.
-    image = {"ami_id": target.own_image} if target.own_image else {}
-    workspace = Workspace.create(
-        run.folder,
-        example.configuration,
-        tool,
-        suggested=_suggested(example, run.run_id, target),
-        given={**image, **example.given},
-        environ=os.environ,
-    )
-    runner = _runner(workspace, tool, run.run_id, target, tags)
-    workspace.prepare(runner, deadline=deadline, progress=progress)
-    if target.time_limit is not None:  # an account of the user, and maybe one of several
-        guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
-    if "ssh_key_name" in example.configuration.variables and not example.given.get("ssh_key_name"):
-        key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, tags),))
-        apply(key_pair, target.client, run.journal, deadline=deadline)
-    run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
-    try:
-        workspace.apply(runner, deadline=deadline, progress=progress)
-    except TerraformError as error:
-        if deadline.passed:
-            error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
-        raise
-    outputs = workspace.outputs(runner)
-    _refuse_outputs(example, outputs, target)
-    groups = {group.group: group for group in example.group_outputs.values()}
-    hosts = adopt(groups.values(), outputs, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
-    _refuse_login(example, run.run_id, target)
+    for name in ignored_values(os.environ):
+        context.progress(f"{name} is ignored, with its -var and -var-file; use a *.auto.tfvars file or --nomad-var")
+
+    def init(workspace: Workspace) -> None:
+        # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
+        workspace.prepare(_runner(workspace, tool, run.run_id, target, tags), deadline=deadline, progress=progress)
+
+    workspace, needs_key_pair = prepare(example, tool, context, init)
+    choose_stand_in(workspace, example, target, run.run_id)
+    with _running(workspace, tool, run.run_id, target, tags) as runner:
+        if target.time_limit is not None:  # an account of the user, and maybe one of several
+            guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
+        else:
+            guard_proxy(workspace.directory)
+        ignore_run_tags(workspace.directory)
+        if needs_key_pair:
+            key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, tags),))
+            apply(key_pair, target.client, run.journal, deadline=deadline)
+        run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
+        try:
+            with reporting_stand_in(workspace, target, run.run_id, context.progress):
+                workspace.apply(runner, deadline=deadline, progress=progress)
+        except TerraformError as error:
+            if deadline.passed:
+                error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
+            raise
+        state = workspace.state(runner)
+    report_recorded(state, target, context.progress)
+    outputs = state.public_outputs
+    _refuse_region(example, outputs, target)
+    groups = find_groups(example, state)
+    refuse_older(groups, state, target, started)
+    others = _others([group.name for group in groups], context)
+    hosts = adopt(groups, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
+    if others := tuple(dict.fromkeys([*others, *_unrelated(example, context)])):
+        context.progress(f"not part of the cluster: {', '.join(others)}")
     port = str(example.variables.get("ssh_port", ""))
-    outputs = {**outputs, **{f"num_{group}": count for group, count in hosts.items()}}
     return Applied(
-        example.deployed(outputs),
+        example,
         outputs,
-        hosts=hosts,
-        ssh_ports=dict.fromkeys(groups, int(port)) if port.isascii() and port.isdigit() else {},
+        hosts={group: count for group, count in hosts.items() if group not in others},
+        ssh_ports=dict.fromkeys(hosts, int(port)) if port.isascii() and port.isdigit() else {},
+        hints=Roles(**{role: (hint.group,) for role, hint in example.group_outputs.items()}),
+        divisible=tuple(group.name for group in groups if group.instance_ids),
+        others=others,
+        state=state,
     )
 
 
@@ -101,15 +124,26 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress) -> list[s
         tool = checked(workspace.tool)
     except TestkitError:  # the program that wrote the state is gone, so another has to do
         tool = find_tool(None, workspace.directory)
-    gone = workspace.destroy(
-        _runner(workspace, tool, run.run_id, target, {}),
-        remedy=f"Run `python -m nomad_testkit down {run.run_id}` again once the cause is removed.",
-        deadline=Deadline.after(DESTROY_SECONDS),
-        progress=progress,
-    )
+    if target.time_limit is None and made_by_terraform(run.folder):  # earlier releases applied it without the guard
+        guard_proxy(workspace.directory)
+    with _running(workspace, tool, run.run_id, target, {}) as runner:
+        strays = terminate_strays(workspace, runner, target, run.run_id)
+        gone = workspace.destroy(
+            runner,
+            remedy=f"Run `python -m nomad_testkit down {run.run_id}` again once the cause is removed.",
+            deadline=Deadline.after(DESTROY_SECONDS),
+            progress=progress,
+        )
     if any(entry.kind == KIND for entry in run.journal.left()):
         run.journal.destroyed(KIND, str(workspace.directory))
-    return [f"{address} of {tool.product}" for address in gone]
+    return [*strays, *(f"{address} of {tool.product}" for address in gone)]
+
+
+@contextmanager
+def running_again(workspace: Workspace, run_id: str, target: Target, tags: Mapping[str, str]) -> Iterator[Runner]:
+    """Yield a runner like that of the apply, in any process. Raise PreflightError if its program is gone."""
+    with _running(workspace, checked(workspace.tool), run_id, target, tags) as runner:
+        yield runner
 
 
 def made_by_terraform(folder: Path) -> bool:
@@ -134,71 +168,54 @@ def save_log(folder: Path, evidence: Path) -> None:
         return
 
 
-def _runner(workspace: Workspace, tool: Tool, run_id: str, target: Target, tags: Mapping[str, str]) -> Runner:
-    return Runner(
-        tool,
-        workspace.directory,
-        environment(
-            os.environ,
-            variables=workspace.variables,
-            tags={RUN_TAG: run_id, **tags},
-            plugins=Cache().root / "terraform-plugins",
-            region=target.region,
-            endpoint_url=target.endpoint_url,
-            credentials=target.credentials,
-        ),
-        workspace.log,
-        workspace.secrets,
+@contextmanager
+def _running(
+    workspace: Workspace, tool: Tool, run_id: str, target: Target, tags: Mapping[str, str]
+) -> Iterator[Runner]:
+    """Yield the runner of a workspace; meanwhile, requests for AWS's own endpoints go to the target."""
+    with target.in_place_of_aws() as routing:
+        yield _runner(workspace, tool, run_id, target, tags, **routing)
+
+
+def _runner(
+    workspace: Workspace, tool: Tool, run_id: str, target: Target, tags: Mapping[str, str], /, **routing: str
+) -> Runner:
+    variables = environment(
+        os.environ,
+        variables=workspace.variables,
+        tags={RUN_TAG: run_id, **tags},
+        plugins=Cache().root / "terraform-plugins",
+        region=target.region,
+        endpoint_url=target.endpoint_url,
+        credentials=target.credentials,
     )
+    variables |= stand_in_variables(workspace, run_id, os.environ)
+    return Runner(tool, workspace.directory, {**variables, **routing}, workspace.log, workspace.secrets)
 
 
-def _suggested(example: TerraformExample, run_id: str, target: Target) -> dict[str, Any]:
-    """Return this run's values for variables of well-known names.
-
-    With the same tag, concurrent clusters would join each other. The names are short: the AWS provider appends to a
-    role's name and limits its prefix to 38 characters.
-    """
-    tag = str(example.variables.get("cluster_tag_value") or "auto-join")
-    return {
-        "nomad_testkit_run": run_id,
-        "aws_region": target.region,
-        "region": target.region,
-        "cluster_name": f"nomad-{run_id}",
-        "nomad_cluster_name": f"nomad-{run_id}",
-        "consul_cluster_name": f"consul-{run_id}",
-        "cluster_tag_value": f"{tag}-{run_id}",
-        "ssh_key_name": f"nomad-testkit-{run_id}",
-        "allowed_inbound_cidr_blocks": [*address_blocks(target.network().subnets), *target.inbound_cidrs],
-        "allowed_ssh_cidr_blocks": list(target.inbound_cidrs),
-    }
+def _others(groups: Sequence[str], context: Context) -> tuple[str, ...]:
+    """List the groups that nobody needs to look at. Raise SettingsError if the setting names an unknown one."""
+    given = context.settings.other_hosts or ()
+    for name in (name for name in given if name not in groups):
+        source = context.settings.source("other_hosts")
+        raise SettingsError(f"{source}: found {name!r}, expected one of the groups {', '.join(groups)}")
+    return tuple(group for group in groups if group in given or is_bastion(group))
 
 
-def _refuse_outputs(example: TerraformExample, outputs: Mapping[str, Any], target: Target) -> None:
-    for group in example.group_outputs.values():
-        for name in group.needed:
-            if outputs.get(name) in (None, ""):
-                found = ", ".join(f"{key}={json.dumps(value)[:60]}" for key, value in outputs.items()) or "none"
-                what = "is empty" if name in outputs else "is missing, or sensitive"
-                raise DeployError(
-                    f"{example.folder}: the output {name} {what}; found: {found}; expected a value that identifies the "
-                    f"hosts of the group {group.group}"
-                )
+def _unrelated(example: TerraformExample, context: Context) -> list[str]:
+    """List the groups of another image beside those that outputs name for every role, such as a NAT instance."""
+    if len(example.group_outputs) < len(ROLES):
+        return []
+    named = {hint.group for hint in example.group_outputs.values()}
+    hosts = instances(context.target.client, context.run.run_id)
+    images = {host.image_id for host in hosts if host.group in named}
+    related = {host.group for host in hosts if host.image_id in images or re.search("nomad|consul|client", host.group)}
+    return [host.group for host in hosts if images and host.group and host.group not in related]
+
+
+def _refuse_region(example: TerraformExample, outputs: Mapping[str, Any], target: Target) -> None:
     if outputs.get("aws_region", target.region) != target.region:
         raise DeployError(
             f"{example.folder}: the output aws_region is {outputs['aws_region']!r}; expected {target.region!r}, the "
             "region of the target; choose it with --nomad-region"
-        )
-
-
-def _refuse_login(example: TerraformExample, run_id: str, target: Target) -> None:
-    """Raise DeployError if hosts have another key pair than the one whose private key is available."""
-    if example.ssh_private_key_file is not None:
-        return
-    hosts = find_instances(target.client("ec2"), {f"tag:{RUN_TAG}": [run_id]}).values()
-    own = f"nomad-testkit-{run_id}"
-    if others := sorted({str(host.get("KeyName") or "none") for host in hosts} - {own}):
-        raise DeployError(
-            f"{example.folder}: found hosts with the key pair {' and '.join(others)}; expected {own!r}, the "
-            "value of the variable ssh_key_name if it is declared and no tfvars file sets it, or the file of "
-            "that key pair's private key in ssh_private_key_file (--nomad-var)"
         )

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-VARIABLE = "TF_VAR_"
+from nomad_testkit.ec2.aws_variables import bypassing
+from nomad_testkit.examples.tfvars import VARIABLE
+
 RUN_DEFAULT_TAG = "TF_AWS_DEFAULT_TAGS_"
 """Prefix of a default tag's key: the AWS provider tags every resource that supports default tags (since 5.62:
 https://registry.terraform.io/providers/hashicorp/aws/latest/docs#default_tags-configuration-block); auto scaling
@@ -41,6 +44,8 @@ def environment(
             "AWS_EC2_METADATA_DISABLED": "true",
         }
     if endpoint_url is not None:
+        if credentials is not None:
+            kept = {name: value for name, value in kept.items() if not bypassing([name])}
         kept["AWS_ENDPOINT_URL"] = endpoint_url
     kept.setdefault("TF_PLUGIN_CACHE_DIR", str(plugins))
     return (
@@ -57,6 +62,15 @@ def environment(
         | {f"{RUN_DEFAULT_TAG}{key}": value for key, value in tags.items()}
         | {f"{VARIABLE}{name}": value for name, value in variables.items()}
     )
+
+
+def ignored_values(environ: Mapping[str, str]) -> list[str]:
+    """List the variables TF_CLI_ARGS… that assign values, which a run does not pass on.
+
+    >>> ignored_values({"TF_CLI_ARGS_apply": "-var-file=prod.tfvars", "TF_CLI_ARGS": "-no-color"})
+    ['TF_CLI_ARGS_apply']
+    """
+    return [name for name, text in environ.items() if name.startswith("TF_CLI_ARGS") and re.search(r"-var\b", text)]
 
 
 def variable_text(value: Any) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from nomad_testkit.redaction import KnownSecrets, redact
+from nomad_testkit.redaction import HIDDEN, KnownSecrets, redact
 
 _TOLD = ("apply_start", "apply_complete", "apply_errored")
 """The types of messages to show; apply_progress repeats itself every 10 s."""
@@ -19,23 +19,33 @@ _MOST_ERRORS = 5
 _MOST_LINES = 15
 _MOST_CHARACTERS = 300
 """Of one line of an error: the command of a local-exec may be a whole script."""
+_TFVARS = re.compile(r"\.tfvars(\.json)?$|^<value for ")
+"""Sources that an error does not quote: a mistake in one may hide from the run which of its values are sensitive."""
+_RANDOM_ID = re.compile(r"((?:^|\.)random_\w+\..*?: .*?\[id=).*\]")
+"""The id of a random resource is its value, which may be a token."""
+_PLACE = re.compile(r"[│ ]*on (.+) line \d+(, in .*)?:")
+_SOURCE_LINE = re.compile(r"[│ ]*\d+:( |$)")
 
 
 @dataclass
 class Output:
     """A program's output so far; `secrets` are redacted."""
 
-    secrets: Sequence[str] = ()
+    secrets: Sequence[str] = field(default=(), repr=False)
     errors: list[str] = field(default_factory=list)
     lines: list[str] = field(default_factory=list)
     """All messages as text, for a log."""
+    _in_tfvars: bool = False
+    """Whether the last place that output without ``-json`` named is a tfvars file."""
 
     def hear(self, line: str) -> str | None:
         """Parse one line and return the text to show, if any."""
         line = line.rstrip("\r\n")
         message = _message(line)
         if message is None:
-            if line.strip():
+            if place := _PLACE.fullmatch(line):
+                self._in_tfvars = bool(_TFVARS.search(place[1]))
+            if line.strip() and not (self._in_tfvars and _SOURCE_LINE.match(line)):
                 self.lines.append(self.hide(line))
             return None
         if message.get("type") == "outputs":  # outputs may hold secrets
@@ -43,7 +53,7 @@ class Output:
         if "diagnostic" in message:
             self._note(message["diagnostic"])
             return None
-        text = self.hide(str(message.get("@message", line)))
+        text = self.hide(_RANDOM_ID.sub(rf"\1{HIDDEN}]", str(message.get("@message", line))))
         self.lines.append(f"{str(message.get('@timestamp', ''))[11:19]} {text}")
         return text if message.get("type") in _TOLD else None
 
@@ -55,7 +65,9 @@ class Output:
         lines = plain("\n".join(self.lines)).splitlines()
         # Without -json, errors come last, after actions and warnings.
         first = next((number for number, line in enumerate(lines) if line.startswith("Error: ")), None)
-        last = lines[-_MOST_LINES:] if first is None else lines[first : first + 2 * _MOST_LINES]
+        last = lines[-_MOST_LINES:] if first is None else lines[first:]
+        if len(last) > 2 * _MOST_LINES:  # the cause follows the source and its values
+            last = [*last[:_MOST_LINES], "...", *last[-_MOST_LINES:]]
         return "\n".join(last) or "(nothing)"
 
     def hide(self, text: str) -> str:
@@ -81,7 +93,8 @@ def diagnostic(facts: Mapping[str, Any], *, hide: Callable[[str], str] = str) ->
     place = [f"on {range_['filename']} line {range_.get('start', {}).get('line', '?')}"] if "filename" in range_ else []
     if address:
         place.append(f"in {address}")
-    code = hide(str((facts.get("snippet") or {}).get("code", ""))).strip()
+    snippet = {} if _TFVARS.search(range_.get("filename", "")) else facts.get("snippet") or {}
+    code = hide(str(snippet.get("code", ""))).strip()
     if place:
         lines.append("  " + ", ".join(place) + (f": {code}" if code and "\n" not in code else ""))
     detail = hide(str(facts.get("detail") or "")).strip().splitlines()

@@ -8,11 +8,10 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import shutil
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +20,7 @@ from nomad_testkit.deployment.terraform.messages import Output
 from nomad_testkit.errors import TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.terraform_tool import Tool
+from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.files.private import owner_only
 from nomad_testkit.programs import run
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -39,10 +39,10 @@ class Runner:
 
     tool: Tool
     directory: Path
-    environment: Mapping[str, str]
+    environment: Mapping[str, str] = field(repr=False)
     log: Path
-    """The program's raw output, readable by its owner only."""
-    secrets: Sequence[str] = ()
+    """The program's output, readable by its owner only; that of a command is masked once the command has ended."""
+    secrets: Sequence[str] = field(default=(), repr=False)
 
     def work(self, arguments: Sequence[str], *, deadline: Deadline, progress: Progress) -> tuple[int, Output]:
         """Run a long command to its end, and return its status and output.
@@ -52,30 +52,34 @@ class Runner:
         """
         said = Output(self.secrets)
         with open(self.log, "ab", opener=owner_only) as output, self.log.open("rb") as heard:
-            heard.seek(0, os.SEEK_END)
-            with self._started(arguments, output) as process:
-                rest = b""
+            start = heard.seek(0, os.SEEK_END)
+            rest = b""
 
-                def listen() -> None:
-                    nonlocal rest
-                    *whole, rest = (rest + heard.read()).split(b"\n")
-                    for line in whole:
-                        if message := said.hear(line.decode(errors="replace")):
-                            progress(f"{self.tool.product}: {message}")
+            def listen(report: Progress) -> None:
+                nonlocal rest
+                *whole, rest = (rest + heard.read()).split(b"\n")
+                for line in whole:
+                    if message := said.hear(line.decode(errors="replace")):
+                        report(f"{self.tool.product}: {message}")
 
-                def probe() -> Ok[int] | Pending:
-                    status = process.poll()
-                    listen()
-                    return Pending("it runs") if status is None else Ok(status)
+            def probe() -> Ok[int] | Pending:
+                status = process.poll()
+                listen(progress)
+                return Pending("it runs") if status is None else Ok(status)
 
-                late = False
-                try:
-                    status = wait_until(f"`{self._name(arguments)}`", probe, deadline=deadline)
-                except WaitTimeout:
-                    late, status = True, _interrupt(process, progress)
-                listen()
-                if rest:
-                    said.hear(rest.decode(errors="replace"))
+            late = False
+            try:
+                with self._started(arguments, output) as process:
+                    try:
+                        status = wait_until(f"`{self._name(arguments)}`", probe, deadline=deadline)
+                    except WaitTimeout:
+                        late, status = True, _interrupt(process, progress)
+                    listen(progress)
+            finally:
+                listen(logger.debug)
+                said.hear(rest.decode(errors="replace"))
+                output.truncate(start)
+                output.write("".join(f"{line}\n" for line in said.lines).encode(errors="replace"))
         if late:
             raise TerraformError(
                 f"`{self._name(arguments)}` did not end in time and was interrupted; its output:\n{said.own_words()}"
@@ -95,11 +99,9 @@ class Runner:
 
     @contextlib.contextmanager
     def _started(self, arguments: Sequence[str], output: Any) -> Iterator[subprocess.Popen[bytes]]:
-        # If this process is killed, the program is interrupted and writes its state.
-        leash = ["setpriv", "--pdeathsig", "TERM"] if shutil.which("setpriv") else []
         try:
             process = subprocess.Popen(
-                [*leash, str(self.tool.path), *arguments],
+                [str(self.tool.path), *arguments],
                 cwd=self.directory,
                 env=dict(self.environment),
                 stdin=subprocess.DEVNULL,
@@ -110,10 +112,12 @@ class Runner:
         except OSError as error:
             raise self._not_run(error) from error
         try:
-            yield process
-        except BaseException:
-            _interrupt(process, logger.info)
-            raise
+            with terminated_if_orphaned(process.pid):  # it then writes its state
+                try:
+                    yield process
+                except BaseException:
+                    _interrupt(process, logger.info)
+                    raise
         finally:
             # Processes that a provisioner started and did not wait for.
             with contextlib.suppress(ProcessLookupError):

@@ -13,35 +13,44 @@ from http import HTTPStatus
 from typing import Any
 
 from nomad_testkit.ec2.api import ec2_permissions, iam_permissions
-from nomad_testkit.ec2.api.errors import JSON_SERVICES, ApiError
-from nomad_testkit.ec2.api.policies import ANY, AccessRequest, Decision, evaluate
+from nomad_testkit.ec2.api.errors import ApiError
+from nomad_testkit.ec2.api.policies import ANY, UNKNOWN, AccessRequest, Decision, evaluate, evaluate_resource_policy
 from nomad_testkit.ec2.api.principals import Principal
+from nomad_testkit.ec2.api.s3 import listed_keys
+from nomad_testkit.ec2.api.service_permissions import ServicePermissions
 
 AUTHORIZE = "nomad_testkit.authorize"
 """The key of the function that authorizes a request, in the request's WSGI environment."""
+SERVICE = "nomad_testkit.service"
+"""The key of the service that a request is signed for; moto has other names for some."""
 _WHO_AM_I = "sts:GetCallerIdentity"
 """This call needs no permission."""
 _UNKEPT = frozenset(f"sts:{call}" for call in ("GetSessionToken", "GetFederationToken"))
 """moto returns credentials for these calls but does not store them, so nobody could use them."""
 _UNPROVEN = frozenset(f"sts:{call}" for call in ("AssumeRoleWithSAML", "AssumeRoleWithWebIdentity"))
 """moto accepts any proof of identity for these calls."""
+_PLAINLY_DENIED = ("autoscaling", "iam", "sts", "s3", "elasticloadbalancing", "route53", "sqs", "monitoring", "rds")
+"""The services whose error is AccessDenied, without the suffix Exception."""
 _S3_ACTIONS = {"HeadBucket": "ListBucket", "ListBuckets": "ListAllMyBuckets", "DeleteObjects": "DeleteObject"}
 """Calls to S3 whose permission has another name."""
 
 
 def authorize_action(response: Any, _: str = ANY) -> None:
-    """Authorize a request to EC2, Auto Scaling, IAM or STS, in place of moto's own method. Raises ApiError."""
-    if (authorize := response.normalized_request.environ.get(AUTHORIZE)) is not None:
-        authorize(response, f"{response.service_name}:{response._get_action()}")
+    """Authorize a request to any service but S3, in place of moto's own method. Raises ApiError."""
+    environ = response.normalized_request.environ
+    if (authorize := environ.get(AUTHORIZE)) is not None:
+        authorize(response, f"{environ[SERVICE]}:{response._get_action()}", UNKNOWN)
 
 
 def authorize_s3(response: Any, bucket_name: str | None = None, key_name: str | None = None) -> None:
     """Authorize a request to S3, in place of moto's own method. Raises ApiError."""
     if (authorize := response.normalized_request.environ.get(AUTHORIZE)) is not None:
         called = str(response.data.get("Action"))
-        path = f"{bucket_name}/{key_name}" if key_name else bucket_name
-        resource = f"arn:{response.partition}:s3:::{path}" if path else ANY
-        authorize(response, f"s3:{_S3_ACTIONS.get(called, called)}", resource)
+        several = called == "DeleteObject" and not key_name
+        for key in listed_keys(response.body) if several else [key_name]:
+            path = f"{bucket_name}/{key}" if key else bucket_name
+            resource = f"arn:{response.partition}:s3:::{path}" if path else ANY
+            authorize(response, f"s3:{_S3_ACTIONS.get(called, called)}", resource)
 
 
 class Authorizer:
@@ -50,6 +59,7 @@ class Authorizer:
     def __init__(self, account: str, region: str, ec2: Any, autoscaling: Any, iam: Any) -> None:
         self._region = region
         self._iam = iam
+        self._service_permissions = ServicePermissions(account, region)
         self._iam_permissions = iam_permissions.IamPermissions(account, iam)
         self._ec2_permissions = ec2_permissions.Ec2Permissions(account, region, ec2, autoscaling, self._iam_permissions)
 
@@ -77,8 +87,12 @@ class Authorizer:
             yield from self._ec2_permissions.for_autoscaling(call, response.params, context)
         elif service == "iam":
             yield from self._iam_permissions.for_iam(call, response.params, context)
+        elif service == "sts":
+            yield AccessRequest(action, ANY, context)
+        elif resource != UNKNOWN:
+            yield self._service_permissions.for_s3(action, resource, response, context)
         else:
-            yield AccessRequest(action, resource, context)
+            yield from self._service_permissions.for_call(service, call, response, context)
 
     def _context(self, principal: Principal, environ: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
         """Return the values of the global condition keys.
@@ -127,20 +141,22 @@ def require_allowed(service: str, principal: Principal, request: AccessRequest) 
     limits = [("permissions boundary", principal.boundary), ("session policy", principal.session_policy)]
     kinds = [("identity-based policy", principal.documents), *((kind, (limit,)) for kind, limit in limits if limit)]
     answers = [(kind, evaluate(documents, request)) for kind, documents in kinds]
-    for kind, said in answers:
+    own = evaluate_resource_policy(request, [principal.arn, *filter(None, [principal.role_arn])])
+    for kind, said in [*answers, ("resource-based policy", own)]:
         if said is Decision.EXPLICIT_DENY:
             an = "an" if kind.startswith("identity") else "a"
             raise _access_denied(service, principal, request, f"with an explicit deny in {an} {kind}")
-    for kind, said in answers:
+    # The resource's policy can stand in for the identity-based ones, but not for their limits.
+    for kind, said in answers[1:] if own is Decision.ALLOWED else answers:
         if said is Decision.IMPLICIT_DENY:
             raise _access_denied(service, principal, request, f"because no {kind} allows the {request.action} action")
 
 
 def _access_denied(service: str, principal: Principal, request: AccessRequest, why: str) -> ApiError:
-    resource = "" if request.resource == ANY else f" on resource: {request.resource}"
+    resource = "" if request.resource in (ANY, UNKNOWN) else f" on resource: {request.resource}"
     said = f"User: {principal.arn} is not authorized to perform: {request.action}{resource} {why}"
     if service == "ec2":
         said = f"You are not authorized to perform this operation. {said}"
         return ApiError(service, HTTPStatus.FORBIDDEN, "UnauthorizedOperation", said)
-    code = "AccessDeniedException" if service in JSON_SERVICES else "AccessDenied"
+    code = "AccessDenied" if service in _PLAINLY_DENIED else "AccessDeniedException"
     return ApiError(service, HTTPStatus.FORBIDDEN, code, said)

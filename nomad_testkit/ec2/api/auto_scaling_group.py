@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -24,6 +24,7 @@ from nomad_testkit.ec2.api.zone_balancing import spread, surplus
 log = logging.getLogger(__name__)
 
 _HOUR = 3600  # seconds
+_ELB_CHECK = "an ELB system health check failure"
 
 
 class GroupMember(InstanceState):
@@ -36,6 +37,8 @@ class GroupMember(InstanceState):
         self.origin = group.origin(self.purchase)
         self.in_service_at = time.monotonic()
         self.activity: ScalingActivity | None = None
+        self.balanced = "AddToLoadBalancer" not in group._suspended_processes
+        """Whether the group registers it with its load balancers."""
 
     @property
     def launch_template(self) -> dict[str, str] | None:
@@ -107,6 +110,32 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         # With Capacity Rebalancing, an interrupted instance is replaced before its end.
         return [state for state in members if not (self.capacity_rebalance and state.instance.interruption)]
 
+    @property
+    def attachments(self) -> list[str]:
+        """The names of its classic load balancers, and the ARNs of its target groups."""
+        return [*self.load_balancer_names, *self.target_group_arns]
+
+    @property
+    def traffic_sources(self) -> list[dict[str, str]]:
+        """Its attachments, as the API describes them."""
+        return [{"Identifier": one, "Type": "elbv2" if one.startswith("arn:") else "elb"} for one in self.attachments]
+
+    def balanced_instances(self) -> list[GroupMember]:
+        """List the members that its load balancers should have as targets."""
+        return [state for state in self.instance_states if state.lifecycle_state == "InService" and state.balanced]
+
+    def draining_instances(self) -> list[GroupMember]:
+        """List the members that are terminated once their load balancers have drained them."""
+        return [state for state in self.instance_states if state.lifecycle_state == "Terminating"]
+
+    def failed_balancer_checks(self, instance_ids: Collection[str]) -> None:
+        """Replace the members that a load balancer reports as unhealthy, unless they are in their grace period."""
+        failed = [one for one in self.balanced_instances() if one.instance.id in instance_ids]
+        if "HealthCheck" not in self._suspended_processes:
+            for state in (state for state in failed if not state.in_grace_period):
+                state.health_status = "Unhealthy"
+                self.check_health(_ELB_CHECK)
+
     def hooks(self, transition: str) -> list[CloudLifecycleHook]:
         """List the group's hooks for a transition."""
         hooks = self.autoscaling_backend.describe_lifecycle_hooks(self.name)
@@ -130,13 +159,23 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             activity.end()
 
     def terminate(self, states: Sequence[GroupMember], why: str) -> None:
-        """Terminate members in response to `why`, after the termination hooks if there are any."""
+        """Terminate members in response to `why`, after load balancers have drained them."""
+        serving = self.balanced_instances() if self.attachments else []
+        for state in states:
+            if state.instance.id not in self._terminations:
+                activity = ScalingActivity.termination(self, state.instance, why)
+                self._terminations[state.instance.id] = activity
+                self.autoscaling_backend.activities.append(activity)
+        draining = [state for state in states if state in serving and state.instance.state == "running"]
+        for state in draining:
+            state.lifecycle_state = "Terminating"
+        self.drained([state for state in states if state not in draining])
+
+    def drained(self, states: Sequence[GroupMember]) -> None:
+        """Terminate members that get no traffic any more, after the termination hooks if there are any."""
         hooks = self.hooks(TERMINATING)
         without_hooks = []
         for state in states:
-            activity = ScalingActivity.termination(self, state.instance, why)
-            self._terminations[state.instance.id] = activity
-            self.autoscaling_backend.activities.append(activity)
             if hooks and state.instance.state not in ("shutting-down", "terminated"):
                 state.lifecycle_state = "Terminating:Wait"
                 self.actions.begin(state.instance.id, hooks)
@@ -149,6 +188,8 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         self.instance_states = [state for state in self.instance_states if state not in states]
         for state in states:
             state.instance.disable_api_termination = False
+            # AWS notices too late that someone else terminates an instance to tell it so.
+            state.instance.ended_by_group = state.instance.state == "running"
             self.ec2_backend.terminate_instances([state.instance.id])
 
     def check_health(self, why: str = EC2_CHECK) -> None:
@@ -248,6 +289,8 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         tags = {"instance": {**self.get_propagated_tags(), ASG_NAME_TAG: self.name}}
         for purchase, count in Counter(wanted).items():
             asked = self._parameters(purchase)
+            if self.placement_group:
+                asked["Placement"] = {**asked.get("Placement", {}), "GroupName": self.placement_group}
             for subnet, in_subnet in self._spread(count).items():
                 reservation = self.ec2_backend.launch({**asked, "SubnetId": subnet}, in_subnet, tags)
                 for instance in reservation.instances:
@@ -287,6 +330,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             "SecurityGroups": config.security_groups,
             "InstanceType": config.instance_type,
             "KeyName": config.key_name,
+            "Placement": {"Tenancy": getattr(config, "placement_tenancy", None) or "default"},
             "AssociatePublicIpAddress": config.associate_public_ip_address,
             "MetadataOptions": config.metadata_options,
             "BlockDeviceMappings": config.block_device_mapping_dict,

@@ -7,15 +7,17 @@ from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 from typing import Any
 
+from botocore import xform_name
 from moto.autoscaling.exceptions import AutoscalingClientError, ValidationError
-from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult, EmptyResult
 from moto.ec2.exceptions import EC2ClientError
 
 from nomad_testkit.ec2.api.auto_scaling_group import TERMINATION_POLICIES, CloudAutoScalingGroup
+from nomad_testkit.ec2.api.group_balancers import AttachmentRequests
 from nomad_testkit.ec2.api.instance_refresh import InstanceRefresh
 from nomad_testkit.ec2.api.lifecycle_hooks import LAUNCHING, TERMINATING, CloudLifecycleHook, LifecycleActions
 from nomad_testkit.ec2.api.scaling_activities import EC2_CHECK, USER_CHECK, USER_REQUEST, ScalingActivity
+from nomad_testkit.ec2.api.scaling_policies import PolicyRequests
 from nomad_testkit.ec2.api.scheduled_actions import ScheduledActions
 
 _NOTIFICATIONS = tuple(
@@ -39,6 +41,23 @@ _PROCESSES = (
     "ScheduledActions",
     "Terminate",
 )
+_SETTINGS = (
+    "AvailabilityZoneDistribution",
+    "AvailabilityZoneImpairmentPolicy",
+    "CapacityRebalance",
+    "CapacityReservationSpecification",
+    "Context",
+    "DefaultCooldown",
+    "DefaultInstanceWarmup",
+    "DeletionProtection",
+    "DesiredCapacityType",
+    "InstanceLifecyclePolicy",
+    "InstanceMaintenancePolicy",
+    "MaxInstanceLifetime",
+    "PlacementGroup",
+    "ServiceLinkedRoleARN",
+)
+"""The settings that moto forgets when it creates or updates a group."""
 
 
 class _Groups(OrderedDict[str, CloudAutoScalingGroup]):
@@ -52,7 +71,7 @@ def _constant(**answer: Any) -> Callable[[Any], ActionResult]:
     return lambda _: ActionResult(answer)
 
 
-class CloudAutoScalingResponse(AutoScalingResponse):
+class CloudAutoScalingResponse(AttachmentRequests, PolicyRequests):
     """Requests that moto does not implement, or whose parameters it ignores."""
 
     describe_adjustment_types = _constant(
@@ -65,20 +84,19 @@ class CloudAutoScalingResponse(AutoScalingResponse):
     describe_scaling_process_types = _constant(Processes=[{"ProcessName": name} for name in _PROCESSES])
     describe_termination_policy_types = _constant(TerminationPolicyTypes=TERMINATION_POLICIES)
 
-    @property
-    def _group(self) -> CloudAutoScalingGroup:
-        return self.autoscaling_backend.autoscaling_groups[self._get_param("AutoScalingGroupName")]  # type: ignore[no-any-return]
-
     def create_launch_configuration(self) -> ActionResult:
+        if image_id := self._get_param("ImageId"):
+            self.params["ImageId"] = self.autoscaling_backend.ec2_backend.with_stand_in(image_id)
         answer = super().create_launch_configuration()
+        config = self.autoscaling_backend.launch_configurations[self._get_param("LaunchConfigurationName")]
+        config.placement_tenancy = self._get_param("PlacementTenancy")
         if self._get_param("AssociatePublicIpAddress") is None:  # then the subnet decides
-            name = self._get_param("LaunchConfigurationName")
-            self.autoscaling_backend.launch_configurations[name].associate_public_ip_address = None
+            config.associate_public_ip_address = None
         return answer
 
     def create_auto_scaling_group(self) -> ActionResult:
         backend, name = self.autoscaling_backend, self._get_param("AutoScalingGroupName")
-        self._refuse_load_balancers()
+        self._check_sources()
         self._check_termination_policies()
         hooks = [
             CloudLifecycleHook.from_request(name, given)
@@ -87,10 +105,9 @@ class CloudAutoScalingResponse(AutoScalingResponse):
         answer = super().create_auto_scaling_group()
         # In time for the first instances: to start, they need the lock that this request holds.
         backend.lifecycle_hooks.update({f"{name}_{hook.name}": hook for hook in hooks})
-        if role := self._get_param("ServiceLinkedRoleARN"):
-            self._group.service_linked_role_arn = role
         self._group.health_check_grace_period = self._get_int_param("HealthCheckGracePeriod") or 0
-        self._group.default_instance_warmup = self._get_int_param("DefaultInstanceWarmup")
+        self._keep_settings()
+        self.attach_traffic_sources()
         return answer
 
     def update_auto_scaling_group(self) -> ActionResult:
@@ -98,29 +115,19 @@ class CloudAutoScalingResponse(AutoScalingResponse):
         group = self._group
         # In time for a smaller size. moto ignores these parameters.
         group.termination_policies = self._get_param("TerminationPolicies") or group.termination_policies
-        group.default_cooldown = self._get_int_param("DefaultCooldown", group.default_cooldown)
-        group.default_instance_warmup = self._get_int_param("DefaultInstanceWarmup", group.default_instance_warmup)
+        self._keep_settings()
         return super().update_auto_scaling_group()
+
+    def _keep_settings(self) -> None:
+        for name in _SETTINGS:
+            if (value := self._get_param(name)) is not None:
+                removed = value in (-1, "", {"MinHealthyPercentage": -1, "MaxHealthyPercentage": -1})
+                setattr(self._group, xform_name(name), None if removed else value)
 
     def _check_termination_policies(self) -> None:
         for policy in self._get_param("TerminationPolicies") or ():
             if policy not in TERMINATION_POLICIES:
                 raise ValidationError(f"Termination policy {policy!r} is not one of {', '.join(TERMINATION_POLICIES)}")
-
-    def _refuse_load_balancers(self) -> ActionResult:
-        """Raise AWS's error for load balancers and target groups that do not exist: this cloud has none."""
-        for parameter, kind in (
-            ("LoadBalancerNames", "Load Balancers"),
-            ("TargetGroupARNs", "Target Groups"),
-            ("TrafficSources", "Traffic Sources"),
-        ):
-            if named := self._get_param(parameter):
-                raise ValidationError(
-                    f"Provided {kind} may not be valid. Please ensure they exist and try again. Found: {named}"
-                )
-        return EmptyResult()
-
-    attach_load_balancers = attach_load_balancer_target_groups = attach_traffic_sources = _refuse_load_balancers
 
     def describe_scaling_activities(self) -> ActionResult:
         name, ids = self._get_param("AutoScalingGroupName"), self._get_param("ActivityIds") or ()
@@ -173,6 +180,11 @@ class CloudAutoScalingResponse(AutoScalingResponse):
         ids = self._get_param("InstanceRefreshIds") or ()
         refreshes = [each for each in reversed(self._group.refreshes) if not ids or each.instance_refresh_id in ids]
         return ActionResult({"InstanceRefreshes": refreshes})
+
+    def enable_metrics_collection(self) -> ActionResult:
+        # moto would disable all others.
+        self._group.metrics = list(dict.fromkeys([*self._group.metrics, *self._get_param("Metrics", [])]))
+        return EmptyResult()
 
     def disable_metrics_collection(self) -> ActionResult:
         """Answer DisableMetricsCollection."""
@@ -242,6 +254,8 @@ class CloudAutoScalingBackend(ScheduledActions):
     """moto's Auto Scaling, corrected where AWS behaves differently."""
 
     _url_module = SimpleNamespace(url_paths={"{0}/": CloudAutoScalingResponse.dispatch})
+    balancers: Callable[[], Any]
+    """Returns the cloud's `Balancers`, which from then on keep the members of groups registered."""
 
     def __init__(self, region_name: str, account_id: str) -> None:
         super().__init__(region_name, account_id)
@@ -259,6 +273,11 @@ class CloudAutoScalingBackend(ScheduledActions):
             raise ValidationError(
                 f"You must use a valid fully-formed launch template. {error.message} ({error.code})"
             ) from error
+
+    def update_attached_elbs(self, group_name: str) -> None:
+        """Leave the registration of members to `balancers`."""
+
+    update_attached_target_groups = update_attached_elbs
 
     def delete_auto_scaling_group(self, group_name: str, *, force: bool = False) -> None:
         group = self.autoscaling_groups[group_name]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Mapping
+from dataclasses import asdict
 from typing import Any
 
 from moto.ec2.exceptions import EC2ClientError, InvalidParameterValue, OperationNotPermitted, OperationNotPermitted4
@@ -12,17 +13,17 @@ from moto.ec2.models.instance_types import INSTANCE_TYPES
 from moto.ec2.models.instances import InstanceState
 from moto.ec2.utils import convert_tag_spec, filter_iam_instance_profiles, random_ami_id
 
+from nomad_testkit.ec2.api.image_stand_in import bootable
+from nomad_testkit.ec2.api.instance_options import keep_options
 from nomad_testkit.ec2.api.parts import Ec2Part
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance
 from nomad_testkit.ec2.api.run_instances import block_devices, check_address, check_user_data, merged
-from nomad_testkit.ec2.machines.layers import ROOT_DEVICE
+from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
+from nomad_testkit.ec2.machines.nitro_link import NitroLink
 from nomad_testkit.ec2.machines.spec import MachineSpec, Size
 from nomad_testkit.errors import TestkitError
 
 log = logging.getLogger(__name__)
-
-_AMAZON = ("137112412989", "099720109477")
-"""The accounts of Amazon Linux and Ubuntu, whose images belong to the owner `amazon` too."""
 
 
 class Instances(Ec2Part):
@@ -31,6 +32,8 @@ class Instances(Ec2Part):
     def __init__(self, region_name: str, account_id: str) -> None:
         self.cut_power = False
         """Whether the current request skips the shutdown of the operating system."""
+        self.spot_launch: Mapping[str, Any] = {}
+        """The LaunchSpecification of the current request for Spot Instances."""
         self.answered: dict[tuple[str, str], tuple[str, Any]] = {}
         """Requests and their answers by action and ClientToken."""
         super().__init__(region_name, account_id)
@@ -38,18 +41,7 @@ class Instances(Ec2Part):
     def _load_amis(self) -> None:
         # moto's own AMIs have no disks.
         for record in self.hardware.images:
-            self.amis[record.image_id] = CloudAmi(
-                self,
-                record.image_id,
-                name=record.name,
-                description=record.description,
-                architecture=record.architecture,
-                root_device_name=ROOT_DEVICE,
-                owner_id=record.owner_id or None,
-                owner_alias="amazon" if record.owner_id in _AMAZON else None,
-                public=bool(record.owner_id),
-                region_name=f"{self.region_name}a",
-            )
+            self.include_image(record)
 
     def free_address(self, subnet_id: str) -> str:
         """Reserve a free private address in a subnet. Raises EC2ClientError if it is full."""
@@ -111,13 +103,16 @@ class Instances(Ec2Part):
         template = asked.get("LaunchTemplate")
         data = self._get_template_from_args(template).data if template else {}
         request = merged(asked, data)
-        image = self._launchable(self._resolved(request.get("ImageId")))
+        image_id = self._resolved(request.get("ImageId"))
+        image = self._launchable(image_id and bootable(image_id))
         key, kind = request.get("KeyName"), request["InstanceType"]
         if key and key not in self.key_pairs:
             raise EC2ClientError("InvalidKeyPair.NotFound", f"The key pair '{key}' does not exist")
         if kind not in INSTANCE_TYPES:
             raise InvalidParameterValue(f"Invalid value '{kind}' for InstanceType.")
         profile = self.profile_of(request.get("IamInstanceProfile", {}))
+        placed = request["Placement"].get("GroupName") or request["Placement"].get("GroupId")
+        placement_group = self.get_placement_group(placed) if placed else None
         subnet = self._subnet_of(request)
         if subnet.cidr.version == 6:
             raise EC2ClientError("Unsupported", f"Subnet {subnet.id} is {subnet.cidr}: hosts have no IPv6")
@@ -144,7 +139,7 @@ class Instances(Ec2Part):
             subnet_id=subnet.id,
             nics=request["NetworkInterfaces"],
             private_ip=None if request["NetworkInterfaceId"] else request["PrivateIpAddress"],
-            ipv6_address_count=request.get("Ipv6AddressCount"),
+            ipv6_address_count=request["Ipv6AddressCount"],
             associate_public_ip=request.get("AssociatePublicIpAddress"),
             key_name=key,
             tags=new,
@@ -164,9 +159,10 @@ class Instances(Ec2Part):
         for instance in reservation.instances:
             if profile:
                 self.associate_iam_instance_profile(instance.id, iam_instance_profile_arn=profile.arn)
-            instance.placement.tenancy = request["Placement"].get("Tenancy", "default")
+            keep_options(instance, request, placement_group)
             for interface in instance.nics.values():
                 interface.add_tags(new.get("network-interface", {}))
+            instance.image_id = image_id
             self._launch(instance)
         return reservation
 
@@ -177,7 +173,9 @@ class Instances(Ec2Part):
             return image_id
         from nomad_testkit.ec2.api.ssm import parameter
 
-        ami = parameter(self.account_id, self.region_name, name)
+        ami: str | None = parameter(self.account_id, self.region_name, name)
+        if ami is None and name.startswith("/aws/service/"):
+            ami = self.stand_in_for(f"the AMI of the parameter {name}")
         if ami is None:
             raise InvalidParameterValue(f"Systems Manager has no parameter {name} for ImageId '{image_id}'")
         return ami
@@ -208,15 +206,18 @@ class Instances(Ec2Part):
     def _launch(self, instance: CloudInstance) -> None:
         root = instance.block_device_mapping[instance.root_device_name]
         kind = INSTANCE_TYPES[instance.instance_type]
+        nitro, link = kind.get("Hypervisor") != "xen", instance.nics[0].link
         spec = MachineSpec(
             instance_id=instance.id,
-            image_id=instance.image_id,
-            link=instance.nics[0].link,
+            image_id=bootable(instance.image_id),
+            link=NitroLink(**asdict(link)) if nitro and names_ens5(instance.user_data) else link,
             hostname=instance.private_dns_name,
             root_volume_gib=int(root.size),
             volumes=self.data_volumes(instance),
             links=tuple(nic.link for index, nic in instance.nics.items() if index > 0),
             size=Size(kind["MemoryInfo"]["SizeInMiB"], kind["VCpuInfo"]["DefaultVCpus"]),
+            nvme=nitro,
+            device_nodes=formats_volumes(instance.user_data),
         )
         try:
             self.hardware.machines.launch(spec)

@@ -24,6 +24,7 @@ _CREATED: Mapping[str, tuple[str, ...]] = {
     "CreateImage": ("image", "snapshot"),
     "CreateVolume": ("volume",),
     "CreateSnapshot": ("snapshot",),
+    "CreatePlacementGroup": ("placement-group",),
     "CreateVpc": ("vpc",),
     "CreateSubnet": ("subnet",),
     "CreateNetworkInterface": ("network-interface",),

@@ -11,10 +11,15 @@ from uuid import uuid4
 from wsgiref.types import StartResponse, WSGIEnvironment
 from xml.sax.saxutils import escape
 
-from nomad_testkit.ec2.vpc.names import LATER_SERVICES
+from nomad_testkit.ec2.vpc.names import API_SERVICES
 
-JSON_SERVICES = ("json", *LATER_SERVICES)
-_XML_SERVICES = ("cloudfront", "route53")
+_XML_SERVICES = (*API_SERVICES, "cloudfront", "route53")
+
+
+def speaks_xml(service: str, environ: Mapping[str, object]) -> bool:
+    """Whether a request expects XML; some services, such as SQS, have several protocols."""
+    form = "urlencoded" in str(environ.get("CONTENT_TYPE", "")) or "Action=" in str(environ.get("QUERY_STRING", ""))
+    return service in _XML_SERVICES or form or "HTTP_SMITHY_PROTOCOL" in environ  # `cbor` translates it
 
 
 @dataclass(frozen=True)
@@ -26,8 +31,8 @@ class ApiError(Exception):
     code: str
     message: str
 
-    def respond(self, start_response: StartResponse) -> list[bytes]:
-        """Send the error in the format of the service's protocol."""
+    def respond(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
+        """Send the error in the format of the request's protocol."""
         request_id = uuid4()
         error = f"<Code>{escape(self.code)}</Code><Message>{escape(self.message)}</Message>"
         if self.service == "ec2":
@@ -42,7 +47,7 @@ class ApiError(Exception):
             )
         headers = {"Content-Type": "text/xml"}
         body = ('<?xml version="1.0" encoding="UTF-8"?>\n' + text).encode()
-        if self.service in JSON_SERVICES:
+        if not speaks_xml(self.service, environ):
             headers = {"Content-Type": "application/x-amz-json-1.0", "X-Amzn-ErrorType": self.code}
             body = json.dumps({"__type": self.code, "message": self.message}).encode()
         headers["Content-Length"] = str(len(body))
@@ -53,9 +58,8 @@ class ApiError(Exception):
 def not_subscribed(service: str, environ: WSGIEnvironment) -> ApiError:
     """Return the error of a service that the account has not enabled, in the format of the service's protocol."""
     message = f"The AWS Access Key Id needs a subscription for the service: {service}"
-    if service in _XML_SERVICES or "urlencoded" in environ.get("CONTENT_TYPE", ""):
-        return ApiError(service, HTTPStatus.FORBIDDEN, "OptInRequired", message)
-    return ApiError("json", HTTPStatus.FORBIDDEN, "SubscriptionRequiredException", message)
+    code = "OptInRequired" if speaks_xml(service, environ) else "SubscriptionRequiredException"
+    return ApiError(service, HTTPStatus.FORBIDDEN, code, message)
 
 
 class SignatureFault(Enum):

@@ -1,4 +1,4 @@
-"""Filter instances and images by what the API says about them, so that every filter of AWS works.
+"""Filter resources by what the API says about them, so that every filter of AWS works.
 
 A filter's name leads to a part of the description: `network-interface.mac-address` to `NetworkInterfaces.MacAddress`.
 """
@@ -45,6 +45,7 @@ _EXCEPTIONS: Mapping[str, Mapping[str, str]] = {
         "instance-status.reachability": "InstanceStatus.Details.Status",
         "system-status.reachability": "SystemStatus.Details.Status",
     },
+    "Subnet": {"ipv6-cidr-block-association.state": "Ipv6CidrBlockAssociationSet.Ipv6CidrBlockState.State"},
     "Image": {
         "is-public": "Public",
         "manifest-location": "ImageLocation",
@@ -126,7 +127,7 @@ def _path(shape: Shape, name: str) -> str:
             shape = shape.member
         members = {member.lower(): member for member in getattr(shape, "members", {})}
         plain = word.replace("-", "")
-        member = members.get(plain) or members.get(f"{plain}s")
+        member = members.get(plain) or members.get(f"{plain}s") or members.get(f"{plain}set")
         if member is None:
             raise EC2ClientError("InvalidParameterValue", f"The filter '{name}' is invalid")
         path.append(member)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from types import SimpleNamespace
 from typing import Any
 
 from moto.ec2.models.fleets import Fleet
 from moto.ec2.models.spot_requests import SpotInstanceRequest
+from moto.ec2.utils import random_spot_request_id
+
+_IGNORED = ("BlockDeviceMappings", "EbsOptimized", "Monitoring", "NetworkInterfaces", "Placement")
 
 
 class CloudFleet(Fleet):
@@ -51,4 +54,40 @@ class CloudSpotRequest(SpotInstanceRequest):
             "UserData": self.user_data,
             "InstanceMarketOptions": {"MarketType": "spot"},
         }
-        return self.ec2_backend.launch(asked, tags=self.all_tags, spot_fleet_id=self.spot_fleet_id).instances[0]
+        # moto keeps only a part of the request's specification.
+        asked |= {name: value for name, value in self.ec2_backend.spot_launch.items() if name in _IGNORED}
+        if asked.get("NetworkInterfaces"):
+            del asked["SecurityGroupIds"]
+        instance = self.ec2_backend.launch(asked, tags=self.all_tags, spot_fleet_id=self.spot_fleet_id).instances[0]
+        instance.spot_instance_request_id = self.id
+        return instance
+
+
+class FulfilledSpotRequest(SpotInstanceRequest):
+    """The request that AWS creates for a Spot Instance of RunInstances."""
+
+    def __init__(self, instance: Any, options: Mapping[str, Any]) -> None:
+        self.instance = instance
+        unused = ("valid_from", "launch_group", "availability_zone_group", "user_data", "kernel_id", "ramdisk_id")
+        super().__init__(
+            instance.ec2_backend,
+            random_spot_request_id(),
+            price=options.get("MaxPrice"),
+            image_id=instance.image_id,
+            spot_instance_type=options.get("SpotInstanceType", "one-time"),
+            valid_until=options.get("ValidUntil"),
+            key_name=instance.key_name,
+            security_groups=[group.id for group in instance.security_groups],
+            instance_type=instance.instance_type,
+            placement=instance.placement.zone,
+            monitoring_enabled=instance.monitored,
+            subnet_id=instance.subnet_id,
+            tags={},
+            spot_fleet_id=None,
+            instance_interruption_behaviour=options.get("InstanceInterruptionBehavior"),
+            **dict.fromkeys(unused),
+        )
+        instance.spot_instance_request_id = self.id
+
+    def launch_instance(self) -> Any:
+        return self.instance

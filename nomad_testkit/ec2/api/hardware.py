@@ -48,6 +48,15 @@ class ChangeLock:
         with self._lock:
             yield self.version
 
+    @contextlib.contextmanager
+    def released(self) -> Iterator[None]:
+        """Let others have the lock while a request waits; the caller holds it once."""
+        self.__exit__()
+        try:
+            yield
+        finally:
+            self.__enter__()
+
 
 class Alarm:
     """Calls `ring` once, with the lock held, unless it is stopped before. The caller of its methods holds the lock."""

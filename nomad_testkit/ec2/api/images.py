@@ -9,6 +9,7 @@ import secrets
 import threading
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -19,11 +20,14 @@ from moto.s3.models import s3_backends
 
 from nomad_testkit.ec2.api.parts import Ec2Part
 from nomad_testkit.ec2.api.resources import CloudAmi
+from nomad_testkit.ec2.machines.layers import ROOT_DEVICE, LocalImage
 from nomad_testkit.errors import TestkitError
 
 log = logging.getLogger(__name__)
 
 _GIB = 2**30
+_AMAZON = ("137112412989", "099720109477", "136693071363")
+"""The accounts of Amazon Linux, Ubuntu and Debian, whose images belong to the owner `amazon` too."""
 
 
 @dataclass
@@ -54,6 +58,48 @@ class CloudImages(Ec2Part):
     def __init__(self, region_name: str, account_id: str) -> None:
         self.import_tasks: dict[str, ImportTask] = {}
         super().__init__(region_name, account_id)
+
+    def include_image(self, record: LocalImage) -> None:
+        """Create the AMI of an image on this machine's disk."""
+        attributes, zone = record.attributes, f"{self.region_name}a"
+        root, created = attributes.get("RootDeviceName", ROOT_DEVICE), attributes.get("CreationDate")
+        volumes = {one["DeviceName"]: one["Ebs"] for one in attributes.get("BlockDeviceMappings", ()) if "Ebs" in one}
+        image = CloudAmi(
+            self,
+            record.image_id,
+            name=record.name,
+            description=record.description,
+            architecture=record.architecture,
+            root_device_name=root,
+            volume_size=volumes.pop(root, {}).get("VolumeSize", 8),
+            owner_id=record.owner_id or None,
+            owner_alias="amazon" if record.owner_id in _AMAZON else None,
+            public=bool(record.owner_id),
+            region_name=zone,
+            creation_date=datetime.fromisoformat(created).replace(tzinfo=None) if created else None,
+        )
+        contents = {}
+        for device, ebs in volumes.items():
+            volume = self.create_volume(size=ebs["VolumeSize"], zone_name=zone)
+            snapshot = self.create_snapshot(volume.id, f"Auto-created snapshot for AMI {image.id}")
+            self.delete_volume(volume.id)
+            image.data_devices.append({"DeviceName": device, "Ebs": {**ebs, "SnapshotId": snapshot.id}})
+            if "SnapshotId" in ebs:
+                contents[snapshot.id] = Path(record.snapshots, ebs["SnapshotId"])
+        if tags := attributes.get("Tags"):
+            image.add_tags({tag["Key"]: tag["Value"] for tag in tags})
+        self.hardware.machines.include_image(record, contents)
+        self.amis[image.id] = image
+
+    def exclude_image(self, image_id: str) -> None:
+        """Deregister an AMI and delete its snapshots, as far as they still exist."""
+        snapshots = [name for name, snapshot in self.snapshots.items() if snapshot.from_ami == image_id]
+        if image := self.amis.get(image_id):
+            snapshots += [device["Ebs"]["SnapshotId"] for device in image.data_devices]
+            self.deregister_image(image_id)
+        for name in snapshots:
+            if name in self.snapshots:
+                self.delete_snapshot(name)
 
     def register(self, snapshot_id: str | None, **facts: Any) -> CloudAmi:
         """Create an AMI of a snapshot, or one whose disk its caller adds."""

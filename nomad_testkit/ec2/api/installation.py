@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import importlib
 import pkgutil
-import sys
 import threading
 from collections.abc import Iterator
 
@@ -23,9 +22,12 @@ import moto.ec2.models.instances as instance_models
 import moto.ec2.models.nat_gateways as nat_models
 import moto.ec2.models.spot_requests as spot_models
 import moto.iam.models as iam_models
+from moto import settings
 from moto.backends import get_backend
 from moto.core.authorization import ActionAuthenticatorMixin
 from moto.core.base_backend import BackendDict
+from moto.s3.models import FakeBucket
+from moto.s3.responses import S3Response
 
 from nomad_testkit.ec2 import api
 from nomad_testkit.ec2.access_key import new_secret_key
@@ -37,8 +39,10 @@ from nomad_testkit.ec2.api.hardware import Hardware
 from nomad_testkit.ec2.api.iam import CloudIamBackend, CloudUser
 from nomad_testkit.ec2.api.parts import ec2_backend
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance, CloudInterface
+from nomad_testkit.ec2.api.s3 import put_bucket_with_tags
 from nomad_testkit.ec2.api.serialization import CachedAttributePicker
-from nomad_testkit.ec2.vpc.names import API_SERVICES, LATER_SERVICES
+from nomad_testkit.ec2.aws_services import SERVICES
+from nomad_testkit.ec2.vpc.names import API_SERVICES
 from nomad_testkit.errors import Ec2Error
 
 _installed = threading.Lock()
@@ -50,8 +54,7 @@ def _forget_backends() -> None:
             stored.reset()  # closes the files that hold the objects
     # moto's own reset recreates each backend before it drops it. A backend can create another one meanwhile, which then
     # survives without being listed.
-    later = [service for service in LATER_SERVICES if f"moto.{service.replace('-', '')}.models" in sys.modules]
-    for backends in [*BackendDict._instances, *(get_backend(service) for service in (*API_SERVICES, *later))]:
+    for backends in [*BackendDict._instances, *(get_backend(service) for service in API_SERVICES)]:
         backends.clear()
     BackendDict._instances.clear()
     get_backend("s3").bucket_accounts.clear()
@@ -65,8 +68,9 @@ def install(hardware: Hardware) -> Iterator[None]:
     """
     if not _installed.acquire(blocking=False):
         raise Ec2Error("this process already has a cloud API; close it before you create another")
+    later = {module for service in SERVICES.values() for module in service.modules}
     for module in pkgutil.iter_modules(api.__path__):
-        if module.name.replace("_", "-") not in LATER_SERVICES:
+        if module.name not in later:
             importlib.import_module(f"{api.__name__}.{module.name}")
     places = [
         (instance_models, "Instance", CloudInstance),
@@ -81,6 +85,9 @@ def install(hardware: Hardware) -> Iterator[None]:
         (iam_models, "random_alphanumeric", new_secret_key),  # moto's secrets are predictable
         (ActionAuthenticatorMixin, "_authenticate_and_authorize_normal_action", authorize_action),
         (ActionAuthenticatorMixin, "_authenticate_and_authorize_s3_action", authorize_s3),
+        (FakeBucket, "get_permission", lambda *_: None),  # moto denies every statement that has a condition
+        (S3Response, "_bucket_response_put", put_bucket_with_tags),
+        (settings, "ACM_VALIDATION_WAIT", -1),  # Terraform waits until a certificate is issued
         (ec2_models.ec2_backends, "backend", ec2_backend(hardware)),
         (iam_models.iam_backends, "backend", CloudIamBackend),
         (iam_models, "User", CloudUser),

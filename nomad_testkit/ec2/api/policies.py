@@ -17,6 +17,8 @@ from typing import Any
 
 ANY = "*"
 """The resource of an action that does not support resource-level permissions."""
+UNKNOWN = "(unknown)"
+"""The resource of a call whose ARN the cloud cannot tell: every Allow covers it, but only a Deny for all resources."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +29,10 @@ class AccessRequest:
     """For example ``ec2:RunInstances``."""
     resource: str = ANY
     context: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    alias: str | None = None
+    """Another ARN by which policies may name the resource."""
+    policy: str | None = None
+    """The resource's own policy, such as a bucket's."""
 
 
 class Decision(Enum):
@@ -57,6 +63,30 @@ def evaluate(documents: Iterable[str], request: AccessRequest, principal: str | 
     )
 
 
+def evaluate_resource_policy(request: AccessRequest, callers: Sequence[str]) -> Decision:
+    """Evaluate the policy of a request's resource for a caller in the same account, given by all of its ARNs.
+
+    An Allow for the whole account only delegates to identity-based policies. A Deny is skipped if it depends on a
+    condition key that the cloud does not supply, such as aws:SourceVpce.
+    """
+    try:
+        statements = _statements(request.policy or "{}")
+    except (ValueError, AttributeError):  # moto stores any text
+        return Decision.IMPLICIT_DENY
+    decision = Decision.IMPLICIT_DENY
+    for statement in statements:
+        if not _covers(statement, request) or not any(_applies(statement, request, caller) for caller in callers):
+            continue
+        keys = [key for keys in statement.get("Condition", {}).values() for key in keys]
+        if statement.get("Effect") == "Deny" and all(_values(key, request.context) is not None for key in keys):
+            return Decision.EXPLICIT_DENY
+        principals = statement["Principal"]
+        named = ["*"] if principals == "*" else _list(principals.get("AWS", []))
+        if statement.get("Effect") == "Allow" and {"*", *callers} & {*named}:
+            decision = Decision.ALLOWED
+    return decision
+
+
 def missing_keys(documents: Iterable[str], request: AccessRequest) -> list[str]:
     """List the condition keys that policies use for an action and that the request's context lacks."""
     return sorted(
@@ -85,13 +115,22 @@ def _applies(statement: Mapping[str, Any], request: AccessRequest, principal: st
     if principal is not None:
         if "NotPrincipal" in statement or not _names(statement.get("Principal"), principal):
             return False
-    elif not _concerns(statement, "Resource", request.resource, request.context):
+    elif not _covers(statement, request):
         return False
     return _concerns(statement, "Action", request.action.lower(), None) and all(
         _condition(operator, key, _list(values), request.context)
         for operator, keys in statement.get("Condition", {}).items()
         for key, values in keys.items()
     )
+
+
+def _covers(statement: Mapping[str, Any], request: AccessRequest) -> bool:
+    """Whether a statement's Resource or NotResource includes the resource of a request."""
+    if request.resource == UNKNOWN:
+        return statement["Effect"] == "Allow" or ANY in _list(statement.get("Resource"))
+    names = filter(None, (request.resource, request.alias))
+    matches = [_concerns(statement, "Resource", name, request.context) for name in names]
+    return all(matches) if "NotResource" in statement else any(matches)
 
 
 def _names(principals: Any, principal: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 from datetime import datetime
-from typing import Any, ClassVar
+from typing import Any
 
 from moto.core.utils import utcnow
 from moto.ec2.exceptions import InvalidParameterValue, OperationNotPermitted
@@ -54,11 +54,10 @@ class CloudInterface(NetworkInterface):
         return HostLink(self.private_ip_address, self.subnet.cidr_block, self.mac_address, int(self.device_index))
 
     @property
-    def association(self) -> dict[str, Any]:
-        found: dict[str, Any] = super().association
-        return (
-            {**found, "publicDnsName": public_hostname(self.public_ip, self.ec2_backend.region_name)} if found else {}
-        )
+    def association(self) -> dict[str, Any] | None:
+        if not self.public_ip:  # Terraform takes an empty association for a public address
+            return None
+        return {**super().association, "publicDnsName": public_hostname(self.public_ip, self.ec2_backend.region_name)}
 
     @property
     def network_interface_id(self) -> str:
@@ -75,14 +74,6 @@ class CloudInstance(Instance):
     # What moto leaves out; every Linux instance has it on AWS, and tools filter by it.
     ena_support = True
     platform_details, usage_operation = "Linux/UNIX", "RunInstances"
-    capacity_reservation_specification: ClassVar = {"CapacityReservationPreference": "open"}
-    enclave_options: ClassVar = {"Enabled": False}
-    maintenance_options: ClassVar = {"AutoRecovery": "default"}
-    private_dns_name_options: ClassVar = {
-        "HostnameType": "ip-name",
-        "EnableResourceNameDnsARecord": False,
-        "EnableResourceNameDnsAAAARecord": False,
-    }
 
     def __init__(self, ec2_backend: Any, image_id: str, user_data: Any, security_groups: Any, **kwargs: Any) -> None:
         self.reachable: bool | None = None
@@ -101,7 +92,9 @@ class CloudInstance(Instance):
         super().__init__(ec2_backend, image_id, user_data, security_groups, **kwargs)
         for index, nic in self.nics.items():
             # On AWS an interface that the launch creates is deleted with the instance by default.
-            nic.delete_on_termination = bool(interfaces.get(index, {}).get("DeleteOnTermination", index == 0))
+            asked = interfaces.get(index, {})
+            created = index == 0 and not asked.get("NetworkInterfaceId")
+            nic.delete_on_termination = bool(asked.get("DeleteOnTermination", created))
         self.placement.availability_zone_id = self.nics[0].subnet.availability_zone_id
         self.hibernation_options: Any = kwargs.get("hibernation_options") or {"Configured": False}
         self.enter("pending", "pending")
@@ -175,6 +168,8 @@ class CloudInstance(Instance):
         for address in self._private_ips:
             subnet.del_subnet_ip(address)
         self._private_ips.clear()
+        for nic in self.nics.values():  # those that outlive it
+            nic.instance, nic.attachment_id, nic.status = None, None, "available"
         self.nics = {}
         self.security_groups = []
         self._subnet_id = None

@@ -15,6 +15,7 @@ from moto.core.types import Base64EncodedString
 from moto.core.utils import camelcase_to_underscores, get_service_model, utcnow
 from moto.ec2.exceptions import (
     EC2ClientError,
+    FilterNotImplementedError,
     InvalidParameterCombination,
     MissingParameterError,
     OperationNotPermitted,
@@ -23,6 +24,7 @@ from moto.ec2.utils import filter_dict_attribute_mapping, parse_user_data
 
 from nomad_testkit.ec2.api.errors import ApiError
 from nomad_testkit.ec2.api.filters import by_address, matches
+from nomad_testkit.ec2.api.fleets import FulfilledSpotRequest
 from nomad_testkit.ec2.api.parts import Ec2Requests
 from nomad_testkit.ec2.api.run_instances import check_user_data
 from nomad_testkit.errors import TestkitError
@@ -63,11 +65,23 @@ class CorrectedResponses(Ec2Requests):
         action = self._get_action()
         try:
             return super().call_action()
+        except FilterNotImplementedError:
+            setattr(self, camelcase_to_underscores(action), self._filtered_by_description)
+            return super().call_action()
         except NotImplementedError:
             if not action.startswith("Describe") or hasattr(self, camelcase_to_underscores(action)):
                 raise
         members = get_service_model("ec2").operation_model(action).output_shape.members
         return self.serialized(ActionResult({name: [] for name, shape in members.items() if shape.type_name == "list"}))
+
+    def _filtered_by_description(self) -> ActionResult:
+        """Answer a request with a filter that moto lacks."""
+        filters, action = self._take_filters(lambda *_: True), self._get_action()
+        answer = getattr(type(self), camelcase_to_underscores(action))(self)
+        members = get_service_model("ec2").operation_model(action).output_shape.members
+        name = next(name for name, shape in members.items() if shape.type_name == "list")
+        found = [one for one in answer.result[name] if self._matching(ActionResult({name: [one]}), filters, name)]
+        return ActionResult({name: found})
 
     def describe_instances(self) -> ActionResult:
         # moto knows few filters, but is quick: agents look for each other by tags all the time.
@@ -125,14 +139,22 @@ class CorrectedResponses(Ec2Requests):
         self.ec2_backend.profile_of(self._get_param("IamInstanceProfile", {}))
         self.error_on_dryrun()
         tags, count = self._parse_tag_specification(), self._get_int_param("MaxCount") or 1
-        return ActionResult(self.ec2_backend.launch(self._get_params(), count, tags))
+        reservation = self.ec2_backend.launch(self._get_params(), count, tags)
+        for instance in (instance for instance in reservation.instances if instance.lifecycle == "spot"):
+            request = FulfilledSpotRequest(instance, self._get_param("InstanceMarketOptions.SpotOptions", {}))
+            self.ec2_backend.spot_instance_requests[request.id] = request
+        return ActionResult(reservation)
 
     def request_spot_instances(self) -> ActionResult:
         # moto ignores the profile, and looks for the ids of security groups among their names.
         launch = self._get_param("LaunchSpecification", {})
         profile = self.ec2_backend.profile_of(launch.get("IamInstanceProfile", {}))
         launch["SecurityGroups"] = [*launch.get("SecurityGroups", []), *launch.get("SecurityGroupIds", [])]
-        answer = super().request_spot_instances()
+        self.ec2_backend.spot_launch = launch
+        try:
+            answer = super().request_spot_instances()
+        finally:
+            self.ec2_backend.spot_launch = {}
         for request in answer.result["SpotInstanceRequests"] if profile else ():
             self.ec2_backend.associate_iam_instance_profile(request.instance.id, iam_instance_profile_arn=profile.arn)
         return answer

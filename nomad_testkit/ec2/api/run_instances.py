@@ -20,7 +20,8 @@ def merged(request: Mapping[str, Any], template: Mapping[str, Any]) -> dict[str,
     asked = {name: value for name, value in request.items() if value not in (None, [], {})}
     params = copy.deepcopy({"InstanceType": "m1.small", **template, **asked})
     for name in ("MetadataOptions", "Placement"):
-        params[name] = {**template.get(name, {}), **asked.get(name, {})}
+        pairs = (*template.get(name, {}).items(), *asked.get(name, {}).items())
+        params[name] = {key: value for key, value in pairs if value != ""}
     devices = [*template.get("BlockDeviceMappings", ()), *asked.get("BlockDeviceMappings", ())]
     params["BlockDeviceMappings"] = list({device["DeviceName"]: device for device in devices}.values())
     interfaces = params.setdefault("NetworkInterfaces", [])
@@ -33,6 +34,7 @@ def merged(request: Mapping[str, Any], template: Mapping[str, Any]) -> dict[str,
     addresses = {ip["PrivateIpAddress"] for ip in first.get("PrivateIpAddresses", ()) if ip.get("Primary")}
     params.setdefault("PrivateIpAddress", first.get("PrivateIpAddress") or next(iter(addresses), None))
     params.setdefault("SubnetId", first.get("SubnetId"))
+    params.setdefault("Ipv6AddressCount", first.get("Ipv6AddressCount"))
     params["NetworkInterfaceId"] = first.get("NetworkInterfaceId")
     # Depending on how a template was created, moto stores text or its own type.
     user_data = params.get("UserData")

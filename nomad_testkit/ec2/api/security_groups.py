@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from ipaddress import ip_address, ip_network
 from typing import Any
 
 from moto.ec2.exceptions import EC2ClientError, InvalidParameter, InvalidParameterValue
+from moto.ec2.utils import is_valid_cidr, is_valid_ipv6_cidr
 
 from nomad_testkit.ec2.api.parts import Ec2Part
+from nomad_testkit.ec2.api.vpc_endpoints import GATEWAY_SERVICES
+from nomad_testkit.ec2.vpc.network import API_ADDRESS
 from nomad_testkit.ec2.vpc.security_groups import ALL, Rule, SecurityGroups
 
 _NAMES = {"all": ALL, "1": "icmp", "6": "tcp", "17": "udp", "58": "icmpv6"}
@@ -31,21 +35,46 @@ class CheckedSecurityGroups(Ec2Part):
         return group
 
     def authorize_security_group_ingress(self, *args: Any, **rule: Any) -> Any:
-        return super().authorize_security_group_ingress(*args, **_checked(rule))
+        return super().authorize_security_group_ingress(*args, **self._checked(rule))
 
     def authorize_security_group_egress(self, *args: Any, **rule: Any) -> Any:
-        return super().authorize_security_group_egress(*args, **_checked(rule))
+        return super().authorize_security_group_egress(*args, **self._checked(rule))
+
+    def _checked(self, rule: dict[str, Any]) -> dict[str, Any]:
+        check_rule(**rule)
+        for listed in rule.get("prefix_list_ids") or ():
+            self.get_prefix_list(listed.get("PrefixListId"))
+        if _protocol(rule["ip_protocol"]) not in ("tcp", "udp", ALL):  # ports are optional for other protocols
+            rule = {**rule, **{port: -1 for port in ("from_port", "to_port") if rule[port] is None}}
+        return rule
+
+    def get_prefix_list(self, prefix_list_id: str) -> Any:
+        """Return a prefix list. Raises EC2ClientError."""
+        found = self.managed_prefix_lists.get(prefix_list_id)
+        if found is None or found.state == "delete-complete":
+            message = f"The prefix list ID '{prefix_list_id}' does not exist"
+            raise EC2ClientError("InvalidPrefixListID.NotFound", message)
+        return found
+
+    def create_managed_prefix_list(self, **request: Any) -> Any:
+        _check_entries(request["entry"], request["address_family"])
+        return super().create_managed_prefix_list(**request)
+
+    def modify_managed_prefix_list(self, **request: Any) -> Any:
+        listed = self.get_prefix_list(request["prefix_list_id"])
+        _check_entries(request["add_entry"], listed.address_family)
+        name = request["prefix_list_name"] or listed.prefix_list_name  # moto would remove it
+        return super().modify_managed_prefix_list(**{**request, "prefix_list_name": name})
 
     def modify_security_group_rules(self, group_id: str, rules: dict[str, dict[str, Any]]) -> None:
         for rule in rules.values():
-            if rule.get("ReferencedGroupId"):
+            if peer := rule.get("ReferencedGroupId") or rule.get("PrefixListId"):
                 raise _invalid(
                     "securityGroupRules",
-                    rule["ReferencedGroupId"],
+                    peer,
                     "the embedded EC2 modifies rules for CIDR blocks only: revoke the rule and authorize another",
                 )
-            lists = [rule["PrefixListId"]] if rule.get("PrefixListId") else []
-            check_rule(rule.get("IpProtocol"), rule.get("FromPort"), rule.get("ToPort"), prefix_list_ids=lists)
+            check_rule(rule.get("IpProtocol"), rule.get("FromPort"), rule.get("ToPort"))
         super().modify_security_group_rules(group_id, rules)
 
     def modify_instance_security_groups(self, instance_id: str, new_group_id_list: list[str]) -> Any:
@@ -69,23 +98,20 @@ class CheckedSecurityGroups(Ec2Part):
                 )
 
 
-def _checked(rule: dict[str, Any]) -> dict[str, Any]:
-    check_rule(**rule)
-    if _protocol(rule["ip_protocol"]) not in ("tcp", "udp", ALL):  # ports are optional for other protocols
-        rule = {**rule, **{port: -1 for port in ("from_port", "to_port") if rule[port] is None}}
-    return rule
+def _check_entries(entries: Iterable[dict[str, str]], family: str) -> None:
+    """Refuse entries of a prefix list that are no address blocks: they become part of the packet filter's rules."""
+    for entry in entries:
+        if not (is_valid_cidr if family == "IPv4" else is_valid_ipv6_cidr)(entry.get("Cidr", "")):
+            raise _invalid("cidr", entry.get("Cidr"), f"expected a block of {family} addresses")
 
 
 def check_rule(
     ip_protocol: str | None = None,
     from_port: int | str | None = None,
     to_port: int | str | None = None,
-    prefix_list_ids: Iterable[Any] | None = None,
     **_: Any,
 ) -> None:
-    """Raise EC2ClientError for a rule that AWS would refuse or that cannot be enforced here."""
-    if prefix_list_ids:
-        raise _invalid("prefixListId", prefix_list_ids, "the embedded EC2 has no prefix lists: name their CIDR blocks")
+    """Raise EC2ClientError for a rule that AWS would refuse."""
     protocol = _protocol(ip_protocol)
     if protocol == ALL:
         return
@@ -119,8 +145,8 @@ def security_groups(ec2: Any) -> SecurityGroups:
     groups = {group.id: group for eni in interfaces for group in eni.group_set}
     return SecurityGroups(
         {eni.private_ip_address: frozenset(group.id for group in eni.group_set) for eni in interfaces},
-        {group.id: tuple(_rules(group.ingress_rules)) for group in groups.values()},
-        {group.id: tuple(_rules(group.egress_rules)) for group in groups.values()},
+        {group.id: tuple(_rules(group.ingress_rules, ec2)) for group in groups.values()},
+        {group.id: tuple(_rules(group.egress_rules, ec2)) for group in groups.values()},
     )
 
 
@@ -129,13 +155,32 @@ def attached_interfaces(ec2: Any) -> list[Any]:
     return [eni for eni in ec2.enis.values() if eni.instance is not None and eni in eni.instance.nics.values()]
 
 
-def _rules(rules: Iterable[Any]) -> Iterable[Rule]:
-    for rule in rules:
-        cidr, group = rule.ip_range.get("CidrIp"), rule.source_group.get("GroupId")
-        # Hosts have no IPv6, so rules for it have no effect.
-        if (cidr is None and group is None) or _protocol(rule.ip_protocol) == "icmpv6":
-            continue
-        yield rule_of(rule.ip_protocol, rule.from_port, rule.to_port, cidr, group)
+def _rules(rules: Iterable[Any], ec2: Any) -> Iterable[Rule]:
+    # Hosts have no IPv6, so rules for it have no effect.
+    for rule in (rule for rule in rules if _protocol(rule.ip_protocol) != "icmpv6"):
+        ports = rule.ip_protocol, rule.from_port, rule.to_port
+        if group := rule.source_group.get("GroupId"):
+            yield rule_of(*ports, group=group)
+        blocks = [rule.cidr_ipv4] if rule.cidr_ipv4 else []
+        listed = ec2.managed_prefix_lists.get(rule.prefix_list_id)
+        if listed and listed.address_family == "IPv4":
+            blocks += [entry["Cidr"] for entry in [[], *listed.entries.values()][-1]]  # of its latest version
+        if rule.is_egress and _admits_endpoint(ec2, blocks, group, listed):
+            blocks.append(f"{API_ADDRESS}/32")
+        yield from (rule_of(*ports, block) for block in blocks)
+
+
+def _admits_endpoint(ec2: Any, blocks: list[str], group: str | None, listed: Any) -> bool:
+    """Whether a rule admits S3, DynamoDB or an interface endpoint, all of which are the cloud's API here."""
+    if listed and listed.owner_id == "AWS" and listed.prefix_list_name.rpartition(".")[2] in GATEWAY_SERVICES:
+        return True
+    return any(
+        group in endpoint.security_group_ids
+        or any(ip_address(ec2.enis[name].private_ip_address) in ip_network(block, strict=False) for block in blocks)
+        for endpoint in ec2.vpc_end_points.values()
+        for name in endpoint.network_interface_ids
+        if name in ec2.enis
+    )
 
 
 def rule_of(

@@ -5,9 +5,11 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.ec2.api.hardware import Alarm, Hardware
@@ -22,7 +24,9 @@ from nomad_testkit.errors import Ec2Error
 if TYPE_CHECKING:
     from nomad_testkit.ec2.access_key import AccessKey
     from nomad_testkit.ec2.api.server import ApiServer
+    from nomad_testkit.ec2.balancers.registry import Balancers
     from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
+    from nomad_testkit.ec2.vpc.resolver import Record
     from nomad_testkit.ec2.vpc.security_groups import SecurityGroups
 
 log = logging.getLogger(__name__)
@@ -45,7 +49,8 @@ def _no_aws_environment() -> Iterator[None]:
 class CloudApi:
     """One region of one account; implements `MachineEvents`.
 
-    A process can have only one at a time; a second raises Ec2Error.
+    A process can have only one at a time; a second raises Ec2Error. Load balancers keep their files in
+    `balancer_folder`; without one, they forward nothing.
     """
 
     def __init__(
@@ -57,10 +62,15 @@ class CloudApi:
         images: Sequence[LocalImage],
         credentials: AccessKey,
         egress: bool = False,
+        balancer_folder: Path | None = None,
     ) -> None:
-        self._region = region
+        self._region, self._balancer_folder = region, balancer_folder
+        self._balancers: Balancers | None = None
+        self._ca: CertificateAuthority | None = None
         self._hardware = Hardware(machines, addresses, tuple(images), egress=egress)
         self._lock = self._hardware.lock
+        self.given_images = [image.image_id for image in images]
+        """The ids of the images that came from this machine's disk."""
         self._undo = contextlib.ExitStack()
         self._servers: list[ApiServer] = []
         self._applied: SecurityGroups | None = None
@@ -85,8 +95,9 @@ class CloudApi:
             self._principals.add_administrator(credentials)
             authorizer = Authorizer(self._account, region, self._ec2, self._groups, self._iam)
             self._application = ApiApplication(region, self._lock, self._principals, authorizer.authorize)
-        self._lock.on_change = self._apply_network
-        self._apply_network()
+        self._groups.balancers = self.balancers
+        self._lock.on_change = self._apply
+        self._apply()
 
     def _warm_up(self) -> None:
         """Create the region, and load what would delay the first requests."""
@@ -103,8 +114,27 @@ class CloudApi:
         for service in API_SERVICES:
             get_service_model(service)
 
+    def balancers(self) -> Balancers:
+        """Return the load balancers, whose code is loaded at the first call. The caller holds the lock."""
+        if self._balancers is None:
+            from nomad_testkit.ec2.balancers.certificates import Certificates
+            from nomad_testkit.ec2.balancers.haproxy import Haproxy
+            from nomad_testkit.ec2.balancers.registry import Balancers
+
+            folder = self._balancer_folder
+            proxy = None if folder is None else partial(Haproxy, folder)
+            self._balancers = Balancers(self._groups, Certificates(self._account, self._region, self._ca), proxy)
+        return self._balancers
+
+    def _apply(self) -> None:
+        """Apply all that filters, translates or forwards packets, before the request that changed it returns."""
+        if self._balancers:
+            self._balancers.settle()
+        self._apply_network()
+        if self._balancers:
+            self._balancers.apply()
+
     def _apply_network(self) -> None:
-        """Apply all that filters or translates packets, before the request that changed it returns."""
         from nomad_testkit.ec2.api.security_groups import security_groups
         from nomad_testkit.ec2.api.vpcs import subnets
 
@@ -113,6 +143,8 @@ class CloudApi:
             self._hardware.machines.separate(separated)
             self._separated = separated
         wanted = security_groups(self._ec2)
+        if self._balancers:
+            wanted = self._balancers.protect(wanted)
         if self._applied is None or not wanted.adds_nothing_to(self._applied):
             self._hardware.machines.protect(wanted)
             self._applied = wanted
@@ -143,6 +175,7 @@ class CloudApi:
 
         application = with_sites(self._application, sites or {})
         self._hardware.reserved.add(address)
+        self._ca = ca
         self._servers.append(ApiServer(address, http_port, application))
         if ca is not None:
             context = ca.server_context((f"ec2.{self._region}.amazonaws.com", *(sites or {})), is_api_name)
@@ -156,6 +189,8 @@ class CloudApi:
         with self._lock:
             for group in self._groups.autoscaling_groups.values():
                 group.close()
+            if self._balancers:
+                self._balancers.close()
             self._lock.on_change = lambda: None
         self._undo.close()
 
@@ -256,6 +291,8 @@ class CloudApi:
         return [state for state in group.instance_states if state.instance is instance] if group else []
 
     def _target_state(self, instance: Any) -> str | None:
+        if getattr(instance, "ended_by_group", False):  # it is no member any more, but still shuts down
+            return "Terminated"
         states = [state.lifecycle_state for state in self._membership(instance)]
         return ("Terminated" if states[0].startswith("Terminating") else "InService") if states else None
 
@@ -267,7 +304,32 @@ class CloudApi:
                     return str(interface.machine_side)
         raise Ec2Error(f"no instance has the address {private_ip}")
 
+    def add_images(self, images: Sequence[Mapping[str, Any]]) -> None:
+        """Add images of this machine's disk, by the fields of `LocalImage`; those that it has already stay."""
+        with self._lock:
+            for image in map(LocalImage.from_fields, images):
+                if image.image_id not in self._ec2.amis:
+                    self._ec2.include_image(image)
+                    self.given_images.append(image.image_id)
+
+    def remove_image(self, image_id: str, layer: str) -> dict[str, bool]:
+        """Remove an image of this machine's disk, and report whether an instance or AMI still needs its layer."""
+        with self._lock:
+            if image_id in self.given_images:
+                self._ec2.exclude_image(image_id)
+            living = [instance.id for instance in self._ec2.all_instances() if instance.state != "terminated"]
+            return {"needed": self._hardware.machines.needs(Path(layer), living)}
+
     # For the metadata service and the resolver.
+
+    def records(self, name: str, client: str) -> list[Record] | None:
+        """Return the records of load balancers and Route 53 for a name, as `Resolver` expects them."""
+        if self._balancers is None and "nomad_testkit.ec2.api.route53" not in sys.modules:
+            return None
+        from nomad_testkit.ec2.api.route53 import records
+
+        with self._lock.reading():
+            return records(self._ec2, self._balancers.addresses(name) if self._balancers else [], name, client)
 
     def instance(self, address: str) -> InstanceView | None:
         """Return the instance at a private or public address, unless it is terminated.

@@ -25,6 +25,10 @@ from nomad_testkit.ssh import CommandResult
 _DOCUMENT = "AWS-RunShellScript"
 _LONGEST_OUTPUT = 24_000  # characters
 _PREFIX = "/aws/service/"
+_AMI = re.compile(
+    rf"{_PREFIX}(ami-[\w-]+-latest/.+|(debian|suse|freebsd)/.+/.+|.+/(ami-id|image_id)|marketplace/.+/.+)"
+)
+"""The public parameters whose values are ids of AMIs."""
 _NAMES = (
     (r"debian-(\d+)-(amd64|arm64)\b.*", r"debian/release/\1/latest/\2"),
     *(
@@ -74,20 +78,36 @@ class CloudParameters(ParameterDict):
             del self[name]
         self._public = parameters
         for name, image_id in parameters.items():
-            self[name] = [
-                Parameter(
-                    account_id=self.account_id,
-                    name=name,
-                    value=image_id,
-                    parameter_type="String",
-                    description=None,
-                    allowed_pattern=None,
-                    keyid=None,
-                    last_modified_date=datetime.now(UTC),
-                    version=1,
-                    data_type="aws:ec2:image",
-                )
-            ]
+            self[name] = [self._of_image(name, image_id)]
+
+    def __contains__(self, name: Any) -> bool:
+        return super().__contains__(name) or self._stand_in(name) is not None
+
+    def __getitem__(self, name: str) -> Any:
+        stand_in = self._stand_in(name) if _AMI.fullmatch(name) and not super().__contains__(name) else None
+        return [stand_in] if stand_in else super().__getitem__(name)
+
+    def _stand_in(self, name: str | None) -> Parameter | None:
+        """Answer a parameter of an AMI that only AWS has with the image under test; other runs have other images."""
+        if not _AMI.fullmatch(name or ""):
+            return None
+        ec2: Any = ec2_backends[self.account_id][self.region_name]
+        image_id = ec2.stand_in_for(f"the AMI of the parameter {name}")
+        return self._of_image(str(name), image_id) if image_id else None
+
+    def _of_image(self, name: str, image_id: str) -> Parameter:
+        return Parameter(
+            account_id=self.account_id,
+            name=name,
+            value=image_id,
+            parameter_type="String",
+            description=None,
+            allowed_pattern=None,
+            keyid=None,
+            last_modified_date=datetime.now(UTC),
+            version=1,
+            data_type="aws:ec2:image",
+        )
 
 
 class CloudCommand(Command):

@@ -4,34 +4,55 @@ from __future__ import annotations
 
 import ipaddress
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
+import moto.ec2.models.subnets as subnet_models
+import moto.ec2.models.vpcs as vpc_models
+from moto.core.responses import ActionResult
 from moto.ec2.exceptions import DependencyViolationError, EC2ClientError, InvalidParameterValue
 
-from nomad_testkit.ec2.api.parts import Ec2Part
+from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
 from nomad_testkit.ec2.api.security_groups import attached_interfaces, check_rule, rule_of
 from nomad_testkit.ec2.vpc.network import VPC
 from nomad_testkit.ec2.vpc.security_groups import ALL, Rule
 from nomad_testkit.ec2.vpc.subnets import AclEntry, SubnetAcl, Subnets
 
+DEFAULT_VPC = "vpc-00000000000000001"
+"""The same in every cloud, as are the ids of its subnets, so that a file of variables can name them."""
 _UNUSABLE = [ipaddress.IPv4Network(block) for block in ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3")]
 _EVERYWHERE = "0.0.0.0/0"
 _LAST_ENTRY = 32767
 _ALLOW_ALL = AclEntry(Rule(ALL, cidr=_EVERYWHERE), True)
 
 
+class CloudSubnet(subnet_models.Subnet):
+    """A subnet with the attributes that moto lacks or garbles."""
+
+    enable_dns64 = False
+
+    @property
+    def ipv6_cidr_block_association_set(self) -> list[dict[str, Any]]:
+        return list(self.ipv6_cidr_block_associations.values())
+
+
 class Vpcs(Ec2Part):
     """Creates networks whose hosts this cloud can connect, and refuses what AWS refuses."""
 
     def create_default_vpc(self) -> Any:
-        vpc = super().create_default_vpc()
+        with _next_id(vpc_models, "random_vpc_id", DEFAULT_VPC):
+            vpc = super().create_default_vpc()
         gateway = self.create_internet_gateway()
         self.attach_internet_gateway(gateway.id, vpc.id)
         (table,) = self.describe_route_tables(filters={"vpc-id": vpc.id})
         self.create_route(table.id, _EVERYWHERE, gateway_id=gateway.id)
         return vpc
+
+    def create_default_subnet(self, availability_zone: str) -> Any:
+        with _next_id(subnet_models, "random_subnet_id", f"subnet-{ord(availability_zone[-1]) - ord('a') + 10:017x}"):
+            return super().create_default_subnet(availability_zone)
 
     def create_vpc(self, cidr_block: str, *args: Any, **kwargs: Any) -> Any:
         _check_block(cidr_block)
@@ -72,9 +93,11 @@ class Vpcs(Ec2Part):
         if not availability_zone:  # moto would take the subnet for the zone's default one
             zones = {zone.zone_id: zone.name for zone in self.describe_availability_zones()}
             availability_zone = zones.get(availability_zone_id)
-        return super().create_subnet(
+        subnet = super().create_subnet(
             vpc_id, cidr_block, ipv6_cidr_block, availability_zone, availability_zone_id, **kwargs
         )
+        subnet.__class__ = CloudSubnet
+        return subnet
 
     def delete_subnet(self, subnet_id: str) -> Any:
         if any(interface.subnet.id == subnet_id for interface in self.enis.values()):
@@ -159,6 +182,31 @@ class Vpcs(Ec2Part):
     def _leads_out(self, route: Any) -> bool:
         gateway = self.internet_gateways.get(route.gateway_id) if route else None
         return gateway is not None and gateway.vpc is not None and gateway.vpc.id == route.route_table.vpc_id
+
+
+class SubnetResponses(Ec2Requests):
+    """The attributes of a subnet that moto ignores."""
+
+    def modify_subnet_attribute(self) -> ActionResult:
+        subnet = self.ec2_backend.get_subnet(self._get_param("SubnetId"))
+        subnet.enable_dns64 = self._get_param("EnableDns64.Value", subnet.enable_dns64)
+        names = {
+            "HostnameType": self._get_param("PrivateDnsHostnameTypeOnLaunch"),
+            "EnableResourceNameDnsAAAARecord": self._get_param("EnableResourceNameDnsAAAARecordOnLaunch.Value"),
+        }
+        subnet.private_dns_name_options_on_launch |= {key: value for key, value in names.items() if value is not None}
+        return super().modify_subnet_attribute()
+
+
+@contextmanager
+def _next_id(module: Any, generator: str, resource_id: str) -> Iterator[None]:
+    """Let one of moto's generators of ids return this one, which moto has no argument for."""
+    random = getattr(module, generator)
+    setattr(module, generator, lambda: resource_id)
+    try:
+        yield
+    finally:
+        setattr(module, generator, random)
 
 
 @cache  # because every change asks for the same ones

@@ -39,6 +39,11 @@ class Attachments:
         self._attached: dict[str, Attachment] = {}
         self._init: int | None = None
 
+    def all(self) -> list[Attachment]:
+        """List what is attached."""
+        with self._lock:
+            return list(self._attached.values())
+
     def booted(self, init: int) -> None:
         """Connect everything to the host, whose init has started with this pid."""
         with self._lock:

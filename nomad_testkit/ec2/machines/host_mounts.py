@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import stat
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -21,7 +22,10 @@ from nomad_testkit.ec2.machines.syscalls import (
     map_owners,
     open_file_system,
 )
+from nomad_testkit.ec2.machines.volume_tools import link_tools
 
+_NO_DEVICE = os.makedev(0, 1)
+"""No driver can have the major number 0, so this node leads to no disk of the machine, whatever the device policy."""
 _SYSFS = Path("/run/embedded-ec2-sysfs")
 """In memory, so that no image has it."""
 
@@ -44,8 +48,8 @@ def show_files(init: int, files: Mapping[str, Path]) -> None:
         _on_host(init, attach)
 
 
-def show_folder(init: int, source: Path, target: Path, links: tuple[Path, ...]) -> None:
-    """Mount a folder of the cloud on a host, and make links to it. Raises OSError.
+def show_folder(init: int, source: Path, target: Path, links: tuple[Path, ...], *, node: bool = False) -> None:
+    """Mount a volume's folder on a host, and make links to it, or with `node` to the first of them. Raises OSError.
 
     Its owners are ids of the host, so that it can move to another host.
     """
@@ -58,10 +62,14 @@ def show_folder(init: int, source: Path, target: Path, links: tuple[Path, ...]) 
                 folder.mkdir()
                 os.chown(folder, root, root)  # it would be nobody's in an image of the host
         attach_mount(mount, target)
+        link_tools(root)
         for link in links:
             link.parent.mkdir(parents=True, exist_ok=True)
             with contextlib.suppress(FileExistsError):
-                link.symlink_to(target)
+                if node and link == links[0]:
+                    os.mknod(link, stat.S_IFBLK | 0o600, _NO_DEVICE)
+                else:
+                    link.symlink_to(links[0] if node else target)
 
     with contextlib.ExitStack() as stack:
         mount = stack.enter_context(clone_mount(source))
@@ -79,7 +87,7 @@ def hide_folder(init: int, target: Path, links: tuple[Path, ...]) -> None:
     def detach() -> None:
         detach_mount(target)
         for link in links:
-            if link.is_symlink():
+            if link.is_symlink() or link.is_block_device():
                 link.unlink()
 
     _on_host(init, detach)

@@ -8,14 +8,17 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from nomad_testkit.ec2.machines import trust
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import seen_by_host
 from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS
+from nomad_testkit.ec2.machines.syscalls import detach_mount
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
+from nomad_testkit.ec2.machines.volume_tools import remove_tools
 from nomad_testkit.ec2.vpc.network import RESOLVER_ADDRESSES
 from nomad_testkit.errors import ImageError
 from nomad_testkit.programs import run
@@ -43,6 +46,14 @@ updates:
 There is no DHCP server, so cloud-init must not find a DHCP client.
 """
 _RESOLVED = "etc/systemd/resolved.conf.d/50-nomad-testkit-cloud.conf"
+_LINK_DNS = "etc/systemd/system/systemd-resolved.service.d/50-nomad-testkit-cloud.conf"
+_TELL_RESOLVED = """\
+[Service]
+ExecStartPre=-+/bin/sh -c 'cd /run/systemd/resolve && mkdir -p netif && for link in /sys/class/net/e*; do \\
+  file=netif/$$(cat $$link/ifindex); test -e $$file || (echo SERVERS={address}; echo DOMAINS={domain}) > $$file; \\
+  done; chown -R --reference=. netif'
+"""
+"""As by DHCP, the resolver belongs to the link. A global one would precede the Consul agent that an image adds."""
 _SETUP = {
     "etc/systemd/system/nomad-testkit-setup.service": """\
 [Unit]
@@ -97,6 +108,7 @@ INJECTED = (
     *_CLOUD_INIT,
     *_SETUP,
     _RESOLVED,
+    _LINK_DNS,
 )
 """The files that the cloud writes to an instance's disk. They belong to one instance, so its images lack them."""
 
@@ -117,7 +129,8 @@ def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: s
         why = "" if egress else f"# {EXPLANATION}{NO_EGRESS}\n"
         root.write("etc/resolv.conf", f"{why}nameserver {RESOLVER_ADDRESSES[-1]}\nsearch {search_domain}\n")
     elif foreign:
-        root.write(_RESOLVED, f"[Resolve]\nDNS={RESOLVER_ADDRESSES[-1]}\nDomains={search_domain}\n")
+        root.write(_RESOLVED, f"[Resolve]\nFallbackDNS=\nFallbackDNS={RESOLVER_ADDRESSES[-1]}\n")
+        root.write(_LINK_DNS, _TELL_RESOLVED.format(address=RESOLVER_ADDRESSES[-1], domain=search_domain))
     if not egress and root.is_file("usr/bin/apt-get"):
         root.write(_APT, _OFFLINE)
     root.write(_MODPROBE, _NO_MODULES, mode=0o755)
@@ -139,7 +152,7 @@ def image_id(key: Mapping[str, str]) -> str:
 
 
 ROOT_DEVICE = "/dev/xvda"
-"""The name of the root volume of every image that a cloud starts with."""
+"""The name of the root volume of a local image, unless its attributes have another."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +168,16 @@ class LocalImage:
     """As EC2 names it: x86_64 or arm64."""
     owner_id: str = ""
     """The account that owns it; empty for the cloud's own."""
+    attributes: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    """CreationDate, Tags, RootDeviceName and BlockDeviceMappings, as DescribeImages returns them; all optional."""
+    snapshots: str = ""
+    """The folder with the content of its data volumes, by the snapshot ids in `attributes`."""
+
+    @classmethod
+    def from_fields(cls, raw: Mapping[str, Any]) -> LocalImage:
+        """Return an image from its fields as JSON has them; those of later releases are ignored."""
+        known = {name: value for name, value in raw.items() if name in cls.__dataclass_fields__}
+        return cls(**{**known, "layers": tuple(map(Path, raw["layers"]))})
 
 
 class ImageStore:
@@ -189,9 +212,20 @@ class ImageStore:
         for injected in INJECTED:
             if not root.is_link(injected):  # systemd-resolved makes /etc/resolv.conf a link
                 root.remove(injected)
+        remove_tools(root)
         trust.distrust(root, certificate)
         with self._lock:
             self._layers[image_id] = (layer, *self.layers(below))
+
+    def include(self, image: LocalImage) -> None:
+        """Add an image that is on this machine's disk."""
+        with self._lock:
+            self._layers[image.image_id] = image.layers
+
+    def needs(self, layer: Path) -> bool:
+        """Whether any image has this layer."""
+        with self._lock:
+            return any(layer in layers for layers in self._layers.values())
 
     def copy(self, source_id: str, image_id: str) -> None:
         """Give an image a second id."""
@@ -219,6 +253,27 @@ class ImageStore:
     def save(self, image_id: str, folder: Path) -> None:
         """Copy the top layer of an image to `folder`, which must not exist yet."""
         copy_layer(self.layers(image_id)[0], folder)
+
+    def export(self, image_id: str, folder: Path) -> None:
+        """Merge the layers of an image into `folder`, which must not exist yet. Raises ImageError."""
+        layers = self.layers(image_id)
+        if len(layers) == 1:  # overlayfs needs two
+            copy_layer(layers[0], folder)
+            return
+        self._folder.mkdir(exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix=".export-", dir=self._folder) as work:
+            names = [f"layer{number}" for number in range(len(layers))]
+            for name, layer in zip(names, layers, strict=True):
+                Path(work, name).symlink_to(layer)
+            merged = Path(work, "root")
+            merged.mkdir()
+            # Only overlayfs resolves whiteouts, renamed folders, and files of which a layer has only the inode.
+            options = f"ro,metacopy=on,lowerdir={':'.join(names)}"
+            run("mount", "-t", "overlay", "-o", options, image_id, merged, error=ImageError, cwd=Path(work))
+            try:
+                copy_layer(merged, folder)
+            finally:
+                detach_mount(merged)
 
 
 def copy_layer(source: Path | str, target: Path) -> None:

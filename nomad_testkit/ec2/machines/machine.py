@@ -25,6 +25,7 @@ from nomad_testkit.ec2.machines.nspawn import Container
 from nomad_testkit.ec2.machines.sizes import HostSize, HostSizes
 from nomad_testkit.ec2.machines.spec import EXPLANATION, MachineEvents, MachineSpec
 from nomad_testkit.ec2.machines.syscalls import detach_mount
+from nomad_testkit.ec2.machines.volume_tools import install_tools
 from nomad_testkit.ec2.machines.volumes import AttachedVolume
 from nomad_testkit.errors import MachineError, TestkitError
 from nomad_testkit.programs import run
@@ -116,6 +117,18 @@ class Machine:
             with contextlib.suppress(MachineError):
                 run("sync", "-f", self.root, error=MachineError)
             yield
+
+    @property
+    def volumes(self) -> list[AttachedVolume]:
+        """Its volumes, without the root volume."""
+        return [one for one in self.attachments.all() if isinstance(one, AttachedVolume)]
+
+    def attach(self, device: str, volume_id: str, content: Path) -> None:
+        """Attach a volume; as an NVMe device it gets the lowest free number."""
+        taken = {volume.nvme for volume in self.volumes}
+        number = min(set(range(1, len(taken) + 2)) - taken) if self.spec.nvme else 0
+        self.disks.add(content)
+        self.attachments.attach(device, AttachedVolume(volume_id, content, device, number, self.spec.device_nodes))
 
     def detach(self, name: str) -> None:
         """Detach a volume or interface."""
@@ -295,6 +308,11 @@ class Machine:
             )
 
     def _boot(self, reached: threading.Event) -> int:
+        # Those of the launch may still be on their way.
+        first = self.spec.volumes if not (self._folder / "console.log").exists() else ()
+        volumes = [*self.volumes, *(AttachedVolume("", Path(), device) for device in first)]
+        with contextlib.suppress(OSError):  # a host with a full disk still boots
+            install_tools(ImageRoot(self.root, owner=self.base), {volume.links[-1] for volume in volumes})
         with (self._folder / "console.log").open("ab") as console:
             process, leader = self._container().start(console, self._link.attach)
             if leader is not None:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from nomad_testkit.ec2.machines.layers import ImageStore
+from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage
 from nomad_testkit.ec2.machines.machine import Cloud, Machine, PowerAction
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
-from nomad_testkit.ec2.machines.volumes import AttachedVolume, VolumeStore
+from nomad_testkit.ec2.machines.volumes import VolumeStore
 from nomad_testkit.ec2.vpc.network import HostLink, add_addresses, apply_rules, translation
 from nomad_testkit.ec2.vpc.security_groups import SecurityGroups
 from nomad_testkit.ec2.vpc.subnets import Subnets
@@ -76,9 +76,7 @@ class NspawnMachines:
         """Attach a volume to a host, soon; to one that is not launched yet, its `spec` attaches it."""
 
         def work() -> None:
-            machine, content = self._machine(instance_id), self._volumes.content(volume)
-            machine.disks.add(content)
-            machine.attachments.attach(device, AttachedVolume(volume.volume_id, content, device))
+            self._machine(instance_id).attach(device, volume.volume_id, self._volumes.content(volume))
 
         if instance_id in self._machines:
             self._contents.add(volume.volume_id)
@@ -127,6 +125,21 @@ class NspawnMachines:
     def has_image(self, image_id: str) -> bool:
         """Whether hosts can be booted from this image."""
         return self._images.has(image_id)
+
+    def include_image(self, image: LocalImage, snapshots: Mapping[str, Path]) -> None:
+        """Add an image of this machine's disk, and the content of the snapshots of its data volumes."""
+        self._images.include(image)
+        for snapshot_id, content in snapshots.items():
+            self._volumes.include(snapshot_id, content)
+
+    def export_snapshot(self, snapshot_id: str, folder: str) -> None:
+        """Copy the snapshot of a data volume to a new folder, and wait for that. Raises ImageError."""
+        self._queue.submit(self._volumes.export, snapshot_id, Path(folder)).result()
+
+    def needs(self, layer: Path, instance_ids: Iterable[str]) -> bool:
+        """Whether an image, or one of these instances, has a layer."""
+        machines = [self._machines[name] for name in instance_ids if name in self._machines]
+        return self._images.needs(layer) or any(layer in machine.layers for machine in machines)
 
     def copy_image(self, source_id: str, image_id: str) -> None:
         """Give an image a second id."""

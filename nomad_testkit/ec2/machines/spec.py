@@ -50,6 +50,10 @@ class MachineSpec:
     """All volumes but the root volume, by device name."""
     links: tuple[HostLink, ...] = ()
     """All others."""
+    nvme: bool = False
+    """Whether its volumes also have the names of NVMe devices, as on the Nitro hypervisor."""
+    device_nodes: bool = False
+    """Whether the names of its volumes lead to block device nodes, rather than to their folders."""
 
 
 class MachineEvents(Protocol):

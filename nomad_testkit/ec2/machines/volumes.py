@@ -1,7 +1,8 @@
 """Volumes: folders with a file system of the requested size, which a host finds already mounted.
 
 Root on a host has no block devices, because it could not mount them: the kernel reserves this for root on the machine.
-So /dev/sdf, /dev/xvdf and the by-id link of a volume lead to the folder at /volumes/sdf.
+So /dev/sdf, /dev/xvdf and the by-id link of a volume lead to the folder at /volumes/sdf, or to a device node that
+cannot be opened. `disk_tools` lets mkfs and mount work with both.
 """
 
 from __future__ import annotations
@@ -26,12 +27,16 @@ class AttachedVolume:
     >>> volume.target
     PosixPath('/volumes/sdf')
     >>> [str(link) for link in volume.links]
-    ['/dev/sdf', '/dev/xvdf', '/dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_vol0a1']
+    ['/dev/xvdf', '/dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_vol0a1', '/dev/sdf']
     """
 
     volume_id: str
     content: Path
     device: str
+    nvme: int = 0
+    """Its number among the host's NVMe devices; 0 if the host has none."""
+    node: bool = False
+    """Whether its first name is a device node, to which the others lead."""
 
     @property
     def target(self) -> Path:
@@ -40,12 +45,13 @@ class AttachedVolume:
 
     @property
     def links(self) -> tuple[Path, ...]:
-        """Links to this folder, with the names that a volume has on EC2: as requested, of Xen, and of NVMe."""
+        """The names that a volume has on EC2: of NVMe, of Xen, by id and as requested. They appear in this order."""
         by_id = f"nvme-Amazon_Elastic_Block_Store_{self.volume_id.replace('-', '')}"
         return (
-            Path("/dev", self._name),
+            *([Path(f"/dev/nvme{self.nvme}n1")] if self.nvme else []),
             Path("/dev", "xv" + self._name.removeprefix("s")),
             Path("/dev/disk/by-id", by_id),
+            Path("/dev", self._name),
         )
 
     @property
@@ -55,7 +61,7 @@ class AttachedVolume:
 
     def connect(self, init: int) -> None:
         """Mount it on a host."""
-        show_folder(init, self.content, self.target, self.links)
+        show_folder(init, self.content, self.target, self.links, node=self.node)
 
     def disconnect(self, init: int) -> None:
         """Unmount it, even if it is in use."""
@@ -87,6 +93,16 @@ class VolumeStore:
     def snapshot(self, volume_id: str, snapshot_id: str) -> None:
         """Copy a volume. Raises ImageError."""
         copy_layer(self._folder / volume_id, self._folder / snapshot_id)
+
+    def include(self, snapshot_id: str, content: Path) -> None:
+        """Let a snapshot have the content of a folder of this machine, which is only read."""
+        self._folder.mkdir(exist_ok=True)
+        (self._folder / snapshot_id).symlink_to(content)
+
+    def export(self, snapshot_id: str, folder: Path) -> None:
+        """Copy a snapshot to `folder`, unless it has no content. Raises ImageError."""
+        if (snapshot := self._folder / snapshot_id).exists():
+            copy_layer(snapshot.resolve(), folder)
 
     def delete(self, name: str) -> None:
         """Delete the content of a volume or snapshot."""

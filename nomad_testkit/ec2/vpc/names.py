@@ -8,9 +8,7 @@ import re
 from importlib.resources import files
 
 API_SERVICES = ("ec2", "autoscaling", "iam", "sts", "s3")
-"""The services of the cloud's API that are loaded at its start."""
-LATER_SERVICES = ("ssm", "ec2-instance-connect")
-"""The services that are loaded at their first request, each with the module of its name in `api/`."""
+"""The services of the cloud's API that are loaded at its start; each other one is loaded at its first request."""
 _INSTANCES = re.compile(r"(.+\.)?compute(-1)?\.amazonaws\..+")
 
 

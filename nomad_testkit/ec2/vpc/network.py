@@ -93,7 +93,7 @@ def in_use(addresses: CloudAddresses) -> bool:
 def join_machine(addresses: CloudAddresses, cloud_pid: int) -> None:
     """On the machine: link it to the network namespace of the process `cloud_pid`."""
     link = addresses.link
-    _batch(
+    ip_commands(
         f"link add {link} type veth peer name {MACHINE_LINK} netns {cloud_pid}",
         f"addr add {addresses.machine_address}/30 dev {link}",
         f"link set {link} up",
@@ -105,7 +105,7 @@ def join_machine(addresses: CloudAddresses, cloud_pid: int) -> None:
     ipv6 = Path(f"/proc/sys/net/ipv6/conf/{link}/disable_ipv6")
     if ipv6.exists():
         ipv6.write_text("1")
-    _batch(
+    ip_commands(
         f"route add {addresses.public_block} via {addresses.cloud_address} dev {link} "
         f"src {addresses.machine_address} table local",
     )
@@ -123,7 +123,7 @@ def open_cloud(addresses: CloudAddresses, machine_ports: Sequence[int] = ()) -> 
     Hosts can reach only the `machine_ports` of the machine. As on AWS, the rest of it does not exist for them.
     """
     route_hosts()
-    _batch(
+    ip_commands(
         f"addr add {addresses.cloud_address}/30 dev {MACHINE_LINK}",
         f"link set {MACHINE_LINK} up",
         *(f"addr add {address}/32 dev lo" for address in (API_ADDRESS, METADATA_ADDRESS, *RESOLVER_ADDRESSES)),
@@ -182,7 +182,7 @@ def translation(addresses: Mapping[str, str]) -> str:
 def add_addresses(addresses: Iterable[str]) -> None:
     """In the cloud's namespace: answer at these addresses too."""
     if commands := [f"addr replace {address}/32 dev lo" for address in addresses]:
-        _batch(*commands)
+        ip_commands(*commands)
 
 
 def apply_rules(ruleset: str) -> None:
@@ -192,7 +192,7 @@ def apply_rules(ruleset: str) -> None:
 
 def route_hosts() -> None:
     """In a new network namespace: route between the hosts that `HostLink` links to it."""
-    _batch("link set lo up")
+    ip_commands("link set lo up")
     ipv4 = Path("/proc/sys/net/ipv4")
     (ipv4 / "ip_forward").write_text("1")
     (ipv4 / "conf/default/proxy_arp").write_text("1")
@@ -200,6 +200,11 @@ def route_hosts() -> None:
         (ipv4 / f"conf/{which}/send_redirects").write_text("0")
     (ipv4 / "conf/all/rp_filter").write_text("0")
     (ipv4 / "conf/default/rp_filter").write_text("1")  # a host cannot use the address of another
+
+
+def link_device(private_ip: str) -> str:
+    """Return the name of the link to an address, within the cloud."""
+    return f"{HOST_LINKS}{int(ipaddress.IPv4Address(private_ip)):08x}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,14 +228,14 @@ class HostLink:
     @property
     def device(self) -> str:
         """The name of the link in the cloud; the kernel allows 15 characters."""
-        return f"{HOST_LINKS}{int(ipaddress.IPv4Address(self.private_ip)):08x}"
+        return link_device(self.private_ip)
 
     def attach(self, namespace: str) -> None:
         """Link the network namespace at this path, and configure the host's address and default route."""
         subnet = ipaddress.IPv4Network(self.subnet)
         gateway = subnet.network_address + 1
         self.detach()  # the kernel may keep the link of the last boot for a while
-        _batch(
+        ip_commands(
             f"link add {self.device} type veth peer name {self.name} netns {namespace} address {self.mac}",
             f"link set {self.device} up",
             f"addr replace {gateway}/32 dev lo",
@@ -238,7 +243,7 @@ class HostLink:
         )
         # By default the kernel delays proxy ARP replies by up to 0.8 s.
         Path(f"/proc/sys/net/ipv4/neigh/{self.device}/proxy_delay").write_text("0")
-        _batch(*self._routes(subnet.prefixlen, str(gateway)), namespace=namespace)
+        ip_commands(*self._routes(subnet.prefixlen, str(gateway)), namespace=namespace)
 
     def _routes(self, prefix: int, gateway: str) -> tuple[str, ...]:
         address, up = f"addr add {self.private_ip}/{prefix} brd + dev {self.name}", f"link set {self.name} up"
@@ -268,7 +273,8 @@ class HostLink:
             _remove_link(self.device)
 
 
-def _batch(*commands: str, namespace: str = "") -> None:
+def ip_commands(*commands: str, namespace: str = "") -> None:
+    """Run commands of `ip`, by default in this network namespace. Raises Ec2Error."""
     # `ip -n` would mount another /sys.
     within = ["nsenter", f"--net={namespace}"] if namespace else []
     run(*within, "ip", "-batch", "-", stdin="\n".join(commands) + "\n", error=Ec2Error)

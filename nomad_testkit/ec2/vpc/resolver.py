@@ -11,7 +11,7 @@ import logging
 import re
 import threading
 from collections.abc import Callable, Collection, Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 from dnslib import PTR, QTYPE, RCODE, RR, A, DNSLabel, DNSRecord
 from dnslib.server import DNSHandler, DNSLogger, DNSServer
@@ -29,6 +29,16 @@ _OWN = (".internal", _REVERSE)
 _PROBES = re.compile(r"[^.]*|(.*\.)?(example\.com|invalid)|checkpoint-api\.hashicorp\.com")
 """Names that hosts look up by themselves: cloud-init to detect a redirecting resolver, agents to find new versions."""
 _IDLE = 10.0  # seconds that a TCP client may take to send its query
+_LONGEST_CHAIN = 8  # of aliases and CNAMEs
+ALIAS = "alias of "
+"""Before the type of a record that has the values of another name."""
+
+
+class Record(NamedTuple):
+    """The type and the value of a DNS record, as in a zone file."""
+
+    type: str
+    value: str
 
 
 class Resolver:
@@ -37,6 +47,8 @@ class Resolver:
     `lookup` returns the running instance with a private or public address. The resolver at the address `upstream`
     answers for names outside the cloud, but never for those of AWS. `sites` are names that the API's address serves
     too. `unresolved` gets the address of each host that looks up a name which only the internet has, and the name.
+    `records` returns the records of load balancers and Route 53 for a name and the address of a client: none for a name
+    that must not exist, and None for one that they do not decide.
     """
 
     def __init__(
@@ -46,8 +58,9 @@ class Resolver:
         upstream: str | None = None,
         sites: Collection[str] = (),
         unresolved: Callable[[str, str], None] = lambda address, name: None,
+        records: Callable[[str, str], list[Record] | None] = lambda name, address: None,
     ) -> None:
-        self._lookup = lookup
+        self._lookup, self._records = lookup, records
         self._upstream, self._sites, self._unresolved = upstream, sites, unresolved
         self._private = private_domain(region)
         self._public = public_domain(region)
@@ -76,12 +89,17 @@ class Resolver:
         self._servers.clear()
         self.ports.clear()
 
-    def resolve(self, request: DNSRecord, handler: DNSHandler | None = None) -> DNSRecord:
+    def resolve(self, request: DNSRecord, handler: DNSHandler | None = None, depth: int = 0) -> DNSRecord:
         """Answer one query; dnslib calls this."""
         reply = request.reply()
         try:
             name = str(request.q.qname).rstrip(".").lower()
             outside = name not in self._sites and not f".{name}".endswith((*_OWN, *api_domains()))
+            records = self._records(name, handler.client_address[0] if handler else "")
+            # A private zone such as `internal` must not hide the names of hosts.
+            if records or (records is not None and not name.endswith((self._private, _REVERSE))):
+                self._fill_records(reply, records, lambda query: self.resolve(query, handler, depth + 1), depth)
+                return reply
             if outside and self._upstream:
                 tcp = handler is not None and handler.protocol == "tcp"
                 return DNSRecord.parse(request.send(self._upstream, tcp=tcp, timeout=_IDLE))
@@ -92,6 +110,25 @@ class Resolver:
             log.exception("no answer for %s", request.q.qname)
             reply.header.rcode = RCODE.SERVFAIL
         return reply
+
+    def _fill_records(
+        self, reply: DNSRecord, records: list[Record], follow: Callable[[DNSRecord], DNSRecord], depth: int
+    ) -> None:
+        name, kind = reply.q.qname, QTYPE[reply.q.qtype]
+        if not records or depth > _LONGEST_CHAIN:
+            reply.header.rcode = RCODE.SERVFAIL if records else RCODE.NXDOMAIN
+            return
+        for record in [one for one in records if one.type == "CNAME"][:1] or records:
+            if kind in (record.type, "ANY") or record.type == "CNAME":
+                own = [] if record.type.startswith(ALIAS) else RR.fromZone(f". {_TTL} IN {record.type} {record.value}")
+                reply.add_answer(*(RR(name, one.rtype, ttl=_TTL, rdata=one.rdata) for one in own))
+            if record.type == f"{ALIAS}{kind}":
+                found = [one for one in follow(DNSRecord.question(record.value, kind)).rr if one.rtype == reply.q.qtype]
+                reply.add_answer(*(RR(name, one.rtype, ttl=_TTL, rdata=one.rdata) for one in found))
+            elif record.type == "CNAME" != kind:
+                further = follow(DNSRecord.question(record.value, kind))
+                reply.add_answer(*further.rr)
+                reply.header.rcode = further.header.rcode
 
     def _fill(self, reply: DNSRecord, name: str) -> None:
         reverse = name.endswith(_REVERSE)

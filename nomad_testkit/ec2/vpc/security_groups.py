@@ -14,7 +14,7 @@ import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from nomad_testkit.ec2.vpc.network import API_ADDRESS, INTERNET_LINK, MACHINE_LINK
+from nomad_testkit.ec2.vpc.network import API_ADDRESS, INTERNET_LINK, MACHINE_LINK, link_device
 from nomad_testkit.ec2.vpc.nftables import address_set, chain, identifier
 
 ALL = "-1"
@@ -48,11 +48,14 @@ class SecurityGroups:
     """A host's groups, by its private address."""
     inbound: Mapping[str, tuple[Rule, ...]] = field(default_factory=dict)
     outbound: Mapping[str, tuple[Rule, ...]] = field(default_factory=dict)
+    relays: frozenset[str] = frozenset()
+    """The hosts that send packets with their clients' addresses. Their groups apply to those packets too."""
 
     def adds_nothing_to(self, before: SecurityGroups) -> bool:
         """Whether the only difference is that hosts are gone, whose rules can stay in force without harm."""
         return (
             self.hosts.items() <= before.hosts.items()
+            and self.relays == before.relays
             and all(before.inbound.get(group) == rules for group, rules in self.inbound.items())
             and all(before.outbound.get(group) == rules for group, rules in self.outbound.items())
         )
@@ -77,7 +80,7 @@ class SecurityGroups:
                 *self._chains("inbound", "saddr", groups, self.inbound),
                 *self._chains("outbound", "daddr", groups, self.outbound),
                 _dispatch("inbound", "daddr", groups),
-                _dispatch("outbound", "saddr", groups),
+                _dispatch("outbound", "saddr", groups, self._relayed()),
                 _base("leaving", "forward", "filter", f'iifname "{MACHINE_LINK}" accept', "jump outbound"),
                 _base(
                     *("arriving", "forward", "filter + 10"),
@@ -101,7 +104,21 @@ class SecurityGroups:
     ) -> Iterator[str]:
         for group in groups:
             lines = [line for rule in rules.get(group, ()) if (line := self._line(rule, other))]
+            if way == "inbound":
+                lines += [
+                    f'iifname "{link_device(relay)}"{conditions(rule)} accept'
+                    for rule in rules.get(group, ())
+                    for relay in sorted(self.relays)
+                    if rule.group in self.hosts[relay]
+                ]
             yield chain(f"{way}_{identifier(group)}", lines)
+
+    def _relayed(self) -> Iterator[str]:
+        """Return the lines that apply the outbound rules of relays, in place of those of their clients."""
+        for relay in sorted(self.relays):
+            link = f'iifname "{link_device(relay)}"'
+            yield from (f"{link} jump outbound_{identifier(group)}" for group in sorted(self.hosts[relay]))
+            yield f"{link} drop"
 
     def _line(self, rule: Rule, other: str) -> str | None:
         """Return the nftables line of one rule; None if the rule can match nothing."""
@@ -128,8 +145,9 @@ def conditions(rule: Rule) -> str:
     return f" icmp type {rule.first}" + (f" icmp code {rule.last}" if rule.last >= 0 else "")
 
 
-def _dispatch(way: str, own: str, groups: Iterable[str]) -> str:
-    return chain(way, (f"ip {own} @{identifier(group)} jump {way}_{identifier(group)}" for group in groups))
+def _dispatch(way: str, own: str, groups: Iterable[str], first: Iterable[str] = ()) -> str:
+    jumps = (f"ip {own} @{identifier(group)} jump {way}_{identifier(group)}" for group in groups)
+    return chain(way, (*first, *jumps))
 
 
 def _base(name: str, hook: str, priority: str, *lines: str) -> str:

@@ -66,7 +66,8 @@ class Subnets:
 
     def _routes(self) -> Iterator[str]:
         for vpc in map(identifier, self.vpcs):
-            yield f'ip saddr @{vpc} oifname "{HOST_LINKS}*" ip daddr != @{vpc} {_UNREACHABLE}'
+            # A marked packet is a response on its way back to a relay.
+            yield f'meta mark 0 ip saddr @{vpc} oifname "{HOST_LINKS}*" ip daddr != @{vpc} {_UNREACHABLE}'
         if self.closed:
             yield f'oifname "{INTERNET_LINK}" ip saddr {_listed(self.closed)} {_UNREACHABLE}'
 

@@ -14,18 +14,20 @@ from functools import partial
 from pathlib import Path
 from typing import get_args
 
-from nomad_testkit.cluster.clients.consul import ConsulClient
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.faults import Faults
+from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.linearizability.checker import LIMIT, Judgement, check_history, get_checker
 from nomad_testkit.faults.linearizability.history import Operation, OperationHistory, write_json_lines
 from nomad_testkit.faults.linearizability.kv_clients import ANSWER_SECONDS, Reads, Server, read_everything, run_clients
 from nomad_testkit.faults.linearizability.sequence import Done, FaultStep, carry_out, steps
+from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.images.cache import Cache
+from nomad_testkit.nodes.clients.consul import ConsulClient
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -101,6 +103,7 @@ def check_kv(
     ...     print(check_kv(cluster, faults, seed=42, seconds=30))
     linearizable: 8131 operations on 21 keys in 33.5 s (243/s), 0.4% of them unknown, 5 faults, seed 42
     """
+    cluster.needs("consul")
     servers = len(cluster.consul_servers)
     if not servers:
         raise UsageError(f"expected Consul servers in {cluster.run_id}, found none that run")
@@ -113,6 +116,7 @@ def check_kv(
         sequence = tuple(sequence)
         for step in sequence:
             step.check(servers)
+    cluster.require_faults_allowed()
     checker = get_checker(cache or Cache(), progress)
     history, done = OperationHistory(), list[Done]()
     with _folder(artifacts, cluster, seed) as folder:
@@ -146,17 +150,20 @@ def _work(
 ) -> None:
     servers = [Server(host.instance_id, partial(_connected, host)) for host in cluster.consul_servers]
     prefix = f"nomad-testkit/linearizability-{secrets.token_hex(4)}"
-    with run_clients(servers, history, prefix=prefix, seed=seed, reads=reads):
-        for fault in carry_out(cluster, faults, sequence, deadline, history.now):
-            logger.info("%s", fault)
-            done.append(fault)
-        time.sleep(deadline.remaining())
 
     def probe() -> Ok[None] | Pending:
         return Ok(None) if read_everything(servers, history) else Pending(history.operations[-1].error)
 
-    wait_until("every server to answer once more", probe, deadline=Deadline.after(HEAL_WITHIN), interval=1)
-    cluster.consul.delete_key(prefix, recurse=True)
+    with Repairs() as repairs:
+        if not cluster.has("dedicated"):  # also after a failure; on the others the keys then stay for a look
+            repairs.plan(f"delete {prefix}", delete_data, cluster, [], prefix=prefix)
+        with run_clients(servers, history, prefix=prefix, seed=seed, reads=reads):
+            for fault in carry_out(cluster, faults, sequence, deadline, history.now):
+                logger.info("%s", fault)
+                done.append(fault)
+            time.sleep(deadline.remaining())
+        wait_until("every server to answer once more", probe, deadline=Deadline.after(HEAL_WITHIN), interval=1)
+        cluster.consul.delete_key(prefix, recurse=True)
 
 
 def _connected(host: Host) -> AbstractContextManager[ConsulClient]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import random
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -135,4 +136,4 @@ def servers_by_role(cluster: Cluster) -> list[Host]:
 
     leader = wait_until("the servers to agree on a leader", probe, deadline=Deadline.after(LEADER_WITHIN))
     followers = [host for host in cluster.consul_servers if host.instance_id != leader.instance_id]
-    return [leader, *sorted(followers, key=lambda host: tuple(map(int, host.private_ip.split("."))))]
+    return [leader, *sorted(followers, key=lambda host: ipaddress.ip_address(host.private_ip).packed)]

@@ -8,6 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from nomad_testkit.downloads import run_download
 from nomad_testkit.errors import AgentSourceError
 from nomad_testkit.events import Progress
 from nomad_testkit.images.agents.binary import AgentName, machine_architecture
@@ -61,8 +62,9 @@ def install_package(name: str, version: str, prefix: Path | None, scratch: Path,
     packages = scratch / "packages"
     tool = next((path for tool in _TOOLS if (path := shutil.which(tool))), None)
     if tool is not None:
-        # Without its dependencies: the binary needs no more than the C library.
-        command = [tool, "create", "--yes", "--quiet", "--no-deps", "--override-channels", "--channel", CHANNEL]
+        # Without its dependencies: the binary needs no more than the C library. With --quiet, micromamba would
+        # not report why it fails.
+        command = [tool, "create", "--yes", "--no-deps", "--override-channels", "--channel", CHANNEL]
         place = ["--prefix", str(prefix or scratch / "none"), *([] if prefix else ["--dry-run"])]
         _run(*command, *place, spec, packages=packages)
     else:
@@ -78,11 +80,12 @@ def _sha256(name: AgentName, version: str) -> str:
 def _environment(folder: Path) -> Path:
     """Make a virtual environment with py-rattler and return its Python."""
     run(sys.executable, "-m", "venv", folder, error=PackageUnavailable)
-    run(folder / "bin" / "python", "-m", "pip", "install", "--quiet", _RATTLER, error=PackageUnavailable)
+    pip = (folder / "bin" / "python", "-m", "pip")
+    run_download(*pip, "install", "--quiet", _RATTLER, error=PackageUnavailable, seconds=_SECONDS)
     return folder / "bin" / "python"
 
 
 def _run(*command: str | Path, packages: Path) -> None:
     # Not in the user's own cache of packages, where it would stay.
     environment = {**os.environ, "CONDA_PKGS_DIRS": str(packages)}
-    run(*command, error=PackageUnavailable, seconds=_SECONDS, env=environment)
+    run_download(*command, error=PackageUnavailable, seconds=_SECONDS, env=environment)

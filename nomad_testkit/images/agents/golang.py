@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from nomad_testkit.downloads import ATTEMPTS, StallWatch, run_download, was_interrupted
 from nomad_testkit.errors import AgentSourceError, Requirement, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.programs import NEEDED_WITH_GO, find, missing, run
@@ -59,8 +60,8 @@ def build(
     """Build a program into `folder` and return the binary's path; `meanwhile` is called once Go is at work.
 
     `progress` gets a line every few seconds. What Go has compiled stays in its own cache, so a build that was ended
-    goes on where it was. Raises AgentSourceError with the end of Go's output if the build fails or takes longer than an
-    hour.
+    goes on where it was; it is restarted if a download stalls or breaks. Raises AgentSourceError with the end of Go's
+    output if the build fails or takes longer than an hour.
     """
     go = find("go")
     if go is None:
@@ -78,26 +79,30 @@ def build(
     command = [*leash, go, "build", "-v", "-trimpath", "-tags", program.tags, "-ldflags", program.ldflags]
     command += ["-o", str(binary), program.package]
     progress(f"building {program} with {go}; this takes some minutes the first time")
-    with log.open("wb") as output:
-        process = subprocess.Popen(
-            command,
-            cwd=module,
-            # Go removes its temporary files only if it ends by itself.
-            env=_build_environment(program, architecture) | {"GOTMPDIR": str(scratch)},
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=subprocess.STDOUT,
-            start_new_session=True,
-        )
-    try:
-        meanwhile()
-        status = _wait_for(process, log, f"a build of {program}", progress)
-    finally:
-        _end(process)
-    if status != 0:
-        raise AgentSourceError(
-            f"building {program} with {go} ended with status {status}; the end of its output:\n{_tail(log)}"
-        )
+    for attempt in range(1, ATTEMPTS + 1):
+        with log.open("wb") as output:
+            process = subprocess.Popen(
+                command,
+                cwd=module,
+                # Go removes its temporary files only if it ends by itself.
+                env=_build_environment(program, architecture) | {"GOTMPDIR": str(scratch)},
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+        try:
+            if attempt == 1:
+                meanwhile()
+            status = _wait_for(process, log, f"a build of {program}", progress)
+        finally:
+            _end(process)
+        if status == 0:
+            break
+        how = "stalled" if status is None else f"ended with status {status}"
+        if attempt == ATTEMPTS or (status is not None and not was_interrupted(_tail(log))):
+            raise AgentSourceError(f"building {program} with {go} {how}; the end of its output:\n{_tail(log)}")
+        progress(f"a download for {program} stalled or broke; attempt {attempt + 1} of {ATTEMPTS}")
     shutil.rmtree(module)
     log.unlink()
     return binary
@@ -105,7 +110,8 @@ def build(
 
 def run_go(module: Path, *arguments: str) -> str:
     """Run Go in a module and return its output. Raises AgentSourceError with what it said if it fails."""
-    return run(find("go") or "go", *arguments, error=AgentSourceError, cwd=module, env={**os.environ, **_OWN_SETTINGS})
+    go, environment = find("go") or "go", {**os.environ, **_OWN_SETTINGS}
+    return run_download(go, *arguments, error=AgentSourceError, seconds=_BUILD_SECONDS, cwd=module, env=environment)
 
 
 def _go_too_old(go: str, program: GoProgram) -> list[Requirement]:
@@ -137,13 +143,14 @@ def _build_environment(program: GoProgram, architecture: str) -> dict[str, str]:
     }
 
 
-def _wait_for(process: subprocess.Popen[bytes], log: Path, what: str, progress: Progress) -> int:
-    deadline = Deadline.after(_BUILD_SECONDS)
+def _wait_for(process: subprocess.Popen[bytes], log: Path, what: str, progress: Progress) -> int | None:
+    """Return Go's exit status, or None if it stalls."""
+    deadline, watch = Deadline.after(_BUILD_SECONDS), StallWatch(process.pid)
     reported = 0
 
-    def probe() -> Ok[int] | Pending:
+    def probe() -> Ok[int | None] | Pending:
         nonlocal reported
-        if (status := process.poll()) is not None:
+        if (status := process.poll()) is not None or watch.stalled():
             return Ok(status)
         elapsed = _BUILD_SECONDS - deadline.remaining()
         if elapsed >= (reported + 1) * _PROGRESS_SECONDS:

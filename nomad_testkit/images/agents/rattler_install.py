@@ -26,3 +26,4 @@ if __name__ == "__main__":
         asyncio.run(_install(*sys.argv[1:]))
     except Exception as error:  # rattler has an exception for each part of it
         sys.exit(f"{type(error).__name__}: {error}")
+    os._exit(0)  # on a busy machine, a thread of rattler can crash Python while that shuts down

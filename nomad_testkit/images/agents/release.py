@@ -10,11 +10,13 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
+from nomad_testkit.downloads import ATTEMPTS
 from nomad_testkit.errors import AgentSourceError, WaitTimeout, root_cause
 from nomad_testkit.events import Progress
 from nomad_testkit.images.agents.binary import AgentName, sha256_of
@@ -114,8 +116,8 @@ def _signature(urls: list[str]) -> bytes:
     """Return the first signature that the site has."""
     for url in urls[:-1]:
         with contextlib.suppress(ReleaseUnavailable):
-            return _fetch(url, _content)
-    return _fetch(urls[-1], _content)
+            return _fetch(url, _content, reached=True)
+    return _fetch(urls[-1], _content, reached=True)
 
 
 def download(name: AgentName, version: str, sha256: str, folder: Path, progress: Progress) -> Path:
@@ -140,7 +142,7 @@ def download(name: AgentName, version: str, sha256: str, folder: Path, progress:
         return archive
 
     progress(f"downloading {name} {version} ({licence(name, version)}) from {url}")
-    _fetch(url, save, _ZIP_SECONDS)
+    _fetch(url, save, _ZIP_SECONDS, reached=True)
     digest = sha256_of(archive)
     if digest != sha256:
         raise AgentSourceError(
@@ -170,25 +172,32 @@ def _mib(size: int) -> str:
     return f"{size / 1024 / 1024:.0f} MiB"
 
 
-def _fetch(url: str, read: Callable[[Response], T], seconds: float = _SUMS_SECONDS) -> T:
-    """GET `url`; try again if the site is busy or the connection breaks, but not if there is no way to the site."""
+def _fetch(url: str, read: Callable[[Response], T], seconds: float = _SUMS_SECONDS, *, reached: bool = False) -> T:
+    """GET `url`; try for `seconds` while the site is busy, and ATTEMPTS times if a connection stalls or breaks.
+
+    A site that cannot be connected to is given up at once, unless it was `reached` before.
+    """
     # Imported late, since every pytest run on the machine loads the plugin, and few download anything.
     import requests
 
     def probe() -> Ok[T] | Pending:
-        try:
-            with requests.get(url, stream=True, timeout=(_CONNECT_SECONDS, _READ_SECONDS)) as response:
-                if response.status_code in _BUSY:
-                    return Pending(f"HTTP {response.status_code} {response.reason}")
-                if response.status_code != 200:
-                    raise ReleaseUnavailable(f"{url}: HTTP {response.status_code} {response.reason}")
-                return Ok(read(response))
-        except (requests.ReadTimeout, requests.exceptions.ChunkedEncodingError) as error:
-            return Pending(str(error))
-        except requests.RequestException as error:
-            raise ReleaseUnavailable(f"{url} cannot be reached ({root_cause(error)})") from error
+        nonlocal reached
+        with requests.get(url, stream=True, timeout=(_CONNECT_SECONDS, _READ_SECONDS)) as response:
+            reached = True
+            if response.status_code in _BUSY:
+                return Pending(f"HTTP {response.status_code} {response.reason}")
+            if response.status_code != 200:
+                raise ReleaseUnavailable(f"{url}: HTTP {response.status_code} {response.reason}")
+            return Ok(read(response))
 
-    try:
-        return wait_until(url, probe, deadline=Deadline.after(seconds), interval=_RETRY_SECONDS)
-    except WaitTimeout as error:
-        raise ReleaseUnavailable(str(error)) from error
+    for _ in range(ATTEMPTS):
+        try:
+            return wait_until(url, probe, deadline=Deadline.after(seconds), interval=_RETRY_SECONDS)
+        except WaitTimeout as error:
+            raise ReleaseUnavailable(str(error)) from error
+        except requests.RequestException as error:
+            if not reached and not isinstance(error, requests.ReadTimeout):
+                raise ReleaseUnavailable(f"{url} cannot be reached ({root_cause(error)})") from error
+            failure = error
+        time.sleep(_RETRY_SECONDS)
+    raise ReleaseUnavailable(f"{url} stalled or broke off in {ATTEMPTS} attempts ({root_cause(failure)})") from failure

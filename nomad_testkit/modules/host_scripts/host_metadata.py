@@ -63,6 +63,11 @@ class Metadata:
         answer = self._get("meta-data/services/domain")
         return answer.text if answer.status == 200 and DOMAIN.fullmatch(answer.text) else "amazonaws.com"
 
+    def target_lifecycle_state(self) -> str:
+        """Return the state to which its auto scaling group takes the instance, such as Terminated; empty if none."""
+        answer = self._get("meta-data/autoscaling/target-lifecycle-state")
+        return answer.text if answer.status == 200 else ""
+
     def credentials(self) -> Credentials:
         """Return the role's credentials. Raise Waiting while there are none, as right after an instance's start."""
         folder = "meta-data/iam/security-credentials/"

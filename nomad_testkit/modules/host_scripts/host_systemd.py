@@ -272,8 +272,11 @@ def wait_for_agent(
         except Waiting:
             if host.clock.now() >= next_look:
                 next_look = host.clock.now() + 1.0
-                state = _active_state(_show(host, unit))
-                if state in ("failed", "inactive"):
+                values = _show(host, unit)
+                state = _active_state(values)
+                # Nomad exits if the metadata service takes two seconds, as on a busy machine; systemd tries again.
+                recovers = values.get("SubState") == "auto-restart" and "ec2imds" in tail(host, unit)
+                if state in ("failed", "inactive") and not recovers:
                     raise HostFault(f"{unit} has {'failed' if state == 'failed' else 'ended'}") from None
             raise
 

@@ -11,7 +11,9 @@ import sys
 
 from host_install import install_main
 
-main = install_main("consul", "consul_acl.py", "consul_options.py", "host_aws_api.py")
+main = install_main(
+    "consul", "consul_acl.py", "consul_options.py", "host_aws_api.py", "host_dns.py", "setup_systemd_resolved.py"
+)
 
 if __name__ == "__main__":
     sys.exit(main())

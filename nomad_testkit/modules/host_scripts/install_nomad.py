@@ -11,7 +11,9 @@ import sys
 
 from host_install import install_main
 
-main = install_main("nomad", "consul_acl.py", "nomad_agent.py", "nomad_options.py", "wait_for_consul.py")
+main = install_main(
+    "nomad", "consul_acl.py", "drain_at_scale_in.py", "nomad_agent.py", "nomad_options.py", "wait_for_consul.py"
+)
 
 if __name__ == "__main__":
     sys.exit(main())

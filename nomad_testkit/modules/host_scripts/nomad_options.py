@@ -39,7 +39,7 @@ SERVER_ONLY = (
     *("num_servers", "cluster_tag_key", "cluster_tag_value", "enable_gossip_encryption"),
     *(*GOSSIP_KEYS, *BOOTSTRAP_TOKENS, *IDENTITY_TOKENS),
 )
-CLIENT_ONLY = ("enable_raw_exec", "node_class")
+CLIENT_ONLY = ("enable_raw_exec", "node_class", "drain_at_scale_in")
 TLS_PATHS = ("ca_file_path", "cert_file_path", "key_file_path")
 CONSUL_TLS_PATHS = ("consul_ca_file_path", "consul_cert_file_path", "consul_key_file_path")
 
@@ -60,6 +60,13 @@ def parser() -> argparse.ArgumentParser:
     add("--datacenter", type=name, metavar="NAME", help="Nomad's datacenter (default: the availability zone)")
     add("--node-class", type=name, metavar="NAME", help="clients only: the class, for constraints of jobs")
     add("--enable-raw-exec", action="store_true", help="let jobs of this client use the raw_exec driver")
+    add(
+        "--drain-at-scale-in",
+        type=whole_number(1, 3600),
+        metavar="SECONDS",
+        help="clients only: drain, with this deadline, when the auto scaling group terminates the instance; not when "
+        "the agent restarts or the instance reboots or stops",
+    )
     add("--enable-gossip-encryption", action="store_true", help="servers only: encrypt gossip")
     add_secret(
         add, "--gossip-encryption-key", gossip_key, "KEY", "as `nomad operator gossip keyring generate` prints it"

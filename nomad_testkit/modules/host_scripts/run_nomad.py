@@ -52,6 +52,8 @@ def render_config(
         f"name = {_quoted(instance_id)}",
         f"region = {_quoted(region)}",
         'bind_addr = "0.0.0.0"',
+        # SIGINT comes from drain_at_scale_in alone. systemd sends SIGTERM, also for a restart, which must not drain.
+        *(["leave_on_interrupt = true"] if options.drain_at_scale_in else []),
         "",
         "advertise {",
         *(f"  {service} = {_quoted(address)}" for service in ("http", "rpc", "serf")),
@@ -67,7 +69,9 @@ def render_config(
             "server", *join, enabled=True, bootstrap_expect=options.num_servers, encrypt=options.gossip_encryption_key
         )
     if options.client:
-        lines += _block("client", enabled=True, node_class=options.node_class)
+        seconds = options.drain_at_scale_in
+        drain = _block("drain_on_shutdown", deadline=f"{seconds}s") if seconds else []
+        lines += _block("client", *drain, enabled=True, node_class=options.node_class)
     if options.enable_raw_exec:
         lines += ['plugin "raw_exec" {', "  config {", "    enabled = true", "  }", "}", ""]
     if options.enable_rpc_encryption:
@@ -121,20 +125,26 @@ def render_service(host: LocalHost, place: AgentPaths, options: argparse.Namespa
     seconds = options.consul_wait_seconds
     script = Path(__file__).resolve().with_name("wait_for_consul.py")
     what = "leader" if options.server else "nomad"
-    wait: list[str | Path] = [sys.executable or "/usr/bin/python3", "-ES", script, what, str(seconds)]
+    python = sys.executable or "/usr/bin/python3"
+    wait: list[str | Path] = [python, "-ES", script, what, str(seconds)]
     if settings:
         wait.append(settings)
+    drain = options.drain_at_scale_in
+    stop = command_line(python, "-ES", script.with_name("drain_at_scale_in.py"))
     return render_unit(
         host,
         "nomad",
         options,
         "consul.service",  # so Nomad also stops before Consul at shutdown, and can deregister
+        *(["docker.service"] if drain else []),  # containers run until they have migrated
         Type="exec",
         # The exec driver needs root to isolate its tasks.
         User="root" if options.use_sudo or options.client else place.user,
         ExecStartPre=command_line(*wait) if seconds else None,
         ExecStart=command_line(place.binary, "agent", "-config", place.config_dir, "-data-dir", place.data_dir),
+        ExecStop=f"-{stop}" if drain else None,
         TimeoutStartSec=f"{seconds + 30}s",
+        TimeoutStopSec=f"{drain + 90}s" if drain else None,  # beyond the drain, systemd's default
         TasksMax="infinity" if options.client else None,  # tasks are children of the client
     )
 
@@ -192,7 +202,15 @@ def run(options: argparse.Namespace, host: LocalHost, metadata: Metadata, script
             identities=identities,
         )
         changed = write_file(host, place.config_file, text, mode=0o640, user=place.user)
-    validate(host, place, ["config", "validate"], UNIT, generated=not options.skip_nomad_config)
+    try:
+        validate(host, place, ["config", "validate"], UNIT, generated=not options.skip_nomad_config)
+    except HostFault as fault:
+        if not options.drain_at_scale_in or "drain_on_shutdown" not in str(fault):
+            raise
+        log("this client will not drain at scale-in: that needs Nomad 1.5.4")
+        options.drain_at_scale_in = None
+        run(options, host, metadata, script)
+        return
     given = wait_settings(options, region)
     settings = place.config_dir / SETTINGS if given else None
     changed = write_settings(host, place, given) or changed

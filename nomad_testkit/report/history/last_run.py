@@ -6,15 +6,13 @@ from collections.abc import Iterable, Sequence
 
 from nomad_testkit.errors import HistoryError
 from nomad_testkit.report.history.series import NOT_READY, PASSED, durations
+from nomad_testkit.report.history.steps import changes, least_change
 from nomad_testkit.report.history.store import RunFigures, RunHistory, runs_of
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import format_duration, format_time, short
 
 _RUNS = 10
 """The earlier runs in which a failed test is looked up."""
-_SHARE, _SECONDS = 0.15, 0.5
-"""What became slower by less than this share, or these seconds, does not matter."""
-_FACTS = {"image": "images", "Consul": "consul", "Nomad": "nomad", "region": "region"}
 
 
 def compare_with_history(report: RunReport) -> dict[str, list[str]]:
@@ -52,13 +50,9 @@ def differences(before: RunFigures, run: RunFigures) -> list[str]:
     earlier = {**durations(before.phases), **before.healing}
     for name, seconds in {**durations(run.phases), **run.healing}.items():
         then = earlier.get(name, seconds)
-        if seconds - then >= max(_SECONDS, _SHARE * then):
+        if seconds - then >= least_change(then):
             remarks.append(f"Slower: {name} took {format_duration(seconds)} instead of {format_duration(then)}")
-    for word, name in _FACTS.items():
-        old, new = getattr(before, name), getattr(run, name)
-        if old and new and old != new:
-            remarks.append(f"Changed: {word} {old} -> {new}")
-    return remarks
+    return remarks + [f"Changed: {change}" for change in changes(before, run)]
 
 
 def earlier_failures(before: Sequence[RunFigures], run: RunFigures) -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from statistics import median
 from typing import Any
 
+from nomad_testkit.report.history.steps import steps
 from nomad_testkit.report.history.store import RunFigures
 
 PASSED = "passed"
@@ -27,17 +28,25 @@ def compared(runs: Iterable[RunFigures]) -> list[dict[str, Any]]:
 
 
 def _figures(runs: Sequence[RunFigures]) -> list[dict[str, Any]]:
-    figures: dict[str, list[dict[str, Any]]] = {}
+    figures: dict[str, list[tuple[RunFigures, float]]] = {}
     for run in runs:
         if run.outcome == NOT_READY:  # a failed deployment has no comparable times
             continue
         # A failed test affects the healing times, but not those of the deployment.
         healing = run.healing if run.outcome == PASSED else {}
         for name, seconds in {**durations(run.phases), **healing}.items():
-            facts = {"run_id": run.run_id, "began": run.began, "outcome": run.outcome, "seconds": seconds}
-            figures.setdefault(name, []).append(facts)
+            figures.setdefault(name, []).append((run, seconds))
     return [
-        {"name": name, "median": median(run["seconds"] for run in each), "runs": each} for name, each in figures.items()
+        {
+            "name": name,
+            "median": median(seconds for _, seconds in series),
+            "runs": [
+                {"run_id": run.run_id, "began": run.began, "outcome": run.outcome, "seconds": seconds}
+                for run, seconds in series
+            ],
+            "steps": steps(series),
+        }
+        for name, series in figures.items()
     ]
 
 

@@ -34,6 +34,9 @@ _DENIED = frozenset({"UnauthorizedOperation", "AccessDenied", "AccessDeniedExcep
 _EXPLICITLY = "explicit deny"
 """Part of AWS's answer if a policy denies a call, and not only lacks a permission."""
 _SINCE_0_1 = {
+    "autoscaling:DescribeLaunchConfigurations": "the audit does not check the AMI of a launch configuration",
+    "autoscaling:DescribeLifecycleHooks": "the audit does not check whether clients are drained",
+    "ec2:DescribeLaunchTemplateVersions": "the audit does not check the AMI of a launch template",
     "ec2:DescribeInstanceTypeOfferings": "zones without the instance type are not left out",
     "ec2:DescribeNetworkAcls": "errors do not name network ACLs that block traffic",
 }

@@ -240,6 +240,10 @@ class AwsTarget(OnEc2):
     def most_hosts(self) -> None:
         """None: only the API knows, and `check_capacity` asks it."""
 
+    def api_failures(self) -> Sequence[str]:
+        """Nothing: AWS does not show its logs."""
+        return ()
+
     def lost(self) -> None:
         """None: an account does not die."""
 

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import socket
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import closing
-from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 from urllib.parse import urlsplit
 
-from nomad_testkit.cluster.agents import AGENTS, AgentName, node_name
-from nomad_testkit.cluster.clients.consul import ConsulClient, Json
-from nomad_testkit.cluster.clients.nomad import NomadClient
-from nomad_testkit.errors import AgentApiError, Lacking, NeedsAccess
-from nomad_testkit.targets.connected.shell import NoSsh, OpenSsh
+from nomad_testkit.errors import AgentApiError, HostError, Lacking, NeedsAccess
+from nomad_testkit.nodes.access import Access
+from nomad_testkit.nodes.agents import AGENTS, AgentName, node_name
+from nomad_testkit.nodes.clients.consul import ConsulClient
+from nomad_testkit.nodes.clients.nomad import NomadClient
+from nomad_testkit.nodes.inventory import with_port
+from nomad_testkit.ssh import NoSsh
+from nomad_testkit.targets.connected.shell import OpenSsh
 
 if TYPE_CHECKING:
     from nomad_testkit.modules.network import Instance
-    from nomad_testkit.ssh import SshConnection
     from nomad_testkit.targets.connected.members import Member
     from nomad_testkit.targets.connected.source import ConnectedSource
 
@@ -35,10 +37,13 @@ class _Shared:
 
     member: Member
     product: ClassVar[str]
+    through_shell: Callable[[], dict[str, Any] | None]
 
-    def agent(self) -> NoReturn:
-        """Raise NeedsAccess: only the agent itself knows its configuration."""
-        raise NeedsAccess(f"{self.product} on {self.member.name}", "an address of the agent's own that answers")
+    def agent(self) -> dict[str, Any]:
+        """Query the agent through its host's shell, since only it knows its configuration. Raises NeedsAccess."""
+        if (facts := self.through_shell()) is None:
+            raise NeedsAccess(f"{self.product} on {self.member.name}", "an address of the agent's own that answers")
+        return facts
 
     def version(self) -> str:
         """Return the version that the agent advertises."""
@@ -49,41 +54,44 @@ class SharedNomadClient(_Shared, NomadClient):
     """Nomad's API at the cluster's address, used for one of its hosts."""
 
 
-class NamedConsulClient(ConsulClient):
-    """Consul's API, with the nodes named as Nomad names their hosts."""
-
-    def __init__(self, address: str, *, names: Mapping[str, str], **options: Any) -> None:
-        super().__init__(address, **options)
-        self._names = names
-
-    def members(self) -> list[Json]:
-        """List the members of this agent's LAN gossip pool (GET /v1/agent/members)."""
-        return [{**member, "Name": self._name(member["Name"])} for member in super().members()]
-
-    def health(self, service: str, *, passing: bool = False, stale: bool = False) -> list[Json]:
-        """List a service's instances with node and checks (GET /v1/health/service/:service)."""
-        rows = super().health(service, passing=passing, stale=stale)
-        return [{**row, "Node": {**row["Node"], "Node": self._name(row["Node"]["Node"])}} for row in rows]
-
-    def _name(self, node: str) -> str:
-        return self._names.get(node, node)
-
-
-class SharedConsulClient(_Shared, NamedConsulClient):
+class SharedConsulClient(_Shared, ConsulClient):
     """Consul's API at the cluster's address, used for one of its hosts."""
 
 
-class MemberAccess:
-    """The way to the agents and the shell of one host."""
+class MemberAccess(Access):
+    """The way to one host of a cluster that others use: every client has the guard of its address."""
 
     def __init__(self, source: ConnectedSource, instance: Instance) -> None:
         self._source, self._name, self._address = source, instance.instance_id, instance.private_ip
+        config = source.connection.ssh_config
+        super().__init__(NoSsh(self._name) if config is None else OpenSsh(self._name, self._address, config))
 
-    @cached_property
-    def ssh(self) -> SshConnection:
-        """Its shell, if the connection has a configuration of `ssh`."""
-        config = self._source.connection.ssh_config
-        return NoSsh(self._name) if config is None else OpenSsh(self._name, self._address, config)
+    @property
+    def aliases(self) -> Iterable[str]:
+        """The names and the node id that the member lists had for the host at the last look."""
+        member = self._source.members.get(self._name)
+        return (member.nomad_name, member.consul_name, member.node_id) if member else ()
+
+    def discover(self) -> None:
+        """Note what the member lists say of the host's agents, and survey it if it has a shell."""
+        member = self._source.member(self._name)
+        if not isinstance(self.ssh, NoSsh):
+            self.inventory.survey(self.ssh)
+        for agent in AGENTS:
+            if agent in member.versions:
+                self.inventory.note(
+                    agent,
+                    server=agent in member.rpc,
+                    client="nomad_clients" in member.roles if agent == "nomad" else agent not in member.rpc,
+                    node_name=member.nomad_name if agent == "nomad" else member.consul_name,
+                    node_id=member.node_id if agent == "nomad" else "",
+                    datacenter=member.datacenter if agent == "nomad" else member.consul_datacenter,
+                    region=self._source.region if agent == "nomad" else "",
+                    version=member.versions[agent],
+                    address=member.address,
+                    rpc_address=member.rpc.get(agent, ""),
+                )
+        self.inventory.complete = True
 
     def rpc_address(self, agent: AgentName) -> str:
         """Return what Raft calls the server of an agent here; empty for a client."""
@@ -98,8 +106,7 @@ class MemberAccess:
         common = self._source.consul
         if common is None:
             raise Lacking(f"expected a cluster with Consul, found {self._source}")
-        names = {member.consul_name: member.name for member in self._source.look_once().values()}
-        create = partial(self._source.consul_at, kind=NamedConsulClient, names=names, complete=True, **how)
+        create = partial(self._source.consul_at, complete=True, **how)
         return self._client("consul", common, create, SharedConsulClient)
 
     def _client(
@@ -114,8 +121,30 @@ class MemberAccess:
         if name is not None or not member.runs(agent):
             return create(source.own_url(member, agent), server_name=name or "")
         client = create(common.address, kind=shared)
-        client.member = member  # type: ignore[attr-defined]
+        assert isinstance(client, _Shared)
+        client.member, client.through_shell = member, partial(self._own_facts, member, agent)
         return client
+
+    def _own_facts(self, member: Member, agent: AgentName) -> dict[str, Any] | None:
+        """Return GET /v1/agent/self through the shell; None without one, and on another team's host."""
+        if not member.roles & {"nomad_servers", "nomad_clients"}:
+            return None
+        try:
+            self.inventory.survey(self.ssh)
+        except HostError:
+            return None
+        known, source = self._known(agent), self._source
+        create = source.nomad_at if agent == "nomad" else source.consul_at
+        # A load balancer may end TLS, so the cluster's address does not tell the agent's scheme.
+        ways = [("http", known.http_port, "")] * bool(known.http_port)
+        ways += [("https", known.https_port or known.http_port, _certificate_name(source, member, agent))]
+        for scheme, port, name in ways:
+            url = f"{scheme}://{with_port(member.address, port)}"
+            dial = partial(self.tunnel, agent, port=port)
+            with closing(create(url, server_name=name, dial=dial)) as client:
+                if _is(member, client):
+                    return client.agent()
+        return None
 
 
 def own_names(source: ConnectedSource, found: Iterable[Member]) -> dict[str, str]:
@@ -143,29 +172,17 @@ def _own_name(source: ConnectedSource, member: Member, agent: AgentName) -> str 
         socket.create_connection((parts.hostname, parts.port), QUICKLY).close()
     except OSError:
         return None
-    role = member.kind(agent).partition(" ")[2]
-    place = source.region if agent == "nomad" else member.consul_datacenter
     create: Callable[..., NomadClient | ConsulClient] = source.nomad_at if agent == "nomad" else source.consul_at
-    for name in ("", f"{role}.{place}.{agent}") if parts.scheme == "https" else ("",):
-        with closing(create(url, server_name=name, token=None, login=None)) as stranger:
-            if not _is_of_the_cluster(source, stranger):
-                continue
+    for name in ("", _certificate_name(source, member, agent)) if parts.scheme == "https" else ("",):
         with closing(create(url, server_name=name)) as client:
             if _is(member, client):
                 return name
     return None
 
 
-def _is_of_the_cluster(source: ConnectedSource, client: NomadClient | ConsulClient) -> bool:
-    """Return whether an agent has the cluster's Raft peers, which it tells without a token.
-
-    The same private address may exist in the user's network, and what answers there must not get the token.
-    """
-    common = source.consul if isinstance(client, ConsulClient) else source.nomad
-    try:
-        return common is not None and sorted(client.peers()) == sorted(common.peers())
-    except AgentApiError:
-        return False
+def _certificate_name(source: ConnectedSource, member: Member, agent: AgentName) -> str:
+    place = source.region if agent == "nomad" else member.consul_datacenter
+    return f"{member.kind(agent).partition(' ')[2]}.{place}.{agent}"
 
 
 def _is(member: Member, client: NomadClient | ConsulClient) -> bool:
@@ -177,5 +194,5 @@ def _is(member: Member, client: NomadClient | ConsulClient) -> bool:
     if isinstance(client, ConsulClient):
         return bool(facts["Config"]["NodeName"] == member.consul_name)
     if "nomad" in member.rpc:
-        return node_name(facts["member"]) == member.name
+        return node_name(facts["member"]) == member.nomad_name
     return bool(facts["stats"]["client"]["node_id"] == member.node_id)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from nomad_testkit.cluster.agents import RPC_PORTS, AgentName, node_name, serf_status
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.agents import RPC_PORTS, AgentName, node_name, serf_status
+from nomad_testkit.nodes.inventory import with_port
 
+Row = Mapping[str, Any]
 Role = Literal["consul_servers", "nomad_servers", "nomad_clients"]
 
 GROUPS: Mapping[frozenset[Role], str] = {
@@ -35,7 +37,7 @@ class Member:
     """One host, with what its agents advertise."""
 
     name: str
-    """As Nomad names it, or Consul where Nomad does not run."""
+    """As Nomad names it, or Consul where Nomad does not run; if several have that name, part of its node id follows."""
     address: str
     datacenter: str = ""
     roles: set[Role] = field(default_factory=set)
@@ -46,6 +48,7 @@ class Member:
     """By agent, what Raft calls this server."""
     node_id: str = ""
     """The id of its Nomad client."""
+    nomad_name: str = ""
     consul_name: str = ""
     consul_datacenter: str = ""
 
@@ -82,15 +85,17 @@ def members(
         if (state := serf_status(server)) != "left":
             tags, name = server["Tags"], node_name(server)
             member = hosts.setdefault(name, Member(name, str(server["Addr"]), str(tags.get("dc", ""))))
+            member.nomad_name = name
             member.roles.add("nomad_servers")
             member.states["Nomad server"] = _running(state)
             member.versions["nomad"] = str(tags.get("build", ""))
-            member.rpc["nomad"] = f"{tags.get('rpc_addr') or server['Addr']}:{tags.get('port', RPC_PORTS['nomad'])}"
-    # A host whose agent got a new id has two nodes of one name; the one that is not down is current.
-    for node in sorted(nodes, key=lambda node: node["Status"] != "down"):
-        name = str(node["Name"])
+            member.rpc["nomad"] = with_port(
+                tags.get("rpc_addr") or server["Addr"], tags.get("port", RPC_PORTS["nomad"])
+            )
+    for name, node in _host_names(nodes, hosts):
         member = hosts.setdefault(name, Member(name, str(node["Address"])))
         member.datacenter, member.node_id = str(node["Datacenter"]), str(node["ID"])
+        member.nomad_name = str(node["Name"])
         member.roles.add("nomad_clients")
         member.states["Nomad client"] = _running(str(node["Status"]))
         member.versions["nomad"] = str(node["Version"])
@@ -98,21 +103,74 @@ def members(
     return hosts
 
 
-def _add_consul(found: dict[str, Member], consul: Sequence[Mapping[str, Any]]) -> None:
-    """Find the host of each member of Consul by its name, or else by its address, if only one host has that."""
-    hosts_at = Counter(member.address for member in found.values())
-    names = {str(row["Name"]) for row in consul}
-    at = {host.address: host for host in found.values() if hosts_at[host.address] == 1 and host.name not in names}
+def _host_names(nodes: Iterable[Row], servers: Mapping[str, Member]) -> Iterator[tuple[str, Row]]:
+    """Yield the current node of each client with the name of its host. Nomad allows several clients of one name."""
+    by_name: dict[str, list[Row]] = {}
+    for node in sorted(nodes, key=lambda node: -int(node.get("ModifyIndex") or 0)):
+        by_name.setdefault(str(node["Name"]), []).append(node)
+    for name, alike in by_name.items():
+        current = [node for node in alike if node["Status"] != "down"] or alike[:1]
+        # A host whose agent got a new id has a node that is down, too.
+        addresses = {node["Address"] for node in current}
+        lost = [node for node in alike if node["Address"] not in addresses]
+        on_server = [node for node in current if name in servers and node["Address"] == servers[name].address]
+        plain = current if len(current) == 1 else on_server[:1]
+        for node in (*current, *lost):
+            yield name if plain and node is plain[0] else f"{name}-{node['ID'][:8]}", node
+
+
+def _consul_hosts(found: Mapping[str, Member], consul: Sequence[Row]) -> dict[str, Member]:
+    """Map the names of Consul's members to the hosts of Nomad that they run on.
+
+    The address decides before the name, since the hosts of other teams may share the Consul.
+    """
+    hosts_at: dict[str, list[Member]] = {}
+    for member in found.values():
+        hosts_at.setdefault(member.address, []).append(member)
+    # A host that is lost may have had the address of one that runs.
+    at = {address: [one for one in hosts if one.runs("nomad")] or hosts for address, hosts in hosts_at.items()}
+    matched: dict[str, Member] = {}
+    taken: set[str] = set()
+    alive_first = sorted(consul, key=lambda agent: serf_status(agent) != "alive")
+    for by_name, by_address in ((True, True), (False, True), (True, False)):
+        for agent in (agent for agent in alive_first if agent["Name"] not in matched):
+            there = at.get(agent["Addr"], ())
+            host = found.get(agent["Name"]) if by_name else there[0] if len(there) == 1 else None
+            if host and host.name not in taken and (not by_address or host.address == agent["Addr"]):
+                matched[agent["Name"]] = host
+                taken.add(host.name)
+    return matched
+
+
+def _add_consul(found: dict[str, Member], consul: Sequence[Row]) -> None:
+    """Add each member of Consul to its host, or as a host without Nomad."""
+    matched = _consul_hosts(found, consul)
     for agent in consul:
         name, address, tags = str(agent["Name"]), str(agent["Addr"]), agent["Tags"]
-        member = found.get(name) or at.get(address) or found.setdefault(name, Member(name, address))
+        own_name = f"{name}-{str(tags.get('id', address))[:8]}" if name in found else name
+        member = matched.get(name) or found.setdefault(own_name, Member(own_name, address))
         member.datacenter = member.datacenter or str(tags.get("dc", ""))
         member.consul_name, member.consul_datacenter = name, str(tags.get("dc", ""))
         member.states["Consul"] = _running(serf_status(agent))
         member.versions["consul"] = str(tags.get("build", "")).partition(":")[0]
         if tags.get("role") == "consul":
             member.roles.add("consul_servers")
-            member.rpc["consul"] = f"{address}:{tags.get('port', RPC_PORTS['consul'])}"
+            member.rpc["consul"] = with_port(address, tags.get("port", RPC_PORTS["consul"]))
+
+
+def hidden_servers(consul: Sequence[Row], peers: Iterable[str]) -> list[dict[str, Any]]:
+    """Return members for the Raft peers of Consul that a token may not see; they are named by their addresses.
+
+    >>> hidden_servers([], ["[fd00::1]:8300"])
+    [{'Name': 'fd00::1', 'Addr': 'fd00::1', 'Status': 'alive', 'Tags': {'role': 'consul', 'port': '8300'}}]
+    """
+    seen = {agent["Addr"] for agent in consul if agent["Tags"].get("role") == "consul"}
+    servers = ((address.strip("[]"), port) for address, _, port in (peer.rpartition(":") for peer in peers))
+    return [
+        {"Name": address, "Addr": address, "Status": "alive", "Tags": {"role": "consul", "port": port}}
+        for address, port in servers
+        if address not in seen
+    ]
 
 
 def _running(state: str) -> str:

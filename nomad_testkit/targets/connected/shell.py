@@ -1,36 +1,21 @@
-"""The shells of hosts that this kit did not make: none, or the one that the user's `ssh` reaches."""
+"""The shells of hosts that this kit did not make: those that the user's `ssh` reaches."""
 
 from __future__ import annotations
 
 import shlex
+import socket
 import subprocess
 import tempfile
+import threading
 from collections.abc import Iterator
 from functools import cached_property
 from pathlib import Path
-from typing import IO, Any, NoReturn
+from typing import IO, Any
 
-from nomad_testkit.errors import CommandFailed, HostError, NeedsSsh, WaitTimeout
+from nomad_testkit.errors import CommandFailed, HostError, WaitTimeout
+from nomad_testkit.nodes.inventory import with_port
 from nomad_testkit.ssh import ATTEMPT_TIMEOUT, SshConnection
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
-
-
-class NoSsh(SshConnection):
-    """A host that this machine has no SSH access to: every use raises NeedsSsh."""
-
-    def __init__(self, address: str) -> None:
-        super().__init__(address, "", Path())
-
-    def ensure(self, deadline: Deadline, *, interval: float = 0.2) -> NoReturn:
-        """Raise NeedsSsh."""
-        raise NeedsSsh(self.name)
-
-    def _execute(self, command: str, *, timeout: float, sudo: bool, stdin: IO[bytes] | None) -> NoReturn:
-        raise NeedsSsh(self.name)
-
-    def follow(self, program: str, *, sudo: bool = False) -> Any:
-        """Raise NeedsSsh."""
-        raise NeedsSsh(self.name)
 
 
 class OpenSsh(SshConnection):
@@ -112,6 +97,19 @@ class OpenSsh(SshConnection):
                     raise CommandFailed(self.name, program, status, "", run.stderr.read().decode(errors="replace"))
             finally:
                 run.terminate()
+
+    def dial(self, address: str, port: int, *, timeout: float = ATTEMPT_TIMEOUT) -> socket.socket:
+        """Open a TCP connection from the host. If that fails, the socket closes without data. Raise OSError."""
+        try:
+            command = self._command("-W", with_port(address, port))
+        except HostError as error:
+            raise ConnectionError(str(error)) from None
+        ours, theirs = socket.socketpair()
+        with ours:
+            # It exits when the socket closes.
+            relay = subprocess.Popen(command, stdin=ours.fileno(), stdout=ours.fileno(), stderr=subprocess.DEVNULL)
+        threading.Thread(target=relay.wait, name="nomad-testkit tunnel", daemon=True).start()
+        return theirs
 
     def close(self) -> None:
         """Close the connection; the next command opens it again."""

@@ -1,4 +1,7 @@
-"""The AMIs that `nomad-testkit ami build` has built, and the embedded EC2 that holds each of them."""
+"""The AMIs of `nomad-testkit ami build` that belong to a run: those on AWS, and those of releases up to 0.3.
+
+These releases kept an embedded EC2 running for each AMI. Today's AMIs of the embedded target are stored on the machine.
+"""
 
 from __future__ import annotations
 

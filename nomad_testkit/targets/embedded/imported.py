@@ -1,4 +1,4 @@
-"""Images built elsewhere: imported once, stored on this machine, and available in every embedded EC2."""
+"""The AMIs that are stored on this machine, imported or built, and available in every embedded EC2."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ import re
 import secrets
 import shutil
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import asdict, dataclass, fields
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.ec2 import image_updates
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.errors import ImageError, TestkitError, UsageError
@@ -26,7 +27,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_FACTS, _ROOT = "ami.json", "root"
+ROOT, SNAPSHOTS = "root", "snapshots"
+"""The folders of an image: its root volume, and the content of its data volumes."""
+_FACTS = "ami.json"
+_DELETED = "deleted"
+"""A file that marks a deleted image whose files a host may still need."""
 _FIRST_FACTS = "image.json"
 """The same file as release 0.2 wrote it. That release fails on any field that it does not know, so it gets none."""
 _NAME = re.compile(r"[A-Za-z0-9()\[\] ./'@_-]{3,128}")
@@ -36,16 +41,20 @@ _USER = re.compile(r"[a-z_][a-z0-9_-]{0,31}")
 
 @dataclass(frozen=True, slots=True)
 class ImportedImage:
-    """An imported AMI as its folder describes it."""
+    """A stored AMI as its folder describes it."""
 
     ami_id: str
     name: str
     owner_id: str = ""
     """The account that owns it; empty for the cloud's own."""
     user: str = "admin"
-    """The user for whom its cloud-init installs the key pair."""
+    """The user for whom its cloud-init installs the key pair; empty if that is unknown."""
     architecture: str = "x86_64"
     source: str = ""
+    run_id: str = ""
+    """The run that built it; empty if it was imported."""
+    attributes: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    """As in `LocalImage`, and its Description."""
 
     @property
     def folder(self) -> Path:
@@ -54,20 +63,28 @@ class ImportedImage:
 
     def local(self) -> LocalImage:
         """Return the image as an embedded EC2 takes it."""
-        description = f"imported from {self.source}"
-        layers = (self.folder / _ROOT,)
-        return LocalImage(self.ami_id, self.name, layers, description, self.architecture, self.owner_id)
+        description = self.attributes.get("Description", "") if self.run_id else f"imported from {self.source}"
+        folder = self.folder.resolve()
+        facts = (description, self.architecture, self.owner_id, self.attributes, str(folder / SNAPSHOTS))
+        return LocalImage(self.ami_id, self.name, (folder / ROOT,), *facts)
 
 
 def images_path() -> Path:
-    """Return the folder of the imported images."""
+    """Return the folder of the stored images."""
     return state_path() / "images"
 
 
+def store_name() -> str:
+    """Return the name by which embedded EC2s follow the changes of this folder."""
+    return str(images_path().resolve())
+
+
 def imported_images() -> list[ImportedImage]:
-    """List the imported images, sorted by id; warn of those that cannot be read, and leave them out."""
+    """List the stored images, sorted by id; warn of those that cannot be read, and leave them out."""
     images = []
     for folder in sorted(images_path().glob("ami-*")):
+        if (folder / _DELETED).exists():
+            continue
         try:
             images.append(_read(folder))
         except TestkitError as error:  # the others can be used all the same
@@ -80,15 +97,13 @@ def _read(folder: Path) -> ImportedImage:
     try:
         facts = json.loads(path.read_text())
         require_format(path, facts)
-        return ImportedImage(
-            **{field.name: facts[field.name] for field in fields(ImportedImage) if field.name in facts}
-        )
+        return ImportedImage(**{one.name: facts[one.name] for one in fields(ImportedImage) if one.name in facts})
     except (OSError, ValueError, TypeError, AttributeError) as error:
         raise ImageError(f"{path} cannot be read: {error}; remove {folder} and import it again") from error
 
 
 def imported_image(ami_id: str | None) -> ImportedImage | None:
-    """Return an imported image by its id, or None."""
+    """Return a stored image by its id, or None."""
     return next((image for image in imported_images() if image.ami_id == ami_id), None)
 
 
@@ -104,23 +119,44 @@ def import_image(source: Path, *, name: str, owner: str = "", user: str = "admin
     if not _USER.fullmatch(user):
         raise UsageError(f"--user: expected the name of a user, found {user!r}")
     _require_free(name, owner)
-    with _new_folder() as folder:
+    with new_folder() as folder:
         progress(f"unpacking {source}")
         try:
-            architecture = unpack_root(source, folder / _ROOT)
+            architecture = unpack_root(source, folder / ROOT)
         except OSError as error:
             raise ImageError(f"{source} cannot be unpacked in {images_path()}: {error.strerror or error}") from error
         # 17 hexadecimal digits, as AWS has them.
         ami = f"ami-{secrets.token_hex(9)[:17]}"
         image = ImportedImage(ami, name, owner, user, architecture, str(source))
-        (folder / _FACTS).write_text(json.dumps(numbered(asdict(image))))
-        with locked_folder(
-            images_path(), "another process to name its image"
-        ):  # another process may have taken the name meanwhile
-            _require_free(name, owner)
-            folder.rename(image.folder)
+        store(image, folder, progress)
         progress(f"imported {image.name} as {ami}")
     return image
+
+
+def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
+    """Store the filled `new_folder` of an image, and add the image to the embedded EC2s that run.
+
+    Raise UsageError if the name of an imported image is taken.
+    """
+    (folder / _FACTS).write_text(json.dumps(numbered(asdict(image))))
+    with locked_folder(images_path(), "another process to name its image"):
+        if not image.run_id:  # another process may have taken the name meanwhile
+            _require_free(image.name, image.owner_id)
+        folder.rename(image.folder)
+    for failure in image_updates.add(store_name(), [image.local()]):
+        progress(f"{image.ami_id} is missing in one embedded EC2: {failure}")
+    for run in _in_earlier_clouds():
+        progress(f"{run} cannot use {image.ami_id}: an earlier release started its embedded EC2")
+
+
+def _in_earlier_clouds() -> list[Run]:
+    """List the runs in embedded EC2s that only have the images with which they started."""
+    targets = [(run, description.get("target", {})) for run, description in Run.described()]
+    return [
+        run
+        for run, target in targets
+        if target.get("name") == "embedded" and image_updates.is_fixed(Path(target.get("state_dir", "")))
+    ]
 
 
 def _require_free(name: str, owner: str) -> None:
@@ -131,20 +167,41 @@ def _require_free(name: str, owner: str) -> None:
             )
 
 
-def delete_image(image: ImportedImage) -> None:
-    """Delete an imported image. Raise UsageError while an embedded EC2 may use it, and ImageError."""
-    if users := [str(run) for run in Run.every() if run.description().get("target", {}).get("name") == "embedded"]:
-        raise UsageError(f"{image.ami_id} is in use by {', '.join(users)}; run `nomad-testkit down` for each first")
-    gone = image.folder.with_name(f".{image.ami_id}")
+def delete_image(image: ImportedImage) -> bool:
+    """Delete a stored image, in the embedded EC2s that run too. Raise ImageError.
+
+    As on AWS, its instances run on. Return whether its files are gone; if not, `purge_deleted` removes them later.
+    """
     try:
-        image.folder.rename(gone)
-        shutil.rmtree(gone)
+        (image.folder / _DELETED).touch()
+        return _purge(image.folder)
     except OSError as error:
         raise ImageError(f"{image.ami_id} cannot be deleted: {error}") from error
 
 
+def purge_deleted() -> None:
+    """Remove the files of the deleted images that no embedded EC2 needs any more, and of unfinished ones."""
+    if any(images_path().glob(".*")):
+        with suppress(ImageError), new_folder():
+            pass
+    for mark in images_path().glob(f"ami-*/{_DELETED}"):
+        try:
+            _purge(mark.parent)
+        except (OSError, TestkitError) as error:
+            logger.warning("the files of the deleted %s stay in %s: %s", mark.parent.name, mark.parent, error)
+
+
+def _purge(folder: Path) -> bool:
+    if image_updates.remove(store_name(), folder.name, folder.resolve() / ROOT) or _in_earlier_clouds():
+        return False
+    # If this is interrupted, the rest is in a hidden folder, which the next import or build removes.
+    with new_folder() as hidden, suppress(FileNotFoundError):  # another process was faster
+        folder.rename(hidden / folder.name)
+    return True
+
+
 @contextmanager
-def _new_folder() -> Iterator[Path]:
+def new_folder() -> Iterator[Path]:
     """Create a hidden folder, and remove it at the end unless it was renamed; remove those of dead imports too.
 
     All imports share a lock. If nobody holds it, nobody uses a hidden folder.
@@ -171,4 +228,5 @@ def _new_folder() -> Iterator[Path]:
 
 def describe_image(image: ImportedImage) -> dict[str, Any]:
     """Return the image's facts for `ami list`."""
-    return {"ami": image.ami_id, "run_id": "", "name": image.name, "target": "embedded", "state": "available"}
+    facts = {"name": image.name, "target": "embedded", "state": "available"}
+    return {"ami": image.ami_id, "run_id": image.run_id, **facts}

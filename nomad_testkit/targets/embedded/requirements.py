@@ -37,7 +37,15 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
     if not programs.missing_machine():
         where = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}, root"
         needs.insert(0, Requirement.met("machine", where))
-    return [*dict.fromkeys(needs), *_limits(), *_prepared(settings, progress)]
+    return [*dict.fromkeys(needs), haproxy(), *_limits(), *_prepared(settings, progress)]
+
+
+def haproxy() -> Requirement:
+    """Look for HAProxy: only load balancers need it, so a machine without it is ready, but --fix installs it."""
+    what = "haproxy (load balancers)"
+    if place := programs.find("haproxy"):
+        return Requirement.met(what, place)
+    return Requirement(what, "installed by --fix", LATER, package=programs.PACKAGES["haproxy"])
 
 
 def _limits() -> list[Requirement]:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
+from urllib.parse import urlsplit
 
 from nomad_testkit.ec2 import handle as ec2_handle
+from nomad_testkit.ec2.aws_proxy import aws_proxy
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.isolation import missing_isolation
 from nomad_testkit.ec2.machines.layers import LocalImage
@@ -17,8 +19,9 @@ from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.images import base_image, prepare
 from nomad_testkit.images.cache import Cache
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.targets.base import console_output, default_network
-from nomad_testkit.targets.embedded import capacity
+from nomad_testkit.targets.base import console_output, default_network, find_image
+from nomad_testkit.targets.embedded import capacity, imported
+from nomad_testkit.targets.embedded.built_amis import home_of
 from nomad_testkit.targets.source import OnEc2
 
 if TYPE_CHECKING:
@@ -67,7 +70,6 @@ class EmbeddedTarget(OnEc2):
         from nomad_testkit.images.agents import get_agents
         from nomad_testkit.images.agents.mirror import RELEASES, release_mirror
         from nomad_testkit.targets.embedded import image_builder, trial
-        from nomad_testkit.targets.embedded.imported import imported_images
 
         cache = Cache()
         if missing := preflight(settings, cache):
@@ -81,7 +83,8 @@ class EmbeddedTarget(OnEc2):
         if settings.cached_releases:
             sites[RELEASES] = release_mirror(agents, cache=cache, progress=progress)
         progress("starting the embedded EC2")
-        images = [own, below, *(image.local() for image in imported_images())]
+        stored = imported.imported_images()
+        images = [own, below, *(image.local() for image in stored)]
         for risk in unprotected(images):
             progress(risk)
         target = cls(
@@ -93,11 +96,13 @@ class EmbeddedTarget(OnEc2):
                 egress=settings.egress,
                 sites=sites,
                 unlimited=settings.unlimited,
+                image_store=imported.store_name(),
             ),
             own_image=own.image_id,
             ami=settings.ami,
         )
         try:
+            _catch_up(target.ec2, stored)
             yield target
         except BaseException as error:
             try:
@@ -124,7 +129,7 @@ class EmbeddedTarget(OnEc2):
         if self._kept:
             self.ec2.close()
         else:
-            self.ec2.shutdown()
+            self.end()
 
     @property
     def endpoint_url(self) -> str:
@@ -153,20 +158,43 @@ class EmbeddedTarget(OnEc2):
         Raise DeployError if the cloud does not have it.
         """
         chosen = self._ami or example.ami_id or self.own_image
-        images = {image["ImageId"]: image.get("Name", "") for image in self.client("ec2").describe_images()["Images"]}
-        if chosen not in images:
-            raise DeployError(
-                f"there is no image {chosen} in the embedded EC2; leave the setting ami (--nomad-ami) and the "
-                f"example's ami_id empty for its own: {self.own_image} ({images.get(self.own_image)})"
-            )
-        return str(chosen)
+        if find_image(self.client("ec2"), chosen) is None:
+            raise DeployError(f"there is no image {chosen} in the embedded EC2; {self.remedy_for(chosen)}")
+        return chosen
+
+    def remedy_for(self, image_id: str) -> str:
+        """Say what to do about an AMI that this cloud does not have."""
+        if home_of(image_id):
+            return f"an earlier release built it in an embedded EC2 of its own, which --nomad-ami {image_id} selects"
+        if imported.imported_image(image_id):
+            return "it is stored on this machine, and every embedded EC2 that this release starts from now on has it"
+        return (
+            "`nomad-testkit ami list` shows those of this machine. To test an AMI that is in AWS, deploy there with "
+            "--nomad-target aws, or export it with `aws ec2 export-image` and pass the disk to `nomad-testkit ami "
+            'import`: see "Test an AMI that is in AWS" in docs/how-to/image.md. For the image with Consul and Nomad, '
+            "leave the setting ami (--nomad-ami) and the example's ami_id empty"
+        )
 
     def login_user(self, image_id: str | None) -> str | None:
-        """Return the user that an AMI was imported with; None for any other AMI."""
-        from nomad_testkit.targets.embedded.imported import imported_image
+        """Return the user that an AMI, or the one that it was built from, was imported with; else None."""
+        image = imported.imported_image(image_id)
+        if image is None and image_id and image_id != self.own_image:
+            with suppress(Ec2Error):  # an unknown AMI, or a cloud of an earlier release
+                image = imported.imported_image(self.ec2.lowest_layer(image_id).parent.name)
+        return (image.user or None) if image else None
 
-        image = imported_image(image_id)
-        return image.user if image else None
+    @contextmanager
+    def without_built(self, image_id: str) -> Iterator[bool]:
+        """Take a stored AMI of `ami build` out of this cloud for the block; yield whether the cloud had one."""
+        image = imported.imported_image(image_id)
+        if not (image and image.run_id and find_image(self.client("ec2"), image_id)):
+            yield False
+            return
+        self.ec2.remove_image(image.local())
+        try:
+            yield True
+        finally:
+            self.ec2.add_image(image.local())
 
     def address(self, instance: Instance) -> str:
         """Return the address at which this machine reaches an instance: 127.31.A.B for 172.31.A.B."""
@@ -180,9 +208,16 @@ class EmbeddedTarget(OnEc2):
         """Announce the interruption of instances, which follows after `notice` seconds."""
         self.ec2.interrupt_spot(instance_ids, notice=notice)
 
-    def in_place_of_aws(self) -> AbstractContextManager[Mapping[str, str]]:
+    @contextmanager
+    def in_place_of_aws(self) -> Iterator[Mapping[str, str]]:
         """Yield the variables by which programs that know only AWS's own endpoints reach this cloud instead."""
-        return self.ec2.in_place_of_aws()
+        with ExitStack() as stack:
+            try:
+                variables = stack.enter_context(self.ec2.in_place_of_aws())
+            except Ec2Error:
+                # A cloud of release 0.1 does not give its certificate. What reads AWS_ENDPOINT_URL still works.
+                variables = stack.enter_context(aws_proxy((str(urlsplit(self.endpoint_url).hostname), 443), None))
+            yield variables
 
     def memory_bytes(self) -> int:
         """Return the memory that all hosts use, including their disks."""
@@ -200,10 +235,15 @@ class EmbeddedTarget(OnEc2):
     def end(self) -> None:
         """End the cloud, even if other processes use it. Raise Ec2Error if any part of it is left."""
         self.ec2.shutdown()
+        imported.purge_deleted()
 
     def most_hosts(self) -> Capacity | None:
         """Return this machine's tightest limit on the number of hosts; None if no limit is known."""
         return min(capacity.limits(), key=lambda limit: limit.hosts, default=None)
+
+    def api_failures(self) -> Sequence[str]:
+        """List the server errors, dropped connections and retried requests since the cloud started."""
+        return self.ec2.api_failures()
 
     def lost(self) -> str | None:
         """Return how the cloud ended if its process has died, else None."""
@@ -224,6 +264,15 @@ class EmbeddedTarget(OnEc2):
             "own_image": self.own_image,
             "ami": self._ami,
         }
+
+
+def _catch_up(ec2: EmbeddedEc2, stored: Sequence[imported.ImportedImage]) -> None:
+    """Apply what happened to the stored images while a cloud started with these, and could not be told."""
+    now = imported.imported_images()
+    for image in (image for image in now if image not in stored):
+        ec2.add_image(image.local())
+    for image in (image for image in stored if image not in now):
+        ec2.remove_image(image.local())
 
 
 def preflight(settings: Settings, cache: Cache) -> list[Requirement]:

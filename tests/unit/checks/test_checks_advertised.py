@@ -42,7 +42,7 @@ def set_in(name: str, *keys: Any, to: object) -> Callable[[dict[str, Any]], bool
 
 
 def become_a_ghost(node: dict[str, Any]) -> bool:
-    node.update(Name="ghost", Address="10.9.9.9")
+    node.update(Name="ghost", Address="10.9.9.9", NodeResources={"Networks": None})
     return True
 
 
@@ -82,6 +82,10 @@ def test_agents_advertise_their_own_instances() -> None:
         for member in answer["body"]["Members"]:
             member["Tags"]["dc"] = "dc1"
     assert check.verdict(cluster) == fine
+
+
+def test_each_group_may_have_its_own_datacenter() -> None:
+    assert isinstance(AdvertisedAddresses().verdict(changed("nomad", NODES, set_in("i-", "Datacenter", to="a"))), Ok)
 
 
 def test_a_server_that_passes_nothing_on_is_told() -> None:

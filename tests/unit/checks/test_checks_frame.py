@@ -25,11 +25,11 @@ from nomad_testkit.checks import (
     require,
 )
 from nomad_testkit.checks.healing import LeaderReelected, RefusesWrites, RunsElsewhere
-from nomad_testkit.cluster.clients import NomadClient
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.errors import UsageError
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.clients import NomadClient
 from nomad_testkit.wait import Deadline, Ok, Pending
 
 SPEC = {"ID": "web-1", "Name": "web-1", "Datacenters": ["dc1"], "TaskGroups": [{"Name": "web", "Count": 1}]}

@@ -20,8 +20,8 @@ from nomad_testkit.checks.healing import (
 )
 from nomad_testkit.checks.scheduling import Allocation, JobState, JobView
 from nomad_testkit.cluster.check import Answer, HostRef
-from nomad_testkit.cluster.clients import NomadClient
 from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.nodes.clients import NomadClient
 from nomad_testkit.wait import Broken, Ok, Pending
 
 SPEC = {"ID": "web-1", "Type": "service", "TaskGroups": [{"Name": "web", "Count": 1}]}

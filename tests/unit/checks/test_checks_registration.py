@@ -9,6 +9,7 @@ from verdicts import everyone, first, pending
 
 from nomad_testkit.checks import Check, NodesReady, Registered
 from nomad_testkit.checks.registration import ServiceInstance
+from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.wait import Ok, Pending
 
 ON = ("i-0a000000000000001 (172.31.16.11)", "i-0a000000000000002 (172.31.32.12)", "i-0a000000000000003 (172.31.48.13)")
@@ -16,6 +17,7 @@ KILLED = "i-0c000000000000003"
 C1 = "i-0c000000000000001"
 DEAD = f"{KILLED}: check 'Serf Health Status' is critical: Agent not live or unreachable"
 DOWN = f"{KILLED} is down"
+UNADVERTISED = NotLookedAt("a Nomad that registers itself in Consul (auto_advertise)")
 
 
 @pytest.mark.parametrize(
@@ -41,7 +43,7 @@ def test_a_service_on_too_few_and_on_wrong_nodes_is_told() -> None:
     instances = view.answers[0].value
     moved = tuple(replace(one, node="i-9") if one.node == "i-0a000000000000003" else one for one in instances)
     assert check.judge(replace(view, answers=first(view.answers, moved))) == Pending(
-        f"service nomad: missing on {ON[2]}, also on i-9 (asked on {ON[0]})"
+        f"service nomad: missing on {ON[2]}, also on i-9 (172.31.48.13) (asked on {ON[0]})"
     )
 
 
@@ -52,7 +54,10 @@ def test_a_service_on_too_few_and_on_wrong_nodes_is_told() -> None:
         ({"Drain": True}, f"{C1} is draining"),
         ({"Status": "initializing"}, f"{C1} is initializing"),
         ({"Version": "1.5.0"}, "several versions: 1.5.0, 1.6.1"),
-        ({"Name": "i-9"}, f"3 nodes are ready, {C1} (172.31.16.21) is missing, i-9 is not of this cluster"),
+        (
+            {"Name": "i-9"},
+            f"3 nodes are ready, {C1} (172.31.16.21) is missing, i-9 (172.31.16.21) is not of this cluster",
+        ),
     ],
 )
 def test_a_node_that_takes_no_work_or_differs_is_told(facts: dict[str, Any], text: str) -> None:
@@ -70,6 +75,9 @@ def test_the_old_node_of_a_client_that_registered_anew_is_told() -> None:
     assert check.judge(replace(view, answers=everyone(view.answers, twice))) == pending(
         f"4 nodes are ready, {C1} (172.31.16.21) is listed twice"
     )
+    # It does not stand in for another client.
+    twice = [node for node in twice if node["Name"] != KILLED]
+    assert check.judge(replace(view, answers=everyone(view.answers, twice))) == pending("is missing", "listed twice")
 
 
 def instance(own: str = "", *statuses: str) -> ServiceInstance:
@@ -88,3 +96,16 @@ def test_only_a_check_that_passes_is_not_failing(status: str, failing: int) -> N
 
 def test_a_services_own_address_comes_before_its_nodes() -> None:
     assert (instance("").address, instance("10.0.0.9").address) == ("10.0.0.1", "10.0.0.9")
+
+
+@pytest.mark.parametrize(
+    ("config", "verdict"),
+    [
+        ({"Consuls": [{"AutoAdvertise": True}]}, pending(f"missing on {ON[0]}")),
+        ({"Consuls": [{"AutoAdvertise": False}]}, UNADVERTISED),
+        ({"Consul": {"AutoAdvertise": False}}, UNADVERTISED),
+    ],
+)
+def test_only_a_nomad_that_should_register_itself_is_missing(config: dict[str, Any], verdict: object) -> None:
+    cluster = recorded("healthy").with_answer("consul", "/v1/health/service/nomad?stale=", [])
+    assert Registered("nomad", 3).verdict(cluster.with_answer("nomad", "/v1/agent/self", {"config": config})) == verdict

@@ -489,3 +489,17 @@ def test_a_batch_job_whose_task_failed_is_broken_with_its_exit_code() -> None:
     cluster = recorded("batch-failed")
     verdict = BatchCompleted(cluster.job).verdict(cluster)
     assert verdict == broken("0 of 1 allocations", end="is failed: task echo: Terminated: Exit Code: 1")
+
+
+@pytest.mark.parametrize("agents", [("consul", "nomad"), ("nomad",)])
+def test_a_job_waits_for_clients_to_find_consul_if_there_is_one(agents: tuple[str, ...]) -> None:
+    cluster = recorded("unplaceable-constraint")
+    for path, by_host in cluster.answers["nomad"].items():
+        for evaluation in (one for answer in by_host.values() if "/evaluations" in path for one in answer["body"]):
+            for metric in (evaluation["FailedTGAllocs"] or {}).values():
+                metric["ConstraintFiltered"] = {"${attr.consul.version} semver >= 1.8.0": 2}
+    object.__setattr__(cluster, "agents", agents)
+    expected = (
+        pending("find their Consul agent") if "consul" in agents else broken("cannot be placed", "consul.version")
+    )
+    assert AllocationsRunning(cluster.job).verdict(cluster) == expected

@@ -8,6 +8,7 @@ from verdicts import first, pending
 
 from nomad_testkit.checks import ServiceGone, ServiceHealthy, ServiceResolves
 from nomad_testkit.checks.services import GoneView
+from nomad_testkit.nodes.clients import dns
 from nomad_testkit.wait import Ok, Pending
 
 IN_NOMAD = "/v1/services?namespace=%2A&stale=true"
@@ -51,6 +52,30 @@ def test_dns_that_differs_from_the_instances_is_told(running: RecordedCluster) -
         ({"ports": (1, *ports)}, f"DNS gives ports {[1, *ports]}, the instances have {[head, *ports]}"),
     ):
         assert check.judge(first(answers, **facts)) == Pending(f"{seen} (asked on {ON_A})")
+
+
+@pytest.mark.parametrize(
+    ("policy", "clients_resolve", "verdict"),
+    [
+        ("deny", True, "resolves on 3 clients"),
+        ("deny", False, "ACLs deny by default"),
+        ("allow", True, "DNS answers NXDOMAIN with 0 addresses"),
+    ],
+)
+def test_clients_are_asked_if_acls_hide_a_service_from_the_servers_dns(
+    running: RecordedCluster, policy: str, clients_resolve: bool, verdict: str
+) -> None:
+    config = {"DNSAddrs": ["udp://0.0.0.0:8600"], "DNSDomain": "consul.", "ACLsEnabled": True}
+    config["ACLResolverSettings"] = {"ACLDefaultPolicy": policy}
+    running.with_answer("consul", "/v1/agent/self", {"DebugConfig": config})
+    for by_host in (*running.answers["dns"].values(), *running.answers["consul"].values()):
+        by_host.setdefault("*", next(iter(by_host.values())))
+    for by_host in running.answers["dns"].values():
+        for host in running.servers if clients_resolve else running.hosts:
+            by_host[host.instance_id] = {"code": "NXDOMAIN", "values": []}
+    found = ServiceResolves(service_of(running)).verdict(running)
+    assert isinstance(found, Ok) == verdict.startswith("resolves")
+    assert verdict in str(found)
 
 
 def native(cluster: RecordedCluster, *checks: str) -> str:
@@ -105,3 +130,25 @@ def test_a_native_service_whose_check_fails_is_told(gone: RecordedCluster) -> No
 def test_what_is_left_of_a_service_is_told(gone: RecordedCluster, left: GoneView, text: str) -> None:
     check = ServiceGone(service_of(gone))
     assert check.judge(first(check.observe(gone), left)) == Pending(f"{text.format(check.service)} (asked on {ON_A})")
+
+
+@pytest.mark.parametrize(
+    ("listens", "asked"),
+    [("0.0.0.0", ("172.31.16.11", False)), ("127.0.0.1", ("127.0.0.1", True)), ("[::1]", ("::1", True))],
+)
+def test_dns_is_queried_where_it_listens(
+    gone: RecordedCluster, monkeypatch: pytest.MonkeyPatch, listens: str, asked: tuple[str, bool]
+) -> None:
+    queries = []
+
+    def ask(address: str, port: int, name: str, kind: str, **how: object) -> dns.DnsAnswer:
+        queries.append((address, "dial" in how, port, name))
+        return dns.DnsAnswer("NOERROR", ())
+
+    monkeypatch.setattr(dns, "ask", ask)
+    config = {"DNSAddrs": [f"tcp://{listens}:53"], "DNSDomain": "corp."}
+    cluster, service = gone.only(1).with_answer("consul", "/v1/agent/self", {"DebugConfig": config}), service_of(gone)
+    assert ServiceGone(service).verdict(cluster) == Pending(f"DNS still answers NOERROR for {service}.service.corp")
+    assert queries == [(*asked, 53, f"{service}.service.corp")]
+    config["DNSAddrs"] = []
+    assert ServiceGone(service).verdict(cluster) == Ok(f"service {service} is gone")

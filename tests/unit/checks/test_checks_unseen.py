@@ -21,10 +21,10 @@ from nomad_testkit.checks import (
     UnitsActive,
 )
 from nomad_testkit.cluster.check import Check, ClusterView, NotLookedAt, Verdict, ask_every, require
-from nomad_testkit.cluster.clients import dns
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, CheckFailed, NeedsAccess, NeedsSsh, NothingLookedAt
 from nomad_testkit.events import CheckEvent, listen
+from nomad_testkit.nodes.clients import dns
 from nomad_testkit.wait import Broken, Deadline, Ok
 
 
@@ -142,6 +142,7 @@ def test_services_are_asked_of_those_who_answer(monkeypatch: pytest.MonkeyPatch)
         raise AgentApiError("DNS", "dns://172.31.16.11:8600/web", None, "no answer within 2 s")
 
     monkeypatch.setattr(dns, "ask", silent)
+    monkeypatch.setattr(Host, "has_ssh", False)
     for agents in (("consul", "nomad"), ("nomad",)):
         cluster = connected(agents=agents)
         cluster.with_answer("nomad", "/v1/services?namespace=%2A&stale=true", [])
@@ -149,8 +150,15 @@ def test_services_are_asked_of_those_who_answer(monkeypatch: pytest.MonkeyPatch)
             cluster.with_answer("consul", path, [] if "health" in path else {})
         assert ServiceGone("web").verdict(cluster) == Ok("service web is gone")
         assert ServiceHealthy("web", 1).verdict(cluster) == pending("0 instances, on no node")
-    assert ServiceResolves("web").verdict(connected()) == NotLookedAt("Consul's DNS port")
-    assert ServiceResolves("web").verdict(recorded("healthy")) == pending("DNS at dns://")
+    cluster = replace(cluster, agents=("consul", "nomad"))
+    cluster.with_answer("consul", "/v1/health/service/web?passing=true&stale=", [])
+    assert ServiceResolves("web").verdict(cluster) == NotLookedAt("Consul's DNS port")
+    # The sshd of others may forward nothing; on a dedicated cluster, silence through the shell is a failure.
+    monkeypatch.setattr(Host, "has_ssh", True)
+    assert ServiceResolves("web").verdict(cluster) == NotLookedAt("Consul's DNS port")
+    cluster = replace(cluster, is_connected=False)
+    assert ServiceResolves("web").verdict(cluster) == pending("DNS at dns://")
+    assert ServiceGone("web").verdict(cluster) == pending("DNS at dns://")
 
 
 def test_require_passes_without_them_but_not_with_nothing_else() -> None:

@@ -1,17 +1,20 @@
 """What `nomad-testkit cloud` says of an embedded EC2, whose API runs on fake machines."""
 
+import subprocess
+import sys
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import cloud_lab
-from command_line import json_answer
+from api_lab import CREDENTIALS, cloud_lab
+from command_line import call, json_answer
 from eventually import eventually
 
 from nomad_testkit.cli import cloud
 from nomad_testkit.cli.cloud import contents
-from nomad_testkit.ec2.access_key import AccessKey
+from nomad_testkit.ec2.access_key import SECRET_KEY, AccessKey
 from nomad_testkit.ec2.control import FIRST_OPERATIONS
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
@@ -51,3 +54,17 @@ def test_a_cloud_that_ends_while_all_are_listed_is_none(tmp_path: Path, monkeypa
     listed = iter([["cloud-253"]])
     monkeypatch.setattr(cloud, "_names", lambda: next(listed, []))
     assert json_answer("cloud", "list") == {"clouds": []}
+
+
+def test_its_variables_beat_the_endpoints_of_a_users_shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "config").write_text("[default]\nignore_configured_endpoint_urls = true\n")
+    (tmp_path / SECRET_KEY).write_text(CREDENTIALS.secret_access_key)
+    endpoint = "http://127.31.255.1"
+    ec2 = SimpleNamespace(endpoint_url=endpoint, credentials=CREDENTIALS, state_dir=tmp_path, region="us-east-1")
+    monkeypatch.setattr(cloud, "_attached", lambda name: nullcontext(ec2))
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
+    monkeypatch.setenv("AWS_ENDPOINT_URL_EC2", "http://127.0.0.1:1")
+    monkeypatch.setenv("AWS_USE_FIPS_ENDPOINT", "true")
+    shell = ["sh", "-c", f'{call("cloud", "env").stdout}\nexec "$@"', "sh"]
+    program = 'import boto3; print(boto3.client("ec2").meta.endpoint_url)'
+    assert subprocess.check_output([*shell, sys.executable, "-c", program], text=True) == f"{endpoint}\n"

@@ -128,7 +128,7 @@ def test_exit_codes_are_told_and_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ("dwon", "there is no command 'dwon' in main; did you mean down"),
         ("ami biuld", "there is no command 'biuld' in main ami; did you mean build"),
-        ("xyz", "expected one of ami, bench, check"),
+        ("xyz", "expected one of ami, audit, bench, check"),
         ("check node-ready", "there is no check 'node-ready'; did you mean nodes-ready"),
         ("check --within nan", "expected a number of seconds, found 'nan'"),
         ("check --within \u0663", "expected a number of seconds"),  # as int() and \d would take it
@@ -224,7 +224,7 @@ def test_a_shell_completes_commands_runs_hosts_checks_jobs_and_examples(monkeypa
     assert completed("check", "nodes") == ["nodes-ready"]
     assert completed("up", "nomad-consul-c") == ["nomad-consul-colocated-cluster"]
     assert completed("logs", "servers-0", "us") == ["user-data"]
-    monkeypatch.setattr(job, "_namespaces", lambda nomad: {"web": "default", "batch": "default"})
+    monkeypatch.setattr(job, "list_jobs", lambda nomad: [{"ID": "web"}, {"ID": "batch"}, {"ID": "web"}])
     assert completed("job", "stop", "--name", "dev", "w") == ["web"]
 
 

@@ -8,7 +8,6 @@ from command_line import call, json_answer
 from moto_account import RunInAccount, make_client
 
 from nomad_testkit.cli import up
-from nomad_testkit.deployment import lifecycle
 from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import Ec2Error, TeardownError
 from nomad_testkit.runs.run import Run
@@ -65,7 +64,7 @@ def test_sweep_spares_runs_in_use_and_remembers_what_it_cannot_destroy(
             raise TeardownError(f"run {run_id} is not destroyed; left: i-1")
         return sweep(client, run_id, *more, **options)
 
-    monkeypatch.setattr(lifecycle, "sweep", refuse)
+    monkeypatch.setattr("nomad_testkit.deployment.provisioners.modules.sweep", refuse)
     lock = used.lock
     assert lock.try_acquire()
     result = call("sweep")

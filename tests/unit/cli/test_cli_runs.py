@@ -30,7 +30,7 @@ def test_status_tells_scripts_of_runs_and_hosts() -> None:
     left_up("dev")
     (found,) = json_answer("status", exits=1)["runs"]
     facts = "run_id name state meaning target endpoint_url expires faults left_jobs down example leaders hosts"
-    assert found.keys() == set(facts.split())
+    assert found.keys() == {*facts.split(), "only_recorded"}
     of_hosts = "name instance_id group state private_ip address availability_zone roles leads does ended"
     assert {frozenset(host) for host in found["hosts"]} == {frozenset(of_hosts.split())}
     assert (found["leaders"]["nomad"], found["down"]) == (None, ["Consul has no leader", "Nomad has no leader"])
@@ -99,6 +99,7 @@ def test_env_tells_scripts_what_to_set_and_unset(
             "AWS_REGION": "us-east-1",
             "AWS_DEFAULT_REGION": "us-east-1",
             "AWS_ACCESS_KEY_ID": "AKIAIOSFODNN7EXAMPLE",
+            "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "false",
         },
         "files": {"AWS_SECRET_ACCESS_KEY": f"{cloud}/secret-access-key"},
         "unset": ["NOMAD_TOKEN", "AWS_PROFILE"],

@@ -21,9 +21,9 @@ from nomad_testkit.cli import events, job, logs, shell, ui
 from nomad_testkit.cli import reach as reach_verb
 from nomad_testkit.cli.check import summary
 from nomad_testkit.cli.lookup import opened_cluster
-from nomad_testkit.cluster.clients.session import AgentSession
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.examples.example import AgentCounts, Example
+from nomad_testkit.nodes.clients.session import AgentSession
 from nomad_testkit.wait import Broken, Ok, Pending
 
 EVERYWHERE = {"CidrIp": "0.0.0.0/0"}
@@ -204,6 +204,15 @@ def test_lines_of_several_hosts_come_in_the_order_of_their_time() -> None:
     assert [line.rpartition(" ")[2] for line in lines] == ["a", "a", "c", "b"]
     assert [line[0] for line in lines] == ["x", "x", "y", "x"]
     assert logs._interleaved(["x ", "y "], [iter(first), iter(second)], 1) == [f"x {first[2]}"]
+
+
+@pytest.mark.parametrize(
+    "stamp", ["00:00:01Z", "00:00:01.00000001Z", "00:00:01.000000001Z", "01:00:01.000000001+01:00"]
+)
+def test_the_time_of_a_nodes_event_may_have_any_number_of_digits(stamp: str) -> None:
+    nomad = Mock(**{"nodes.return_value": [{"ID": "1", "Name": "n"}]})
+    nomad.node.return_value = {"Events": [{"Timestamp": f"1970-01-01T{stamp}", "Subsystem": "", "Message": ""}]}
+    assert [event.at for event in events._of_nodes(nomad, {})] == [1.0]
 
 
 def test_events_are_followed_and_told_once(monkeypatch: pytest.MonkeyPatch) -> None:

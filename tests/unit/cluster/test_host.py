@@ -13,6 +13,7 @@ from nomad_testkit.errors import CommandFailed, HostError
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.examples.security import Security
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.agents import AGENTS, Agent
 from nomad_testkit.ssh import CommandResult
 
 INSTANCE = Instance("i-1", "servers", "running", "172.31.16.5", "127.31.16.5", "us-east-1a", "ami-1")
@@ -38,6 +39,7 @@ class Scripted:
 
 
 def host(stdout: str = "", **options: Any) -> tuple[Host, Scripted]:
+    options["agents"] = [Agent(name, unit=name) for name in AGENTS]
     made = Host(INSTANCE, address="127.31.16.5", ssh_user="admin", key_path=Path("no-such-key"), **options)
     script: Any = Scripted(stdout)
     made.ssh = script

@@ -67,10 +67,14 @@ class FakeNomad:
         self._call("register")
         return {}
 
-    def get(self, path: str, **params: str) -> list[dict[str, Any]]:
+    def find_job(self, job_id: str) -> dict[str, Any]:
+        if self.errors.get("find_job"):
+            self._call("find_job")
         self.runs_on -= 1
-        own = {"ID": self.spec["ID"], "ParentID": "", "Stop": self.runs_on < 0}
-        return [own, {"ID": f"{params['prefix']}not-a-child", "ParentID": "", "Stop": False}]
+        return {"ID": job_id, "ParentID": "", "Stop": self.runs_on < 0}
+
+    def get(self, path: str, **params: str) -> list[dict[str, Any]]:
+        return [self.find_job(self.spec["ID"]), {"ID": f"{params['prefix']}not-a-child", "ParentID": "", "Stop": False}]
 
     def deregister(self, job_id: str, *, purge: bool = False) -> dict[str, Any]:
         self._call(f"deregister purge={purge}")
@@ -249,3 +253,9 @@ def test_a_job_that_does_not_end_is_told_with_what_still_runs(status: str, nomad
     seen = rf"the end of web on http://127\.31\.16\.5:4646; last seen: web\.front\[0\] on i-1 is {status}"
     with pytest.raises(WaitTimeout, match=seen):
         Job(nomad, SPEC).stop(within=0)
+
+
+def test_a_refusal_ends_the_wait_for_a_job_at_once(nomad: Any) -> None:
+    nomad.errors["find_job"] = [refused(403)]
+    with pytest.raises(AgentApiError, match="403"):
+        Job(nomad, SPEC).stop()

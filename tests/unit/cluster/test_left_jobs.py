@@ -27,7 +27,7 @@ def nomad_with(**jobs: Owner | None) -> Any:
 
 
 def left(nomad: Any, **facts: Any) -> list[str]:
-    cluster = {"is_connected": True, "agents": ("nomad",), "nomad": nomad, "run_id": "nt-1"}
+    cluster = {"is_connected": True, "agents": ("nomad",), "nomad": nomad, "target": Mock(region="eu")}
     return left_jobs(cast(Cluster, SimpleNamespace(**cluster | facts)))
 
 
@@ -48,10 +48,11 @@ def test_a_job_whose_process_was_killed_is_named_with_its_remedy() -> None:
     reused = replace(Owner.this(), started="1")
     elsewhere = Owner("other.example", 7, "1")
     nomad = nomad_with(mine=Owner.this(), killed=owner, reused=reused, far=elsewhere, not_ours=None)
+    remedy = "is left; `nomad job stop -purge -region eu -namespace apps {}` removes it"
     assert left(nomad) == [
-        "job killed of a killed process is left; `nomad job stop -purge -namespace apps killed` removes it",
-        "job reused of a killed process is left; `nomad job stop -purge -namespace apps reused` removes it",
-        "job far of process 7 on other.example is left; `nomad job stop -purge -namespace apps far` removes it",
+        f"job killed of a killed process {remedy.format('killed')}",
+        f"job reused of a killed process {remedy.format('reused')}",
+        f"job far of process 7 on other.example {remedy.format('far')}",
     ]
     nomad.get.assert_called_with("/v1/jobs", prefix="nomad-testkit-", namespace="*")
 

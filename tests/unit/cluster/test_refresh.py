@@ -2,9 +2,12 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from typing import Any
 
 from fault_lab import cluster_of
 from recording_host import RecordingHost
+
+from nomad_testkit import Cluster
 
 
 def test_a_host_that_changes_stays_the_same_host() -> None:
@@ -16,3 +19,19 @@ def test_a_host_that_changes_stays_the_same_host() -> None:
     cluster.refresh()
     assert cluster.hosts == [host]
     assert (host.instance.group, host.address) == ("clients", "203.0.113.7")
+
+
+def test_each_host_has_the_login_of_its_ami_also_in_another_process() -> None:
+    first = RecordingHost(1, "servers")
+    instances = [first.instance, replace(first.instance, instance_id="i-2", group="clients", image_id="ami-2")]
+    target: Any = SimpleNamespace(
+        instances=lambda run_id: instances,
+        address=lambda instance: instance.public_ip,
+        access=lambda instance: None,
+        describe=dict,
+        login_user={"ami-2": "ops"}.get,
+    )
+    cluster = cluster_of([first], target)
+    cluster.refresh()
+    attached = Cluster.from_description(cluster.describe(), target=target)
+    assert [host.ssh.user for host in attached.hosts] == ["admin", "ops"]

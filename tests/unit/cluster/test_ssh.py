@@ -224,3 +224,16 @@ def test_a_busy_sshd_gets_ever_fewer_connections(tmp_path: Path, monkeypatch: py
                 sshd.accept()[0].close()
                 tries += 1
     assert 1 < tries < 10
+
+
+def test_a_thread_that_keeps_connecting_delays_no_other(ssh: SshConnection, server: Server) -> None:
+    accepted, server.accepted = server.accepted, None
+    with ThreadPoolExecutor(1) as pool:
+        patient = pool.submit(ssh.ensure, Deadline.after(600))
+        assert server.tried.wait(600)
+        try:
+            with pytest.raises(HostError, match="waited for SSH as admin"):
+                ssh.ensure(Deadline.after(0))
+            assert not patient.done()
+        finally:
+            server.accepted = accepted

@@ -7,12 +7,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from nomad_testkit.cluster.agents import RPC_PORTS, AgentName
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import UnitState
 from nomad_testkit.cluster.state import ClusterState, state_of
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.examples.example import Roles
+from nomad_testkit.nodes.agents import RPC_PORTS, AgentName
 
 REFUSED = AgentApiError("agent", "", None, "refused")
 
@@ -61,6 +61,7 @@ def state(*hosts: FakeHost, agents: Sequence[str] = ("consul", "nomad"), **more:
     cluster = SimpleNamespace(
         agents=agents,
         hosts=hosts,
+        own_hosts=hosts,
         consul_servers=servers,
         nomad_servers=servers,
         consul=servers[0].consul,

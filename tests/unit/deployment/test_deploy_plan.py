@@ -1,9 +1,14 @@
+import shutil
+from pathlib import Path
 from typing import Any
+
+import pytest
 
 from nomad_testkit.deployment.plan import DiscoveryTag, Plan, key_pair_step, plan
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement
 from nomad_testkit.modules.network import Network, Subnet
+from nomad_testkit.modules.steps import Ref
 
 RUN = "nt-20260314-ab12cd"
 
@@ -44,6 +49,47 @@ def test_the_servers_boot_first_and_soon() -> None:
     assert len(set(names)) == len(names)
 
 
+def job_rules(made: Plan) -> list[tuple[Any, ...]]:
+    """List each source of each rule for a range of ports, after the security group that has the rule."""
+    return [
+        (step.arguments["GroupId"], rule["IpProtocol"], rule["FromPort"], rule["ToPort"], source)
+        for step in made.steps
+        for rule in step.arguments.get("IpPermissions", ())
+        if rule["FromPort"] != rule["ToPort"]
+        for source in [
+            one.get("CidrIp") or one["GroupId"] for one in (*rule.get("IpRanges", ()), *rule["UserIdGroupPairs"])
+        ]
+    ]
+
+
+@pytest.mark.parametrize("example", ["colocated", "separate", "encrypted"])
+def test_the_ports_of_jobs_are_open_to_the_clusters_hosts_alone(example: str) -> None:
+    made = make(example=example)
+    groups = [Ref(step.name) for step in made.steps if step.action == "create_security_group"]
+    assert job_rules(made) == [(groups[-1], kind, 20000, 32000, group) for kind in ("tcp", "udp") for group in groups]
+
+
+def test_the_ports_of_jobs_are_opt_in_and_open_to_later_groups(tmp_path: Path) -> None:
+    folder = shutil.copytree(Example.load("nomad-consul-colocated-cluster").folder, tmp_path / "mine")
+    without = (folder / "example.toml").read_text().replace('"nomad-job-security-group-rules",', "")
+
+    def planned(text: str) -> Plan:
+        (folder / "example.toml").write_text(text)
+        sites = {"servers": SITE, "clients": SITE}
+        return plan(Example.load(folder), run_id=RUN, region="us-east-1", placements=sites, public_key="ssh-ed25519 A")
+
+    assert (job_rules(planned(without)), "job_ports_clients" in planned(without).outputs) == ([], False)
+    inputs = '{ max_dynamic_port = 21000, allowed_inbound_cidr_blocks = ["10.1.0.0/16"] }'
+    made = planned(
+        without.replace('["nomad-security-group-rules"]', f"{{ nomad-job-security-group-rules = {inputs} }}")
+    )
+    servers, clients = Ref("servers: security group"), Ref("clients: security group")
+    assert set(job_rules(made)) == {
+        (servers, kind, 20000, 21000, source) for kind in ("tcp", "udp") for source in ("10.1.0.0/16", servers, clients)
+    }
+    assert made.outputs["job_ports_servers"] == "20000-21000"
+
+
 def test_no_security_group_has_more_rules_than_aws_allows() -> None:
     six = site("abcdef")
     for step in make(servers=six, clients=six).steps:
@@ -74,6 +120,8 @@ def test_each_group_has_a_site_of_its_own_and_all_reach_each_other() -> None:
     assert (data["ImageId"], data["BlockDeviceMappings"][0]["DeviceName"]) == ("ami-2", "/dev/sda1")
     for side in ("servers", "clients"):
         for rule in by_name[f"{side}: inbound rules"]["IpPermissions"]:
+            if rule["FromPort"] == 20000:  # those of jobs admit security groups alone
+                continue
             blocks = [one["CidrIp"] for one in rule["IpRanges"]]
             assert blocks == ["10.9.0.0/24", "172.31.0.0/19", "172.31.32.0/20", "169.254.9.0/30"]
 

@@ -19,6 +19,7 @@ from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.evidence import LOG_BYTES, collect, log_end
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.nodes.agents import AGENTS, Agent
 from nomad_testkit.wait import Deadline
 
 
@@ -27,6 +28,11 @@ class FakeHost:
         self.instance = Instance(instance_id, "servers", "running", "172.31.0.4", "", "us-east-1a", "ami-1")
         self.name, self.address = "", "127.31.0.4"
         self.consul = self.nomad = SimpleNamespace(get=self.get, autopilot_health=self.autopilot_health)
+        self.agents = self.known_agents = {name: Agent(name, config_paths=("/etc/agent.d",)) for name in AGENTS}
+        self.ssh = self
+
+    def units(self, *names: str) -> list[str]:
+        return [f"{name}-agent.service" for name in names]
 
     def run(self, command: str, **_: object) -> Any:
         if command == log_end("/var/log/user-data.log"):
@@ -85,10 +91,12 @@ def test_every_host_tells_everything(tmp_path: Path) -> None:
     folder = gathered(tmp_path, FakeHost("i-1"), FakeHost("i-2"), console="console of")
     assert {name for name in files(folder) if not name.startswith("servers-0-i-1/")} == {
         "hosts.json",
+        "servers-1-i-2/agents.json",
         *(f"servers-1-i-2/{name}.log" for name in ("console", "cloud-init-output", "cloud-init", "user-data")),
         *(f"servers-1-i-2/{name}" for name in ("consul-api.json", "consul-config.json", "consul-journal.log")),
         *(f"servers-1-i-2/{name}" for name in ("nomad-api.json", "nomad-config.txt", "nomad-journal.log", "units.txt")),
     }
+    assert "-u nomad-agent.service" in (folder / "servers-1-i-2" / "nomad-journal.log").read_text()
     told = json.loads((folder / "servers-1-i-2" / "nomad-api.json").read_text())
     assert "No cluster leader" in told["autopilot"]
     assert (folder / "servers-1-i-2" / "user-data.log").read_text() == "(No such file or directory)\n"
@@ -152,7 +160,7 @@ def test_a_host_that_hangs_delays_nobody(tmp_path: Path, released: threading.Eve
     hanging.run = lambda command, **_: released.wait() and SimpleNamespace(status=0, stdout="too late")  # type: ignore[method-assign]
     other = tmp_path / "evidence" / "servers-1-i-2"
     # Nobody waits for the hanging host once the other one has told everything.
-    folder = gathered(tmp_path, hanging, FakeHost("i-2"), deadline=until(lambda: len(files(other)) == 10))
+    folder = gathered(tmp_path, hanging, FakeHost("i-2"), deadline=until(lambda: len(files(other)) == 11))
     assert "servers-0-i-1/nomad-journal.log: not collected in time" in (folder / "incomplete.txt").read_text()
 
 

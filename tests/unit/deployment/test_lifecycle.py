@@ -19,6 +19,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment import evidence, lifecycle
 from nomad_testkit.deployment.apply import Applied, Context
+from nomad_testkit.deployment.evidence import collect
 from nomad_testkit.deployment.interrupts import Expired, Terminated, deferred, termination_raises
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import DeployError, Ec2Error, PreflightError, Requirement, TeardownError, UsageError
@@ -86,8 +87,8 @@ class Stage:
 def stage(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Stage:
     stage = Stage()
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
-    monkeypatch.setattr(lifecycle, "prepare", stage.prepare)
-    monkeypatch.setattr(lifecycle, "sweep", stage.sweep)
+    monkeypatch.setattr("nomad_testkit.deployment.provisioners.Modules.prepare", lambda self, *how: stage.prepare(*how))
+    monkeypatch.setattr("nomad_testkit.deployment.provisioners.modules.sweep", stage.sweep)
     monkeypatch.setattr(evidence, "collect", stage.collect)
     monkeypatch.setattr(Readiness, "await_hosts", lambda self, *how: stage.await_hosts(*how))
     monkeypatch.setattr(Readiness, "await_agents", lambda self, cluster: stage.act("agents"))
@@ -112,6 +113,12 @@ def handlers() -> Iterator[None]:
     before = [signal.getsignal(number) for number in SIGNALS]
     yield
     assert [signal.getsignal(number) for number in SIGNALS] == before
+
+
+def test_the_login_is_that_of_the_ami_that_a_host_boots_from(stage: Stage, deploy: Deploy) -> None:
+    stage.target.login_user = {INSTANCE.image_id: "ops"}.get  # neither a setting nor the example names this AMI
+    with deploy() as cluster:
+        assert (cluster.ssh_user, cluster.hosts[0].ssh.user) == ("ops", "ops")
 
 
 def test_it_is_lent_and_then_destroyed(stage: Stage, deploy: Deploy) -> None:
@@ -143,6 +150,21 @@ def test_whatever_fails_it_is_destroyed_and_the_evidence_named(
     assert note.startswith("evidence of nt-")
     assert str(tmp_path / "evidence") in note
     assert Run.every() == []
+
+
+@pytest.mark.parametrize("step", ["apply", "sweep"])
+def test_a_failure_points_to_the_failures_of_the_api(
+    stage: Stage, deploy: Deploy, step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(evidence, "collect", lambda _, folder, **how: collect([], folder, **how))
+    stage.target.api_failures = lambda: ["1:00 a retry", "1:01 HTTP 500\n  password = hunter2hunter2"]
+    stage.fail[step] = DeployError("the API said no")
+    with pytest.raises(DeployError) as caught, deploy():
+        pass
+    (path,) = tmp_path.glob("evidence/nt-*/ec2-api.log")
+    assert path.read_text() == "1:00 a retry\n1:01 HTTP 500\n  password = (hidden)\n"
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert any(note.endswith(f"see {path}; the last of 2: 1:01 HTTP 500") for note in caught.value.__notes__)
 
 
 def test_an_error_of_the_teardown_hides_no_other(stage: Stage, deploy: Deploy) -> None:

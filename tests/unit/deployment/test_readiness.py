@@ -40,17 +40,20 @@ def scaling(group: str, *, refused: bool = False) -> Any:
     return client
 
 
-@pytest.fixture
-def waiting(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
-    """Give a function that waits for two clients of which none comes."""
-    monkeypatch.setattr(readiness, "instances", lambda *_, **__: [])
+def provisioner(target: Any, machines: Any = list) -> Any:
+    return SimpleNamespace(target=target, run=SimpleNamespace(run_id=RUN), machines=machines)
 
-    def wait(limits: dict[str, float | None], autoscaling: Any) -> Any:
+
+@pytest.fixture
+def waiting() -> Callable[..., Any]:
+    """Give a function that waits for two clients of which none comes."""
+
+    def wait(limits: dict[str, float | None], autoscaling: Any, machines: Any = list) -> Any:
         looks = count()
         deadline = Deadline.after(40, clock=lambda: next(looks))  # counts looks at the clock, not seconds
         target: Any = SimpleNamespace(client=lambda service: autoscaling)
         boot = Boot("a cluster", deadline, say=lambda line: None)
-        with Readiness(target, RUN, boot, Roles((), (), ())) as wait_for:
+        with Readiness(provisioner(target, machines), boot, Roles((), (), ())) as wait_for:
             return wait_for.await_hosts({"clients": 2}, lambda instance: None, limits)  # type: ignore[arg-type, return-value]
 
     return wait
@@ -83,16 +86,14 @@ LOST = ConnectionClosedError(endpoint_url="https://ec2")
     ],
 )
 def test_an_error_that_passes_ends_no_deployment(
-    monkeypatch: pytest.MonkeyPatch,
     waiting: Callable[..., Any],
     errors: list[Exception],
     raised: type[Exception],
     words: str,
 ) -> None:
     instances = Mock(side_effect=chain(errors, repeat([])))
-    monkeypatch.setattr(readiness, "instances", instances)
     with pytest.raises(raised, match=words):
-        waiting({"clients": None}, scaling("clients"))
+        waiting({"clients": None}, scaling("clients"), instances)
     assert instances.call_count > 1 or raised is BrokenError
 
 
@@ -116,13 +117,12 @@ def test_instances_that_run_are_not_asked_after_on_every_attempt(
         two = (("i-1", "running"), ("i-2", state))
         return [Instance(name, "clients", one, "172.31.0.4", "", "us-east-1a", "ami-1") for name, one in two]
 
-    monkeypatch.setattr(readiness, "instances", instances)
     monkeypatch.setattr(readiness, "_INSTANCES_INTERVAL", interval)
     monkeypatch.setattr(readiness, "_PENDING_INTERVAL", 0.0)
     monkeypatch.setattr(readiness, "stuck_hosts", lambda *_: "")
     monkeypatch.setattr(readiness, "wait_until", partial(wait_until, interval=0.001, longest=0.001))
     boot = Boot("a cluster", Deadline.after(20), say=lambda line: None)
-    with Readiness(MagicMock(), RUN, boot, Roles((), (), ())) as wait_for:
+    with Readiness(provisioner(MagicMock(), instances), boot, Roles((), (), ())) as wait_for:
         wait_for.watch = Mock(broken="", is_up=lambda host: len(asked) > 1 and next(attempts))
         with pytest.raises(BrokenError, match=broken) if broken else nullcontext():
             hosts = wait_for.await_hosts({"clients": 2}, lambda one: Mock(instance=one, instance_id=one.instance_id))
@@ -135,6 +135,7 @@ class Ssh:
 
     def __init__(self, *answers: str) -> None:
         self.answers, self.refused, self.patience, self.tries = list(answers), "", 20.0, 0
+        self.expected = "the user of its image"
 
     def ensure(self, deadline: Deadline, *, interval: float = 0.2) -> None:
         self.tries += 1
@@ -164,6 +165,9 @@ def test_who_is_let_in_is_up_and_prepared_once(
         instance=SimpleNamespace(group="servers"),
         ssh=Ssh(*answers),
         run=lambda *_, **__: CommandResult(0, "", ""),
+        discover=dict,
+        unit_states=Mock(side_effect=HostError("it reboots")),
+        known_agents={},
     )
     prepare = Mock(side_effect=HostError("no room is left for its secrets") if up and broken else None)
     watch = host_watch.HostWatch(Deadline.after(60), prepare, lambda _: console)
@@ -206,7 +210,7 @@ def test_another_server_is_asked_where_one_does_not_answer(monkeypatch: pytest.M
     boot = Boot("a cluster", Deadline.after(30), say=lambda line: None, roles=roles)
     boot.see([host.instance for host in hosts])
     wanted = {"i-4": NOMAD_READY, "i-5": CONSUL_JOINED, "i-6": NOMAD_READY}
-    with Readiness(Mock(), RUN, boot, roles) as wait_for:
+    with Readiness(provisioner(Mock()), boot, roles) as wait_for:
         wait_for._up = hosts
         eventually("what the servers see", lambda: {host.instance_id: host.phase for host in boot.timeline()} == wanted)
     assert hosts[2].consul.members.call_count == 0, "clients are not asked"

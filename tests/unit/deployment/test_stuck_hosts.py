@@ -1,7 +1,12 @@
 """What hosts say that got stuck: of all that their agents log, the lines that name a cause."""
 
+import os
+import subprocess
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+
+import pytest
 
 from nomad_testkit.deployment.stuck_hosts import WARNINGS, likely_causes, stuck_hosts
 from nomad_testkit.ec2.machines.spec import EXPLANATION
@@ -47,6 +52,7 @@ def test_a_warning_without_a_level_counts_as_an_error() -> None:
 def stuck(log: str, *, refused: str = "", address: str = "127.31.0.4", instance: str = "i-0123456789abcdef0") -> Any:
     return SimpleNamespace(
         instance_id=instance,
+        known_agents={},
         address=address,
         instance=SimpleNamespace(group="servers"),
         ssh=SimpleNamespace(refused=refused),
@@ -90,3 +96,31 @@ def test_stuck_hosts_are_told_together_and_without_secrets() -> None:
         "      login: (hidden)"
     )
     assert stuck_hosts([], target) == ""
+
+
+@pytest.mark.parametrize(
+    ("journal", "cause"),
+    [
+        ("Error: cannot lock memory\nThere\nare\nseveral\nremedies", "Error: cannot lock memory"),
+        ("no storage is configured", "no storage is configured"),
+    ],
+)
+def test_a_unit_that_the_user_data_could_not_start_shows_its_journal(
+    journal: str, cause: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log, journalctl = tmp_path / "user-data.log", tmp_path / "journalctl"
+    log.write_text("Job for vault.service failed because the control process exited with error code.\n")
+    journalctl.write_text(f'#!/bin/sh\ncase "$*" in *vault.service*) echo "{journal}" ;; esac\n')
+    journalctl.chmod(0o755)
+    monkeypatch.setattr("nomad_testkit.deployment.stuck_hosts.USER_DATA_LOG", str(log))
+    monkeypatch.setattr("nomad_testkit.deployment.stuck_hosts.CLOUD_INIT_LOG", str(tmp_path / "missing.log"))
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+
+    def run(script: str, **_: object) -> CommandResult:
+        done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
+        return CommandResult(done.returncode, done.stdout, done.stderr)
+
+    host = stuck("")
+    host.run = run
+    target: Any = SimpleNamespace(console=lambda instance: "")
+    assert stuck_hosts([("servers-0", host)], target).endswith(f"    vault.service did not start:\n      {cause}")

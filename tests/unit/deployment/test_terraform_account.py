@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from nomad_testkit.deployment.terraform import proxy_guard
 from nomad_testkit.deployment.terraform.account_guard import OVERRIDE, guard_account
 from nomad_testkit.errors import ExampleError
 
@@ -79,3 +80,28 @@ def test_a_provider_that_excludes_the_account_is_refused(tmp_path: Path, given: 
     folder = configuration(tmp_path, root=f'provider "aws" {{\n  allowed_account_ids = {given}\n}}\n')
     with pytest.raises(ExampleError, match=r"the provider 'aws' has allowed_account_ids = .*expected a list with '123"):
         guard_account(folder, ACCOUNT)
+
+
+def test_a_providers_own_proxy_is_unset_for_the_embedded_ec2(tmp_path: Path) -> None:
+    root = 'provider "aws" {}\nprovider "aws" {\n  alias = "b"\n  no_proxy = "*"\n  https_proxy = var.proxy\n}\n'
+    child = json.dumps({"provider": {"aws": {"custom_ca_bundle": "ca.pem"}, "vault": {"http_proxy": "x"}}})
+    proxy_guard.guard_proxy(configuration(tmp_path, root=root, child=child))
+    written = [json.loads((folder / proxy_guard.OVERRIDE).read_text()) for folder in (tmp_path, tmp_path / "child")]
+    assert [override["provider"] for override in written] == [
+        {"aws": [{"alias": "b", "no_proxy": None, "https_proxy": None}]},
+        {"aws": [{"custom_ca_bundle": None}]},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("line", "unset"),
+    [
+        ('profile = "prod"', ["profile"]),
+        ("access_key = var.key", ["access_key", "secret_key", "token"]),
+        ("access_key = aws_iam_access_key.new.id", []),
+    ],
+)
+def test_credentials_for_aws_are_unset_for_the_embedded_ec2(tmp_path: Path, line: str, unset: list[str]) -> None:
+    proxy_guard.guard_proxy(configuration(tmp_path, root=f'provider "aws" {{\n  {line}\n}}\n'))
+    written = [json.loads(file.read_text())["provider"]["aws"][0] for file in tmp_path.glob(proxy_guard.OVERRIDE)]
+    assert [name for block in written for name in block] == unset

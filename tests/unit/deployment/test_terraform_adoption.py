@@ -6,6 +6,8 @@ tests/terraform has whole deployments with the real program.
 import itertools
 import json
 import re
+from contextlib import nullcontext
+from datetime import timedelta
 from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,7 +21,7 @@ from seen_calls import noting
 from nomad_testkit import Example
 from nomad_testkit.cluster.discovery import instances
 from nomad_testkit.deployment.apply import Applied, Context
-from nomad_testkit.deployment.prepare import prepare
+from nomad_testkit.deployment.provisioners import provisioner_for
 from nomad_testkit.deployment.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
@@ -42,10 +44,8 @@ PROGRAM = """#!/bin/sh
 case $1 in
   version) echo "OpenTofu v1.10.10" ;;
   validate) echo '{"valid": true}' ;;
-  apply) echo '{}' > terraform.tfstate; env > ../applied.env; cp ../given.tfvars.json ../applied.json ;;
-  output) cat outputs.json ;;
-  state) test -e destroyed || echo aws_autoscaling_group.servers ;;
-  destroy) touch destroyed ;;
+  apply) cp state.json terraform.tfstate; env > ../applied.env; cp ../given.tfvars.json ../applied.json ;;
+  destroy) touch destroyed; echo '{"resources": []}' > terraform.tfstate ;;
 esac
 """
 
@@ -61,9 +61,14 @@ def place(lab: Lab) -> Any:
         inbound_cidrs=("169.254.253.1/32",),
         credentials=None,
         time_limit=None,
+        in_place_of_aws=lambda: nullcontext({}),
         client=cache(lab.client),
         network=lambda: default_network(lab.ec2),
     )
+
+
+def block(kind: str, name: str, *values: dict[str, Any]) -> dict[str, Any]:
+    return {"mode": "managed", "type": kind, "name": name, "instances": [{"attributes": one} for one in values]}
 
 
 class Deployment:
@@ -81,6 +86,9 @@ class Deployment:
         self.program.write_text(PROGRAM)
         self.program.chmod(0o755)
         self.outputs: dict[str, Any] = {"asg_name_servers": self.servers, "asg_name_clients": self.clients}
+        group = block("aws_autoscaling_group", "servers", {"name": self.servers})
+        self.resources = [group, block("aws_autoscaling_group", "pool", {"name": self.clients})]
+        self.other_hosts: tuple[str, ...] | None = None
         self.said: list[str] = []
         self.through = False
         """Whether the program is through, and its hosts are awaited."""
@@ -88,7 +96,8 @@ class Deployment:
     def apply(self, *, patient: bool = True, **variables: Any) -> Applied:
         names = "".join(f'output "{name}" {{\n  value = "x"\n}}\n' for name in self.outputs)
         told = {name: {"value": value, "sensitive": False} for name, value in self.outputs.items()}
-        write(self.folder, variables=VARIABLES, outputs=names, **{"outputs.json": json.dumps(told)})
+        state = json.dumps({"resources": self.resources, "outputs": told})
+        write(self.folder, variables=VARIABLES, outputs=names, **{"state.json": state})
         example = Example.load(self.folder).replace(**variables)
         assert isinstance(example, TerraformExample)
         deadline = Deadline(60.0, clock=lambda: 0.0 if patient or not self.through else 60.0)
@@ -97,7 +106,14 @@ class Deployment:
     @property
     def context(self) -> Context:
         run, tags = Run(self.run_id, self.run_folder), {"nomad-testkit-expires": "never"}
-        return Context(run, PUBLIC_KEY, self.place, tags, Settings(terraform=self.program), self.said.append)
+        return Context(
+            run,
+            PUBLIC_KEY,
+            self.place,
+            tags,
+            Settings(terraform=self.program, other_hosts=self.other_hosts),
+            self.said.append,
+        )
 
     def destroy(self) -> list[str]:
         return destroy_terraform(Run(self.run_id, self.run_folder), target=self.place, progress=self.said.append)
@@ -171,8 +187,7 @@ def test_groups_are_found_by_tag_and_number_too(lab: Lab, deployment: Deployment
     mine = lab.running(TagSpecifications=[tag])
     del deployment.outputs["asg_name_clients"]
     deployment.outputs |= {"cluster_tag_key_clients": "k", "cluster_tag_value_clients": "v", "num_clients": 1}
-    with pytest.raises(DeployError, match="found hosts with the key pair none; expected"):
-        deployment.apply()
+    deployment.apply()
     found = instances(deployment.place.client, deployment.run_id)
     assert [one.instance_id for one in found if one.group == "clients"] == [mine]
 
@@ -181,14 +196,48 @@ def test_groups_are_found_by_tag_and_number_too(lab: Lab, deployment: Deployment
     ("outputs", "error"),
     [
         ({"asg_name_clients": "client"}, "asg_name_clients is 'client', which is no auto scaling group in us-east-1; "),
-        ({"asg_name_clients": None, "vpc_id": "vpc-1"}, 'asg_name_clients is empty; found: asg_name_servers="servers-'),
-        ({"asg_name_clients": None}, "; expected a value that identifies the hosts of the group clients"),
         ({"aws_region": "eu-west-1"}, "aws_region is 'eu-west-1'; expected 'us-east-1', the region of the target; "),
     ],
 )
 def test_outputs_that_do_not_lead_to_the_hosts(outputs: dict[str, Any], error: str, deployment: Deployment) -> None:
     deployment.outputs |= outputs
     with pytest.raises(DeployError, match=re.escape(error)):
+        deployment.apply()
+
+
+def test_outputs_only_name_the_groups_of_the_state(
+    lab: Lab, deployment: Deployment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployment.outputs["asg_name_clients"] = None
+    monkeypatch.setattr("nomad_testkit.deployment.terraform.deploy._refuse_login", lambda *_: None, raising=False)
+    single = {name: lab.running() for name in ("bastion", "vault")}
+    deployment.resources += [block("aws_instance", name, {"id": one}) for name, one in single.items()]
+    deployment.other_hosts = ("vault",)
+    applied = deployment.apply()
+    assert (applied.hosts, applied.others) == ({"servers": 3, "pool": 1}, ("bastion", "vault"))
+    found = instances(deployment.place.client, deployment.run_id)
+    assert [one.group for one in found] == ["bastion", "pool", "servers", "servers", "servers", "vault"]
+
+
+def test_an_unknown_group_of_other_hosts_is_refused(deployment: Deployment) -> None:
+    deployment.other_hosts = ("vault",)
+    with pytest.raises(UsageError, match="found 'vault', expected one of the groups servers, clients"):
+        deployment.apply()
+
+
+def test_a_group_that_is_older_than_the_run_is_not_tagged(
+    deployment: Deployment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployment.resources.pop()
+    monkeypatch.setattr("nomad_testkit.deployment.terraform.adoption._CLOCK_SKEW", timedelta(days=-1))
+    with pytest.raises(DeployError, match=f"group {deployment.clients}, which is older than this run"):
+        deployment.apply()
+    assert instances(deployment.place.client, deployment.run_id) == []
+
+
+def test_a_state_without_hosts_is_refused(deployment: Deployment) -> None:
+    deployment.outputs, deployment.resources = {"vpc": "vpc-1"}, [block("aws_vpc", "main", {"id": "vpc-1"})]
+    with pytest.raises(DeployError, match='found no hosts; its state has aws_vpc; its outputs: vpc="vpc-1"; expected'):
         deployment.apply()
 
 
@@ -204,7 +253,7 @@ def test_what_is_not_destroyed_is_kept_with_the_command_to_run_again(deployment:
     deployment.program.write_text(PROGRAM.replace("destroy) touch destroyed", "destroy) echo it is protected; exit 1"))
     with pytest.raises(TeardownError) as caught:
         deployment.destroy()
-    left = "left in its state:\n  - aws_autoscaling_group.servers\nIts own words:\nit is protected"
+    left = "  - aws_autoscaling_group.pool\n  - aws_autoscaling_group.servers\nIts own words:\nit is protected"
     assert left in str(caught.value)
     assert f"Run `python -m nomad_testkit down {deployment.run_id}` again" in str(caught.value)
     assert "Terraform state" in [entry.kind for entry in deployment.journal.left()]
@@ -220,4 +269,12 @@ def test_the_target_is_asked_first_whether_terraform_may_create_what_nobody_know
     example = Example.load(write(deployment.folder, outputs=outputs))
     monkeypatch.setattr(deployment.place, "check_capacity", refuse, raising=False)
     with pytest.raises(UsageError, match="no budget for None"):
-        prepare(example, deployment.context)
+        provisioner_for(example, deployment.context.run, deployment.context.target).prepare(example, deployment.context)
+
+
+def test_values_in_tf_cli_args_are_reported_as_ignored(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TF_CLI_ARGS_apply", "-var-file=prod.tfvars -var phrase=plum")
+    deployment.apply()
+    warning = "TF_CLI_ARGS_apply is ignored, with its -var and -var-file; use a *.auto.tfvars file or --nomad-var"
+    assert warning in deployment.said
+    assert "plum" not in deployment.told("applied.env")

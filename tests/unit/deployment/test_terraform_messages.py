@@ -82,3 +82,10 @@ def test_without_json_the_errors_are_told_or_else_everything(text: str, words: s
     for line in text.split("\n"):
         assert said.hear(line) is None
     assert said.own_words() == words
+
+
+def test_the_id_of_a_random_resource_is_hidden() -> None:
+    said = Output()
+    for address in ("module.a.random_uuid.b[0]", "aws_vpc.b"):
+        said.hear(json.dumps({"@message": f"{address}: Creation complete after 0s [id=a]b]", "type": "apply_complete"}))
+    assert [line.partition("0s ")[2] for line in said.lines] == ["[id=(hidden)]", "[id=a]b]"]

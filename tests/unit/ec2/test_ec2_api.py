@@ -325,18 +325,16 @@ def test_a_security_group_in_use_cannot_be_deleted(lab: Lab) -> None:
 
 
 def test_other_services_regions_and_unknown_filters_are_refused(lab: Lab) -> None:
-    assert "sqs" in refused("SubscriptionRequiredException", lab.client("sqs").list_queues)
-    refused("SubscriptionRequiredException", lab.client("lambda").list_functions)
-    refused("OptInRequired", lab.client("elbv2").describe_load_balancers)
-    refused("OptInRequired", lab.client("route53").list_hosted_zones)
-    unknown = [{"Name": "outpost-arn", "Values": ["arn"]}]
-    assert refused("NotImplemented", lab.ec2.describe_subnets, Filters=unknown).endswith("has not been implemented")
+    assert "batch" in refused("SubscriptionRequiredException", lab.client("batch").describe_job_queues)
+    refused("SubscriptionRequiredException", lab.client("lightsail").get_instances)  # moto does not have it
+    refused("OptInRequired", lab.client("cloudformation").list_stacks)
+    refused("InvalidParameterValue", lab.ec2.describe_subnets, Filters=[{"Name": "colour", "Values": ["red"]}])
+    assert refused("NotImplemented", lab.ec2.create_ipam).endswith("has not been implemented")
     message = refused("SignatureDoesNotMatch", lambda: lab.client("ec2", "eu-west-1").describe_instances())
     assert "'eu-west-1'" in message
     assert lab.client("s3").list_buckets()["Buckets"] == []
     lab.run()
     refused("InvalidParameterValue", lab.ec2.describe_instances, Filters=[{"Name": "colour", "Values": ["red"]}])
-    refused("NotImplemented", lab.ec2.create_placement_group, GroupName="near")
     assert lab.ec2.describe_placement_groups()["PlacementGroups"] == []
 
 

@@ -214,7 +214,7 @@ def test_a_launch_configuration_leaves_the_public_address_to_the_subnet(lab: Lab
         assert ("PublicIpAddress" in lab.instance(group["Instances"][0]["InstanceId"])) == (name == "subnet's")
 
 
-def test_settings_without_an_effect_are_kept_and_load_balancers_refused(lab: Lab) -> None:
+def test_settings_without_an_effect_are_kept_and_unknown_load_balancers_refused(lab: Lab) -> None:
     lab.group(lab.template(), 0)
     name = {"AutoScalingGroupName": "group"}
     target = {"TargetGroupARNs": ["arn:aws:elasticloadbalancing:us-east-1:123456789012:targetgroup/web/1"]}

@@ -28,8 +28,12 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture
 def warden() -> Iterator[subprocess.Popen[bytes]]:
     """A process that looks like a warden, as a machine of several releases has them."""
-    code = "import time; time.sleep(600)"
-    with subprocess.Popen([sys.executable, "-c", code, "-m", "nomad_testkit.ec2.warden"]) as process:
+    code = "import time; print(flush=True); time.sleep(600)"
+    with subprocess.Popen(
+        [sys.executable, "-c", code, "-m", "nomad_testkit.ec2.warden"], stdout=subprocess.PIPE
+    ) as process:
+        assert process.stdout is not None
+        process.stdout.readline()  # right after exec, its command line is still empty
         yield process
         process.kill()
 

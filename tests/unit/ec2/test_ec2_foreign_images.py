@@ -67,7 +67,9 @@ def test_the_resolver_is_that_of_the_vpc(link: str | None, disk: ImageRoot, tmp_
     if link and "resolve/" in link:
         assert disk.link("etc/resolv.conf") == link
         found = disk.read("etc/systemd/resolved.conf.d/50-nomad-testkit-cloud.conf")
-        assert found == "[Resolve]\nDNS=172.31.0.2\nDomains=ec2.internal\n"
+        assert "\nDNS=" not in str(found), "it would precede a Consul agent, to which the image forwards"
+        unit = str(disk.read("etc/systemd/system/systemd-resolved.service.d/50-nomad-testkit-cloud.conf"))
+        assert "SERVERS=172.31.0.2; echo DOMAINS=ec2.internal" in unit
     else:
         assert str(disk.read("etc/resolv.conf")).endswith("nameserver 172.31.0.2\nsearch ec2.internal\n")
 

@@ -152,8 +152,15 @@ def test_a_whole_run_needs_exactly_this_policy(lab: Lab, requests: list[AccessRe
         for action in statement["Action"]
         if not refused_by(without(statement["Sid"], action), action)
     ]
-    # The embedded EC2 has neither service.
-    assert needless == [("Read", "pricing:GetProducts"), ("Read", "servicequotas:GetServiceQuota")]
+    of_the_audit = [
+        "autoscaling:DescribeLaunchConfigurations",
+        "autoscaling:DescribeLifecycleHooks",
+        "ec2:DescribeLaunchTemplateVersions",
+    ]
+    # The embedded EC2 has neither of the last two services.
+    assert needless == [
+        ("Read", action) for action in (*of_the_audit, "pricing:GetProducts", "servicequotas:GetServiceQuota")
+    ]
 
 
 @pytest.mark.parametrize(

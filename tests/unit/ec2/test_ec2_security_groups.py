@@ -5,9 +5,11 @@ from typing import Any
 import pytest
 from api_lab import Lab, refused
 
+from nomad_testkit.ec2.vpc.network import API_ADDRESS
 from nomad_testkit.ec2.vpc.security_groups import Rule, SecurityGroups
 
 ANYWHERE = {"IpRanges": [{"CidrIp": "0.0.0.0/0"}]}
+S3 = "com.amazonaws.us-east-1.s3"
 
 
 @pytest.mark.parametrize(
@@ -137,8 +139,44 @@ def test_invalid_rules_are_refused(lab: Lab) -> None:
         ({"IpProtocol": "icmp", "FromPort": 256, "ToPort": -1}, "'256--1' for portRange. an ICMP type"),
         ({"IpProtocol": "http", "FromPort": 80, "ToPort": 80}, "'http' for ipProtocol. use tcp, udp, icmp"),
         ({"IpProtocol": "256"}, "'256' for ipProtocol"),
-        ({"IpProtocol": "-1", "PrefixListIds": [{"PrefixListId": "pl-1"}]}, "has no prefix lists"),
     ):
         asked = {"GroupId": web, "IpPermissions": [{**ANYWHERE, **permission}]}
         for authorize in (lab.ec2.authorize_security_group_ingress, lab.ec2.authorize_security_group_egress):
             assert message in refused("InvalidParameterValue", authorize, **asked)
+
+
+def test_a_rule_follows_its_prefix_list(lab: Lab) -> None:
+    web, office = lab.security_group("web"), {"PrefixListName": "office", "AddressFamily": "IPv4", "MaxEntries": 2}
+    lab.run(SecurityGroupIds=[web])
+    refused("InvalidParameterValue", lab.ec2.create_managed_prefix_list, **office, Entries=[{"Cidr": "office"}])
+    made = lab.ec2.create_managed_prefix_list(**office, Entries=[{"Cidr": "10.1.0.0/16"}])["PrefixList"]
+    listed = {"PrefixListId": made["PrefixListId"]}
+
+    def authorize(peer: dict[str, str]) -> None:
+        ssh = {"IpProtocol": "tcp", "FromPort": 22, "ToPort": 22, "PrefixListIds": [peer]}
+        lab.ec2.authorize_security_group_ingress(GroupId=web, IpPermissions=[ssh])
+
+    refused("InvalidPrefixListID.NotFound", authorize, peer={"PrefixListId": "pl-1"})
+    authorize(listed)
+    assert in_force(lab).inbound[web] == (Rule("tcp", 22, 22, cidr="10.1.0.0/16"),)
+    changes = {"AddEntries": [{"Cidr": "10.2.0.0/16"}], "RemoveEntries": [{"Cidr": "10.1.0.0/16"}]}
+    assert lab.ec2.modify_managed_prefix_list(**listed, **changes)["PrefixList"]["PrefixListName"] == "office"
+    assert in_force(lab).inbound[web] == (Rule("tcp", 22, 22, cidr="10.2.0.0/16"),)
+
+
+def test_a_rule_that_admits_an_endpoint_admits_the_api(lab: Lab) -> None:
+    to_vpc, to_s3 = lab.security_group("vpc"), lab.security_group("s3")
+    lab.run(SecurityGroupIds=[to_vpc, to_s3])
+    (s3,) = lab.ec2.describe_prefix_lists(Filters=[{"Name": "prefix-list-name", "Values": [S3]}])["PrefixLists"]
+    peers = {
+        to_vpc: {"IpRanges": [{"CidrIp": lab.subnets[lab.three[0]]["CidrBlock"]}]},
+        to_s3: {"PrefixListIds": [{"PrefixListId": s3["PrefixListId"]}]},
+    }
+    for group, peer in peers.items():
+        https = {"IpProtocol": "tcp", "FromPort": 443, "ToPort": 443, **peer}
+        lab.ec2.authorize_security_group_egress(GroupId=group, IpPermissions=[https])
+    api = Rule("tcp", 443, 443, cidr=f"{API_ADDRESS}/32")
+    assert [api in in_force(lab).outbound[group] for group in peers] == [False, True]
+    vpc = lab.subnets[lab.three[0]]["VpcId"]
+    lab.ec2.create_vpc_endpoint(VpcId=vpc, ServiceName=S3, VpcEndpointType="Interface", SubnetIds=lab.three[:1])
+    assert api in in_force(lab).outbound[to_vpc]

@@ -120,3 +120,9 @@ def test_what_is_in_use_cannot_be_deleted_and_the_rest_leaves_nothing(lab: Lab) 
     lab.ec2.detach_internet_gateway(InternetGatewayId=gateway, VpcId=vpc)
     lab.ec2.delete_vpc(VpcId=vpc)
     assert count() == before
+
+
+def test_the_default_vpc_and_its_subnets_have_documented_ids(lab: Lab) -> None:
+    assert lab.three == [f"subnet-0000000000000000{zone}" for zone in "abc"]
+    assert {subnet["VpcId"] for subnet in lab.subnets.values()} == {"vpc-00000000000000001"}
+    assert lab.ec2.create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"] != "vpc-00000000000000001"

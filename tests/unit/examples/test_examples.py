@@ -1,6 +1,7 @@
 """An example.toml: what is read from it, and how each mistake in it is reported."""
 
 import re
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -60,14 +61,17 @@ def test_extra_modules_have_inputs(folder: Path) -> None:
         (folder / "example.toml").write_text(TOML.replace(listed, f"extra_modules = {table}"))
         return Example.load(folder)
 
+    (folder / "boot.sh").write_text("#!/bin/sh\nrun-nomad --server\n")  # which has fixed ports
     client = "consul-client-security-group-rules"
     (group,) = loaded(f"{{ consul-iam-policies = {{}}, {client} = {{ serf_lan_port = 8301 }} }}").rendered
     assert list(group.policies) == ["consul-iam-policies"]
     assert {port.number for port in group.rules[client].ports} == {8301}
     assert loaded("{ consul-iam-policies = { enabled = false } }").rendered[0].policies == {}
+    with pytest.raises(ExampleError, match="max_dynamic_port: found 100; expected min_dynamic_port, 20000, or more"):
+        loaded("{ nomad-job-security-group-rules = { max_dynamic_port = 100 } }")
     for inputs, said in (
         ("serf_port = 70000", "serf_port: found 70000; expected a port from 1 to 65535"),
-        ("rpc_port = 4600", "rpc_port: found 4600; expected 4647, where checks"),
+        ("rpc_port = 4600", "rpc_port: found 4600; expected 4647, where Nomad's"),
         ("allowed_inbound_security_group_count = 1", "allowed_inbound_security_group_count: found 1; expected 0,"),
         ("http_prot = 1", f"http_prot: found {NO_KEY} http_port"),
     ):
@@ -176,9 +180,6 @@ IN_INPUTS = "instance_type ="
         ('nomad_clients = ["servers"]', "", "roles.nomad_clients", "no groups; expected a list of groups"),
         ("cluster_size =", "cluster_sise =", "inputs.cluster_sise", f"{NO_KEY} cluster_size"),
         ("${size}", "${sise}", "inputs.cluster_size", "${sise}, which is not declared; did you mean size"),
-        ("${size}", "${var.size}", "inputs.cluster_size", "${var.size}, which stays text; expected ${size}, or $${var"),
-        ("${size}", "${ size }", "inputs.cluster_size", "${ size }, which stays text; expected ${size}, or $${ size }"),
-        ("${size}", "${var.sise}", "inputs.cluster_size", "${var.sise}, which is not declared; did you mean size"),
         ('"${size}"', '"n${size}"', "inputs.cluster_size", "the string 'n3'; expected an integer"),
         ('instance_type = "t2.micro"', "", "inputs.instance_type", "nothing; expected a string: consul-cluster"),
         (IN_INPUTS, 'user_data = "x"', "inputs.user_data", "an input"),
@@ -224,13 +225,38 @@ def test_a_byte_order_mark_is_no_part_of_the_file(folder: Path) -> None:
     assert Example.load(folder).groups == ("servers",)
 
 
-@pytest.mark.parametrize("name", ["../x", "a/b", "größe", ".", ""])
-def test_a_group_has_a_name_that_folders_and_resources_can_have(folder: Path, name: str) -> None:
-    (folder / "example.toml").write_text(
-        TOML.replace("groups.servers", f'groups."{name}"').replace('"servers"', f'"{name}"')
+def with_group(folder: Path, name: str) -> Example:
+    text = TOML.replace("groups.servers", f'groups."{name}"').replace('"servers"', f'"{name}"')
+    (folder / "example.toml").write_text(text, encoding="utf-8")
+    return Example.load(folder)
+
+
+@pytest.mark.parametrize("name", ["../x", "a/b", ""])
+def test_a_group_has_a_name_that_folders_can_have(folder: Path, name: str) -> None:
+    with pytest.raises(ExampleError, match=rf"groups: found the name '{re.escape(name)}'; expected a name that is not"):
+        with_group(folder, name)
+
+
+@pytest.mark.parametrize("name", ["_servers", "web servers", "größe"])
+def test_any_other_name_of_a_group_is_accepted(folder: Path, name: str) -> None:
+    assert with_group(folder, name).groups == (name,)
+
+
+@pytest.mark.parametrize("action", ["default", "error"])
+@pytest.mark.parametrize(
+    ("text", "meant"), [("${var.size}", "${size}"), ("${ size }", "${size}"), ("${var.other}", "${NAME}")]
+)
+def test_a_reference_of_terraform_stays_text_with_a_warning(folder: Path, text: str, meant: str, action: Any) -> None:
+    (folder / "example.toml").write_text(TOML.replace('"${marks}"', f'{{ a = "{text} ${text} ${{size}}" }}'))
+    with warnings.catch_warnings(record=True, action=action) as told:
+        (group,) = Example.load(folder).replace(size=5).render()
+    assert group.module.security_group_tags == {"a": f"{text} {text} 5"}
+    (warning,) = told
+    assert warning.filename == str(folder / "example.toml")
+    assert str(warning.message) == (
+        f"nomad_testkit: groups.servers.inputs.security_group_tags.a: found {text}, which stays text; "
+        f"expected {meant} for a declared variable, or ${text} for text"
     )
-    with pytest.raises(ExampleError, match=rf"groups: found the name '{re.escape(name)}'; expected a name of letters"):
-        Example.load(folder)
 
 
 def test_a_run_of_another_release_may_have_more_variables(folder: Path) -> None:

@@ -95,7 +95,7 @@ def test_secrets_are_all_values_of_sensitive_variables(tmp_path: Path) -> None:
     more = 'variable "key" {\n  sensitive = true\n}\nvariable "all" {\n  type = map(string)\n  sensitive = true\n}\n'
     read = Configuration.read(write(tmp_path, variables=VARIABLES, more=more))
     values = {"ami_id": "ami-1", "key": "-----BEGIN-----\nMIIabcdefgh\nEnd\n", "all": {"a": "one", "b": ["two"]}}
-    assert read.secrets(values) == [values["key"], "one", "two", "t0ken"]
+    assert read.secrets(values) == [values["key"], "one", "two", "t0ken", r"-----BEGIN-----\nMIIabcdefgh\nEnd\n"]
 
 
 @pytest.mark.parametrize(

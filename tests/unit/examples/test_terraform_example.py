@@ -6,11 +6,12 @@ import pytest
 from configurations import write
 
 from nomad_testkit import Example
-from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.errors import ExampleError, SettingsError, UsageError
 from nomad_testkit.examples.cluster_outputs import GroupOutputs, find_groups
 from nomad_testkit.examples.example import AgentCounts, Roles
 from nomad_testkit.examples.settings import chosen_example, with_sensitive
 from nomad_testkit.examples.terraform import TerraformExample
+from nomad_testkit.plugin.topologies import refuse_another
 from nomad_testkit.settings import Settings
 
 VARIABLES = """
@@ -75,13 +76,15 @@ def test_a_group_is_found_by_its_name_or_by_tag_and_number(names: tuple[str, ...
     assert find_groups(names).get("nomad_servers") == found
 
 
-def test_outputs_that_are_missing_are_named_with_those_that_there_are(tmp_path: Path) -> None:
-    folder = write(tmp_path / "some", outputs=outputs("asg_name_servers", "vpc_id"))
-    expected = "asg_name_nomad_clients or asg_name_clients, the name of the auto scaling group of the Nomad clients"
-    with pytest.raises(ExampleError, match=f"found asg_name_servers, vpc_id; expected besides these {expected}"):
-        Example.load(folder)
-    with pytest.raises(ExampleError, match=r"outputs: found none \(main\.tf cannot be parsed as HCL: .* line 1,"):
-        Example.load(write(tmp_path / "none", main='output {{{ "asg_name_servers"\n'))
+def test_without_outputs_the_roles_are_known_only_once_it_is_deployed(tmp_path: Path) -> None:
+    example = Example.load(write(tmp_path / "some", outputs=outputs("asg_name_servers", "vpc_id")))
+    assert not example.knows_roles
+    for topology in ("colocated", "separate"):
+        refuse_another(example, (topology,), topology)
+    deployed = example.deployed({"num_brain": 3, "num_cpu": 2, "num_gpu": 1}, Roles((), ("brain",), ("cpu", "gpu")))
+    assert (deployed.sizes, deployed.groups) == (AgentCounts(0, 3, 3), ("brain", "cpu", "gpu"))
+    with pytest.raises(UsageError, match="found a nomad cluster"):
+        refuse_another(deployed, ("separate",), "separate")
 
 
 def test_a_folder_with_both_kinds_of_files_is_refused(folder: Path) -> None:
@@ -121,7 +124,7 @@ def test_another_process_gets_what_was_given_and_nothing_else(folder: Path) -> N
         ("names=a", "the string 'a'", 'list(string) in JSON, such as ["a", "b"]'),
         ("fast=yes", "the string 'yes'", "true or false"),
         ("price=cheap", "the string 'cheap'", "a number"),
-        ('licence=["a"]', "the list ['a']", "a string"),
+        ('licence=["a"]', "a sensitive value of another kind", "a string"),
         ("ssh_private_key_file=/nowhere/id", "'/nowhere/id', which cannot be read", "a private key without"),
     ],
 )
@@ -132,17 +135,16 @@ def test_a_value_that_a_variable_cannot_hold_is_refused(var: str, found: str, ri
     assert right in str(caught.value)
 
 
-def test_a_key_pair_of_the_users_own_needs_its_private_key(folder: Path) -> None:
+def test_a_key_pair_of_the_users_own_needs_no_private_key(folder: Path) -> None:
     write(folder, more='variable "ssh_key_name" {}\n')
-    with pytest.raises(ExampleError, match="ssh_private_key_file: found nothing; expected the file of the private key"):
-        Example.load(folder).replace(ssh_key_name="mine")
+    assert Example.load(folder).replace(ssh_key_name="mine").variables["ssh_key_name"] == "mine"
 
 
 @pytest.mark.parametrize(
     ("options", "right"),
     [
         ({"nomad_clients": "3"}, 'expected a variable with upstream\'s name, such as variable "num_clients"'),
-        ({"nomad_ami": "ami-0123456789abcdef0"}, "variable ami_id: found a variable that this example does not"),
+        ({"nomad_servers": "3"}, "whose size is no variable"),
     ],
 )
 def test_a_setting_that_no_variable_can_take_is_refused(options: dict[str, str], right: str, tmp_path: Path) -> None:

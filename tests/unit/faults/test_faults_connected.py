@@ -11,7 +11,7 @@ from recording_host import RecordingHost
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import Lacking, UsageError
-from nomad_testkit.faults import Faults, writing
+from nomad_testkit.faults import Faults, check_kv, writing
 from nomad_testkit.operations import Backup, cut_power, drained, restore, scale, upgrade
 from nomad_testkit.operations import backup as backups
 from nomad_testkit.targets.connected.source import ConnectedSource, Connection
@@ -26,6 +26,7 @@ DISTURBING: dict[str, Callable[[Cluster], Any]] = {
     "delay": lambda cluster: Faults(cluster).delay(1, cluster.hosts[0]),
     "drained": lambda cluster: drained(cluster, cluster.clients[0]).__enter__(),
     "writing": lambda cluster: writing(cluster).__enter__(),
+    "check_kv": lambda cluster: check_kv(cluster, Faults(cluster), seed=1, seconds=1, sequence=()),
     "restore": lambda cluster: restore(cluster, BACKUP),
     "upgrade": lambda cluster: upgrade(cluster, None),  # type: ignore[arg-type]
 }
@@ -54,7 +55,7 @@ def test_nobody_disturbs_it_unasked(disturb: Callable[[Cluster], Any], monkeypat
 @pytest.mark.parametrize("disturb", NEEDING_EC2.values(), ids=NEEDING_EC2)
 def test_what_only_a_clouds_api_undoes_is_always_refused(disturb: Callable[[Cluster], Any]) -> None:
     cluster, hosts = connected(allows_faults=True)
-    with pytest.raises(Lacking, match=r"found staging, .*: it has no EC2 API"):
+    with pytest.raises(Lacking, match="expected an EC2 API, found staging"):
         disturb(cluster)
     assert [host.commands for host in hosts] == [[], []]
 

@@ -24,6 +24,7 @@ from nomad_testkit.faults.journal import FOLDER, RECOVERY_LOCK, FaultJournal
 from nomad_testkit.faults.recovery import recover, require_recovered
 from nomad_testkit.faults.repairs import UNDO, Repairs
 from nomad_testkit.files.locks import FileLock
+from nomad_testkit.operations.hosts import _protected
 
 ACTIVE = "ActiveState=active\nSubState=running\nResult=success\n\n1.00 1.00\n"
 
@@ -36,7 +37,7 @@ def hosts() -> list[RecordingHost]:
             "systemctl show": ACTIVE,
             "stat -f": "1 1\n",
             "date +%s": "1.0\n",
-            "sed": "T\n",
+            "unit=": "T\n",
             "systemd-detect-virt": "none\n",
         }
     made[1].answers["tc qdisc show"] = "nomad-testkit: netem works\n"
@@ -236,3 +237,23 @@ def test_a_fault_is_recorded_with_its_run_wherever_the_ssh_key_is(
     with Faults(replace(cluster, key_path=tmp_path / "home/.ssh/id")).block_port(4647, hosts[0]):
         assert len(journals(cluster)) == 1
     assert not (tmp_path / "home").exists()
+
+
+def test_what_an_operator_has_suspended_or_protected_stays_so(
+    faults: Faults, hosts: list[RecordingHost], cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("nomad_testkit.faults.instances._await_states", lambda *_: None)
+    monkeypatch.setattr("nomad_testkit.faults.instances._groups", lambda *_: ["group"])
+    monkeypatch.setitem(UNDO, "start instances", replace(UNDO["start instances"], run=lambda *_: None))
+    monkeypatch.setattr("nomad_testkit.faults.instances._start", UNDO["start instances"])
+    autoscaling: Any = cluster.target.client("autoscaling")
+    group = {
+        "AutoScalingGroupName": "group",
+        "SuspendedProcesses": [{"ProcessName": "ReplaceUnhealthy"}],
+        "Instances": [{"InstanceId": "i-1", "ProtectedFromScaleIn": True}, {"InstanceId": "i-2"}],
+    }
+    autoscaling.describe_auto_scaling_groups.return_value = {"AutoScalingGroups": [group]}
+    with faults.stop_instance(hosts[0]), _protected(cluster, group, hosts[:2]):
+        pass
+    autoscaling.resume_processes.assert_called_once_with(AutoScalingGroupName="group", ScalingProcesses=["HealthCheck"])
+    assert [call.kwargs["InstanceIds"] for call in autoscaling.set_instance_protection.call_args_list] == [["i-2"]] * 2

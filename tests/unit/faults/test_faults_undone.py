@@ -27,7 +27,7 @@ def hosts() -> list[RecordingHost]:
 @pytest.fixture
 def faults(hosts: list[RecordingHost], monkeypatch: pytest.MonkeyPatch) -> Faults:
     monkeypatch.setattr("nomad_testkit.faults.repairs.is_terminated", lambda *_: False)
-    return Faults(cluster_of(hosts))
+    return Faults(cluster_of(hosts, MagicMock()))
 
 
 THROTTLED = ClientError({"Error": {"Code": "Throttling", "Message": "slower"}}, "StartInstances")
@@ -184,8 +184,8 @@ def test_bad_input_is_refused_and_nothing_is_done(name: str, faults: Faults, hos
 
 
 def test_only_an_agent_that_runs_can_fail(faults: Faults, hosts: list[RecordingHost]) -> None:
-    hosts[0].answers["systemctl show"] = "ActiveState=inactive\nSubState=dead\nResult=success\n\n1.00 1.00\n"
-    refused(faults.stop("nomad", hosts[0]), r"nomad is inactive \(dead\); only an active unit")
+    hosts[0].answers["systemctl show -p Active"] = "ActiveState=inactive\nSubState=dead\nResult=success\n\n1.00 1.00\n"
+    refused(faults.stop("nomad", hosts[0]), r"nomad is inactive \(dead\); only a running agent")
     assert not any(line.startswith("systemctl stop") for line in hosts[0].commands)
 
 
@@ -206,11 +206,12 @@ def test_a_container_has_no_clock(faults: Faults, hosts: list[RecordingHost]) ->
         refused(faults.shift_clock(60, hosts[0]), reason)
     assert not any("date" in line for line in hosts[0].commands)
     hosts[1].answers = {"systemd-detect-virt": "none\n", "date +%s.%N": f"{time.time()}\n"}
+    hosts[1].has_agent("consul", data_dir="/srv/c")
     with faults.shift_clock(60, hosts[1]):
         assert "date -u -s @$(($(date +%s) + 60))" in hosts[1].commands
     # Or Consul 1.15 and newer might not start again: it would seem to have been off for more than a week.
     commands = [line for line in hosts[1].commands if "date -u -s" in line or "server_metadata.json" in line]
-    assert "server_metadata.json" in commands[-1]
+    assert "/srv/c/server_metadata.json" in commands[-1]
 
 
 NETEM = "nomad-testkit: netem works\n"
@@ -227,12 +228,19 @@ def test_netem_delays_where_the_kernel_has_it(faults: Faults, hosts: list[Record
     assert "tc qdisc del dev $dev root" in hosts[0].commands[-1]
 
 
+def test_an_operators_own_qdisc_is_left_alone(faults: Faults, hosts: list[RecordingHost]) -> None:
+    hosts[0].answers["tc qdisc show"] = f"qdisc htb 1: dev eth0 root refcnt 2 r2q 10\n{NETEM}"
+    with faults.delay(0.1, hosts[0]):
+        pass
+    assert not [command for command in hosts[0].commands[1:] if "tc qdisc" in command]
+
+
 @pytest.mark.parametrize("still", ["table ip {table}", "7: {device}: <POINTOPOINT>", "1: from all lookup {number}"])
 def test_a_delay_that_stays_is_told(still: str, faults: Faults, hosts: list[RecordingHost]) -> None:
     def left_behind() -> None:
         with faults.delay(0.1, hosts[0]):
-            *_, device, number, _, _, _, _ = hosts[0].commands[2].split(" || ")[0].split()
-            table = hosts[0].commands[3].split("table ip ")[1].split()[0]
+            *_, device, number, _, _, _, _ = hosts[0].commands[-2].split(" || ")[0].split()
+            table = hosts[0].commands[-1].split("table ip ")[1].split()[0]
             hosts[0].answers["nft delete"] = still.format(device=device, number=number, table=table)
 
     with pytest.raises(FaultError, match=r"end the delay of packets on servers-0 \(i-1, .*there is still"):

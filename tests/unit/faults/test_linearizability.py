@@ -16,13 +16,13 @@ from kv_stores import Interrupted, Losing, MemoryServer, MemoryStore
 from local_server import QuietHandler, serving
 from recording_host import RecordingHost
 
-from nomad_testkit.cluster.clients import ConsulClient
 from nomad_testkit.errors import AgentApiError, CheckFailed, FaultError, UsageError, WaitTimeout
 from nomad_testkit.faults import Fault, Faults
 from nomad_testkit.faults.linearizability import Done, FaultStep, check_kv, kv_clients, sequence, steps
 from nomad_testkit.faults.linearizability.checker import Judgement
 from nomad_testkit.faults.linearizability.history import OperationHistory
 from nomad_testkit.faults.linearizability.kv_clients import read_everything, run_clients, without_effect
+from nomad_testkit.nodes.clients import ConsulClient
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

@@ -1,20 +1,23 @@
 """The sources of a Consul or Nomad binary, and the checks of each binary."""
 
 import hashlib
-import io
 import json
 import os
-import platform
 import select
 import struct
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
+import requests
+from eventually import eventually
 from fake_conda import FakeConda
-from file_site import BREAKS_OFF, FileSite
+from fake_releases import ELSEWHERE, HERE, program, publish, publish_zip
+from file_site import BREAKS_OFF, SILENT, STALLS, FileSite
 
+from nomad_testkit import downloads
 from nomad_testkit.errors import AgentSourceError
 from nomad_testkit.images.agents import (
     Agent,
@@ -32,50 +35,6 @@ from nomad_testkit.images.agents.versions import KNOWN, Known
 from nomad_testkit.images.architecture import elf_architecture, machine_architecture
 from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
-
-HERE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
-ELSEWHERE = {"amd64": "arm64", "arm64": "amd64"}[HERE]
-
-
-def program(says: str, architecture: str = HERE) -> bytes:
-    """Make a whole ELF executable that writes `says` and exits with 0."""
-    message = says.encode()
-    base, start = 0x400000, 64 + 56
-    if architecture == "amd64":
-        length_of_code = 36
-        code = (
-            b"\xb8\x01\x00\x00\x00"  # mov eax, 1 (write)
-            b"\xbf\x01\x00\x00\x00"  # mov edi, 1 (stdout)
-            + (b"\x48\xbe" + struct.pack("<Q", base + start + length_of_code))  # mov rsi, message
-            + (b"\xba" + struct.pack("<I", len(message)))  # mov edx, length
-            + b"\x0f\x05"  # syscall
-            b"\xb8\x3c\x00\x00\x00"  # mov eax, 60 (exit)
-            b"\x31\xff"  # xor edi, edi
-            b"\x0f\x05"  # syscall
-        )
-    else:
-
-        def movz(register: int, value: int) -> int:
-            return 0xD2800000 | value << 5 | register
-
-        offset = 7 * 4
-        instructions = [
-            movz(0, 1),
-            0x10000001 | (offset >> 2) << 5,  # adr x1, message
-            movz(2, len(message)),
-            movz(8, 64),  # write
-            0xD4000001,  # svc 0
-            movz(0, 0),
-            movz(8, 93),  # exit
-            0xD4000001,
-        ]
-        code = struct.pack("<8I", *instructions)
-    machine = {"amd64": 62, "arm64": 183}[architecture]
-    size = start + len(code) + len(message)
-    header = b"\x7fELF\x02\x01\x01" + bytes(9)
-    header += struct.pack("<HHIQQQIHHHHHH", 2, machine, 1, base + start, 64, 0, 0, 64, 56, 1, 0, 0, 0)
-    segment = struct.pack("<IIQQQQQQ", 1, 5, 0, base, base, size, size, 0x1000)
-    return header + segment + code + message
 
 
 @pytest.fixture
@@ -97,21 +56,6 @@ def cache(tmp_path: Path) -> Cache:
 @pytest.fixture
 def lines() -> list[str]:
     return []
-
-
-def publish(site: FileSite, name: str, version: str, content: bytes, *, architecture: str = HERE) -> None:
-    buffer = io.BytesIO()
-    with zipfile.ZipFile(buffer, "w") as archive:
-        archive.writestr("LICENSE.txt", "terms")
-        archive.writestr(name, content)
-    publish_zip(site, name, version, buffer.getvalue(), architecture)
-
-
-def publish_zip(site: FileSite, name: str, version: str, content: bytes, architecture: str = HERE) -> None:
-    zip_name = f"{name}_{version}_linux_{architecture}.zip"
-    site.files[f"/{name}/{version}/{zip_name}"] = content
-    sums = f"{'0' * 64}  other.zip\n{hashlib.sha256(content).hexdigest()}  {zip_name}\n"
-    site.files[f"/{name}/{version}/{name}_{version}_SHA256SUMS"] = sums.encode()
 
 
 @pytest.fixture
@@ -288,6 +232,32 @@ def test_a_busy_site_is_tried_again(site: FileSite, tmp_path: Path, monkeypatch:
     assert len(site.requests) == 6
 
 
+@pytest.mark.parametrize("failure", [STALLS, SILENT])
+def test_a_stalled_download_is_tried_again(
+    failure: int, site: FileSite, cache: Cache, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    get = requests.get
+
+    def impatient(url: str, **how: Any) -> requests.Response:
+        """Shorten the time-out of a request that the site will leave hanging."""
+        left = len(site.failures)
+        try:
+            return get(url, **{**how, "timeout": (60, 0.1 if left and site.failures[0] else 60)})
+        finally:
+            eventually("the site's failure", lambda: not left or len(site.failures) < left)
+
+    monkeypatch.setattr(requests, "get", impatient)
+    monkeypatch.setattr(release, "_RETRY_SECONDS", 0.01)
+    content = program("Nomad v9.9.9\n")
+    publish(site, "nomad", "9.9.9", content)
+    site.failures = [failure, 0, failure, 0, failure, failure]  # checksums, signature, zip
+    assert get_agent("nomad", "9.9.9", cache=cache, progress=print).path.read_bytes() == content
+    assert [Path(path).suffix for path in site.requests[-5:]] == [".sig", ".sig", ".zip", ".zip", ".zip"]
+    site.failures = [failure] * 4
+    with pytest.raises(release.ReleaseUnavailable, match=r"stalled or broke off in 3 attempts .*timed out"):
+        release.published_sha256("nomad", "9.9.9")
+
+
 # --- a build with Go
 
 
@@ -368,6 +338,12 @@ def test_a_known_package_comes_from_conda_forge_and_is_cached(
     assert lines[1] == "installing nomad 1.9.7 (BUSL-1.1) from conda-forge"
     assert get_agent("nomad", "1.9.7", cache=cache, progress=lines.append) == agent
     assert len(conda.said) == 1
+
+
+def test_a_package_whose_download_timed_out_is_tried_again(site: FileSite, conda: FakeConda, cache: Cache) -> None:
+    conda.answers(f"if mkdir '{conda.path}.once'; then echo 'Timeout was reached'; exit 1; fi")
+    assert preflight("nomad", "1.9.8", cache=cache) == []
+    assert len(conda.said) == 2
 
 
 def test_an_unknown_version_is_looked_for_before_it_is_needed(
@@ -454,6 +430,19 @@ def test_a_failed_build_shows_the_output_of_go(site: FileSite, go: FakeGo, cache
     with pytest.raises(AgentSourceError, match=r"(?s)ended with status 3; .*go: example.com/a: no such host"):
         get_agent("nomad", "1.6.1", cache=cache, progress=print)
     assert list(cache.root.rglob("*.tmp")) == []
+
+
+@pytest.mark.parametrize("first", ["sleep 1000", "echo 'go: read tcp: connection reset by peer'; exit 1"])
+def test_a_build_whose_download_stalls_or_breaks_is_restarted(
+    first: str, go: FakeGo, tmp_path: Path, lines: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(downloads, "STALL_SECONDS", 0.2)
+    monkeypatch.setattr(golang, "ATTEMPTS", 1000)  # on a busy machine any attempt can seem to stall
+    go.answers("go1.26.8 local", f'if mkdir once 2>/dev/null; then {first}; fi; : > "$out"')
+    (tmp_path / "made").mkdir()
+    assert build.build("nomad", "1.6.1", tmp_path / "made", lines.append, meanwhile=lambda: lines.append("")).exists()
+    assert "a download for nomad 1.6.1 stalled or broke; attempt 2 of 1000" in lines
+    assert lines.count("") == 1
 
 
 def test_a_build_of_another_version_is_refused(site: FileSite, go: FakeGo, cache: Cache, tmp_path: Path) -> None:

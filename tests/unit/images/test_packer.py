@@ -1,5 +1,6 @@
 """Packer's arguments, and the use of its output. A script takes its place."""
 
+import json
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -54,6 +55,26 @@ def test_an_old_packer_reads_the_file_and_a_new_one_the_folder(folder: Path) -> 
     assert Template(folder / "web.pkr.hcl").argument((1, 11, 0)) == folder / "web.pkr.hcl"
     (folder / "other.pkr.hcl").touch()
     assert template.argument((1, 6, 6)) == folder
+
+
+def test_a_folder_keeps_its_variable_files_and_a_json_template_is_found_in_one(tmp_path: Path) -> None:
+    with pytest.raises(PackerError, match="found no template in"):
+        Template(tmp_path).argument((1, 6, 6))
+    (tmp_path / "values.json").write_text("{}")
+    (tmp_path / "web.json").write_text('{"builders": []}')
+    assert Template(tmp_path).argument((1, 6, 6)) == tmp_path / "web.json"
+    (tmp_path / "web.pkr.hcl").touch()
+    assert Template(tmp_path).argument((1, 6, 6)) == tmp_path  # only so it reads *.auto.pkrvars.hcl
+
+
+def test_the_declarations_of_a_json_template_include_what_it_uses(fake: Fake, tmp_path: Path) -> None:
+    fake("exit 1")
+    builders = [{"type": "docker"}, {"type": "amazon-ebs", "name": "web", "region": '{{user "aws_region"}}'}]
+    document = {"variables": {"needed": None, "size": "{{user `other`}}"}, "builders": builders}
+    (file := tmp_path / "web.json").write_text(json.dumps(document))
+    declared = packer.inspect(Template(file), os.environ)
+    assert declared.variables == {"aws_region": "", "other": "", "needed": None, "size": "{{user `other`}}"}
+    assert declared.builds == [("docker", "docker"), ("web", "amazon-ebs")]
 
 
 def test_a_new_packer_gets_its_plugins_first(fake: Fake, folder: Path) -> None:

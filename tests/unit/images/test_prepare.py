@@ -1,10 +1,18 @@
 """What a first deployment needs is made at the same time, and nothing is made twice."""
 
+import importlib.metadata
+import venv
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from eventually import SECONDS
+from fake_conda import FakeConda
+from fake_releases import program, publish
+from file_site import FileSite
+from packaging.requirements import Requirement
 
+from nomad_testkit import setup
 from nomad_testkit.images import base_image, prepare
 from nomad_testkit.images.agents import sources
 from nomad_testkit.images.cache import Cache
@@ -54,3 +62,42 @@ def test_what_is_there_is_not_made(steps: list[str], tmp_path: Path, monkeypatch
     assert prepare.work_left(SETTINGS, cache=Cache(tmp_path)) == []
     prepare.make_missing(SETTINGS, cache=Cache(tmp_path), progress=print)
     assert steps == []
+
+
+def tox_environment(folder: Path) -> Path:
+    """Make a virtual environment with only what `setup` installs by name beside tox, linked from this environment."""
+    venv.create(folder, symlinks=True)
+    (packages,) = folder.glob("lib/*/site-packages")
+    wanted = [Requirement(line) for line in setup.TOX if not line.startswith("tox")]
+    for requirement in wanted:
+        installed = importlib.metadata.distribution(requirement.name)
+        assert installed.version in requirement.specifier
+        for name in {file.parts[0] for file in installed.files or ()} - {"..", "__pycache__"}:
+            (packages / name).symlink_to(str(installed.locate_file(name)))
+        needed = map(Requirement, installed.requires or ())
+        wanted += [one for one in needed if one not in wanted and (one.marker is None or one.marker.evaluate())]
+    return folder
+
+
+def test_the_early_build_fills_an_empty_cache_from_the_environment_of_tox(
+    site: FileSite, conda: FakeConda, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    publish(site, "consul", SETTINGS.consul_version, program(f"Consul v{SETTINGS.consul_version}\n"))
+    (tmp_path / "packed").write_bytes(program(f"Nomad v{SETTINGS.nomad_version}\n"))
+    conda.answers(f"install -D -m 755 '{tmp_path}/packed' \"$prefix/bin/nomad\"")
+    mmdebstrap = conda.path.with_name("mmdebstrap")
+    mmdebstrap.write_text("#!/bin/sh\necho 'I: success' >&2\n")
+    mmdebstrap.chmod(0o755)
+    for name in ("consul_version", "nomad_version"):
+        monkeypatch.setenv(f"NOMAD_TESTKIT_{name.upper()}", getattr(SETTINGS, name))
+    monkeypatch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setenv(base_image.MIRROR_VARIABLE, site.url)
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    monkeypatch.chdir(Path(setup.__file__).parents[1])  # the checkout
+    started = setup.start_preparation(tox_environment(tmp_path / "tox"))
+    assert started is not None
+    status = started.wait(SECONDS)
+    printed = capfd.readouterr()
+    assert (status, printed.err) == (0, "")
+    assert printed.out.startswith("nomad_testkit: making what is needed once")
+    assert prepare.work_left(SETTINGS, cache=Cache()) == []

@@ -71,3 +71,13 @@ def test_a_variable_given_later_is_looked_at(tmp_path: Path, key: str) -> None:
     example = load(tmp_path, "nomad_servers", f'{key} = "${{port}}"', variable)
     with pytest.raises(ExampleError, match=rf"inputs\.{key}: found 9500"):
         example.replace(port=9500)
+
+
+def test_user_data_that_starts_the_agents_itself_may_move_a_port(tmp_path: Path) -> None:
+    with pytest.raises(ExampleError, match="found 9500"):
+        load(tmp_path, "nomad_servers", "http_port = 9500")
+    for script in tmp_path.glob("*.sh"):
+        script.write_text("#!/bin/sh\nsystemctl enable --now nomad\n")
+    (module,) = (one.module for one in Example.load(tmp_path).render() if one.name == "nomad_servers")
+    assert isinstance(module, NomadCluster)
+    assert module.http_port == 9500

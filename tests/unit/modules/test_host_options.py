@@ -120,6 +120,7 @@ run-nomad -> at least one of --server and --client is required
 run-nomad --server -> --server needs --num-servers
 run-nomad --client --num-servers 3 -> --num-servers: would do nothing without --server
 run-nomad SERVER --cluster-tag-key a -> --cluster-tag-key and --cluster-tag-value belong together
+run-nomad SERVER --drain-at-scale-in 15 -> --drain-at-scale-in: would do nothing without --client
 run-nomad SERVER --enable-raw-exec -> --enable-raw-exec: would do nothing without
 run-nomad SERVER --skip-nomad-config -> --num-servers: would do nothing with --skip-nomad-config
 run-nomad --client --consul-wait-seconds 300 -> expected a whole number from 0 to 280

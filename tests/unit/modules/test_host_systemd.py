@@ -102,6 +102,9 @@ def test_waiting_for_an_agent_ends_when_its_unit_has_failed_or_at_its_deadline(h
         wait_for_agent(host, "nomad.service", "Nomad", probe, 180)
     assert isinstance(host.clock, FakeClock)
     assert host.clock.time - 1000 < 3
+    host.answers["journalctl"] = (0, "fingerprinting failed: operation error ec2imds: GetMetadata")
+    with pytest.raises(HostFault, match="gave up after 5 s"):
+        wait_for_agent(host, "nomad.service", "Nomad", probe, 5)
     host.answers["systemctl show"] = show("active", "running")
     with pytest.raises(HostFault, match="gave up after 20 s of waiting for Nomad: no leader"):
         wait_for_agent(host, "nomad.service", "Nomad", probe, 20)

@@ -88,6 +88,13 @@ def test_nomad_servers_join_those_with_their_tag() -> None:
     assert "server_join" not in nomad_config(SERVER)
 
 
+def test_a_client_drains_on_request_and_never_on_sigterm() -> None:
+    config = nomad_config("--client --drain-at-scale-in 15")
+    assert '  drain_on_shutdown {\n    deadline = "15s"\n' in config
+    assert [line for line in config.splitlines() if "leave_on" in line] == ["leave_on_interrupt = true"]
+    assert not {"drain_on_shutdown", "leave_on_interrupt"} & set(nomad_config("--client").split())
+
+
 def test_a_nomad_agent_can_be_both_and_no_value_is_an_expression() -> None:
     both = nomad_config(f"{SERVER} --client")
     assert "server {\n  enabled = true\n" in both
@@ -101,6 +108,12 @@ def test_a_nomad_agent_can_be_both_and_no_value_is_an_expression() -> None:
     [
         (SERVER, ("User=nomad", "wait_for_consul.py leader 240", "TimeoutStartSec=270s"), "TasksMax"),
         ("--client", ("User=root", "wait_for_consul.py nomad 240", "TasksMax=infinity"), "settings"),
+        ("--client", (), "Stop"),
+        (
+            "--client --drain-at-scale-in 15",
+            ("drain_at_scale_in.py", "TimeoutStopSec=105s", "docker.service"),
+            "KillSig",
+        ),
         (f"{SERVER} --use-sudo", ("User=root",), "TasksMax"),
         ("--client --consul-wait-seconds 0", ("TimeoutStartSec=30s",), "ExecStartPre"),
         ("--server --skip-nomad-config", ("wait_for_consul.py leader 240",), "TasksMax"),

@@ -10,7 +10,7 @@ from recording_host import RecordingHost
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, DeployError, UsageError
+from nomad_testkit.errors import AgentApiError, DeployError, HostError, UsageError
 from nomad_testkit.images.agents import Agent
 from nomad_testkit.operations import upgrade
 from nomad_testkit.ssh import CommandResult
@@ -35,6 +35,8 @@ class AgentHost(RecordingHost):
     def __init__(self, number: int, group: str) -> None:
         super().__init__(number, group)
         self.running, self.port, self.answers = "1.13.9", 8300, dict(READS)
+        self.refusals = 0
+        """How many more requests its agent refuses, because it is starting."""
 
     @property
     def done(self) -> list[str]:
@@ -50,7 +52,8 @@ class AgentHost(RecordingHost):
         return self
 
     def version(self) -> str:
-        if not self.running:
+        self.refusals -= 1
+        if not self.running or self.refusals >= 0:
             raise AgentApiError("consul", self.address, None, "connection refused")
         return self.running
 
@@ -117,8 +120,30 @@ def test_what_cannot_be_is_refused_before_anything_is_done(
     assert all(host.done == [] for host in hosts)
 
 
-def test_a_host_that_does_not_answer_keeps_all_from_being_upgraded(cluster: Cluster, hosts: list[AgentHost]) -> None:
+def test_a_host_that_does_not_answer_keeps_all_from_being_upgraded(
+    cluster: Cluster, hosts: list[AgentHost], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("nomad_testkit.operations.health.START_SECONDS", 0)
     hosts[4].running = ""
     with pytest.raises(DeployError, match=r"nothing was upgraded.* clients-1 \(i-5, .*connection refused"):
+        upgrade(cluster, NEW)
+    assert all(host.done == [] for host in hosts)
+
+
+def test_an_agent_that_is_still_starting_is_waited_for(cluster: Cluster, hosts: list[AgentHost]) -> None:
+    hosts[4].refusals = 2
+    upgrade(cluster, NEW)
+    assert {host.running for host in hosts} == {"1.14.0"}
+
+
+def test_the_hosts_own_binary_and_unit_are_used(cluster: Cluster, hosts: list[AgentHost]) -> None:
+    hosts[0].has_agent("consul", unit="hashi-consul", binary="/usr/bin/consul")
+    upgrade(cluster, NEW)
+    assert {"readlink -e /usr/bin/consul", "systemctl restart hashi-consul"} <= set(hosts[0].commands)
+
+
+def test_an_agent_without_a_unit_keeps_all_from_being_upgraded(cluster: Cluster, hosts: list[AgentHost]) -> None:
+    hosts[4].has_agent("consul", unit="")
+    with pytest.raises(HostError, match=r"clients-1 .*expected a systemd unit"):
         upgrade(cluster, NEW)
     assert all(host.done == [] for host in hosts)

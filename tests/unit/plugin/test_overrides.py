@@ -62,6 +62,7 @@ def test_a_value_that_ignores_an_option_is_told(fixture: str, value: Any, settin
         ("nomad_cluster", CLUSTER, given(keep="true")),
         ("nomad_target", SimpleNamespace(name="embedded"), given(nomad_version="1.7.0")),
         ("nomad_target", SimpleNamespace(name="embedded"), given(aws_budget="3")),
+        ("nomad_target", SimpleNamespace(name="embedded"), given(aws_allow_anywhere="true")),
     ],
 )
 def test_an_option_without_a_trace_is_told_unless_the_override_can_know_it(
@@ -70,7 +71,7 @@ def test_an_option_without_a_trace_is_told_unless_the_override_can_know_it(
     (name,) = settings.sources
     told = ignored_options(fixture, value, settings, "x:1", {"tmp_path"})
     assert str(told).startswith(f"option --nomad-{name.replace('_', '-')}: {fixture}, overridden at x:1, ignores it")
-    assert limits_aws(str(told)) == name.startswith("aws_")
+    assert limits_aws(str(told)) == (name == "aws_budget")
     assert ignored_options(fixture, value, settings, "x:1", {fixture}) is None
     assert ignored_options(fixture, value, settings, "x:1", {"nomad_settings"}) is None
 

@@ -1,7 +1,14 @@
 """Tests of several topologies in one session: one cluster for each, deployed once and only if needed."""
 
+from types import SimpleNamespace
+from typing import Any
+
 import pytest
 from fake_clusters import FAKES, deployments_alone, log, run
+
+from nomad_testkit.errors import UsageError
+from nomad_testkit.examples.example import Roles
+from nomad_testkit.plugin.topologies import refuse_another
 
 CONFTEST = (
     FAKES
@@ -237,3 +244,13 @@ def test_a_usage_error_of_workers_is_reported_once(project: pytest.Pytester) -> 
     assert "crashed" not in said
     assert "INTERNALERROR" not in said
     assert "Traceback" not in said
+
+
+@pytest.mark.parametrize("consul_servers", [(), ("servers", "others")], ids=["without Consul", "overlapping"])
+def test_colocated_tests_suit_servers_that_are_not_apart(consul_servers: tuple[str, ...]) -> None:
+    example: Any = SimpleNamespace(
+        file="example.toml", knows_roles=True, roles=Roles(consul_servers, ("servers",), ("clients",))
+    )
+    refuse_another(example, ("colocated",), "colocated")
+    with pytest.raises(UsageError, match="Run with -m colocated,"):
+        refuse_another(example, ("separate",), "separate")

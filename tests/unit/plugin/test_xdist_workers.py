@@ -250,7 +250,7 @@ def test_a_worker_that_comes_late_sees_the_hosts_that_run_now(monkeypatch: pytes
         address=lambda instance: f"127.31.0.{instance.instance_id[2:]}",
         access=lambda instance: None,
     )
-    example: Any = SimpleNamespace(folder=Path("example"), variables={}, deployed=lambda outputs: None)
+    example: Any = SimpleNamespace(folder=Path("example"), variables={}, deployed=lambda outputs, roles: None)
     run = Run.new()
     host = Host(instance(1), address="127.31.0.1", ssh_user="admin", key_path=Path("key"))
     deployed = Cluster(run.run_id, opened, [host], Roles(("servers",), ("servers",), ()), "admin", Path("key"))

@@ -60,6 +60,7 @@ ssh_passphrase=«topsecret»
 mysqldump -u root -p«hunter2» web
 the password is «hunter2», said ops; pass: «w1nter»
 CONSUL_HTTP_AUTH=«ops:hunter2» consul members
+auth = "«ops:hunter2»"
 Unseal Key 1: «0fKcP9hZ3q»
 initial_management = "«{UUID}»"
 InvalidClientTokenId: «AKIA...MPLE»

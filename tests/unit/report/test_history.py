@@ -153,6 +153,29 @@ def test_only_what_can_be_compared_is(runs: list[RunFigures], groups: list[tuple
 
 
 @pytest.mark.parametrize(
+    ("figures", "firsts"),
+    [
+        ([10, 11, 10, 11, 16, 17, 16, 17], [4]),
+        ([16, 17, 16, 17, 10, 11, 10, 11], [4]),
+        ([10] * 5 + [20] * 5 + [10] * 5, [5, 10]),
+        ([10] * 8 + [20] * 3, []),
+        ([10] * 4 + [11.4] * 4, []),
+        ([0.1] * 4 + [0.55] * 4, []),
+        ([10, 11, 10, 12, 60, 10, 11, 10, 11], []),
+        ([10, 20, 10, 10, 20, 10, 20, 20, 10, 20], []),
+    ],
+)
+def test_a_step_is_a_lasting_change_above_the_noise(figures: list[float], firsts: list[int]) -> None:
+    (group,) = compared(run(number, phases={"hosts up": seconds}) for number, seconds in enumerate(figures))
+    assert [step["run_id"] for step in group["figures"][0]["steps"]] == [f"nt-{first:02}" for first in firsts]
+
+
+def test_the_trend_names_what_changed_at_a_step(history: RunHistory) -> None:
+    history.append([run(n) if n < 5 else run(n, phases={"hosts up": 16.0}, images="ami-2") for n in range(10)])
+    assert "  STEP  ready: 10.0 s before, 16.0 s since nt-05; image ami-1 -> ami-2" in call("report", "--trend").output
+
+
+@pytest.mark.parametrize(
     ("before", "now", "expected"),
     [
         ({}, {}, []),

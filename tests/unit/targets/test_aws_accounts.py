@@ -83,7 +83,13 @@ def test_the_policy_of_release_0_1_is_enough(lab: Lab, monkeypatch: pytest.Monke
         monkeypatch.setenv(name.upper(), value)
     said, _ = checked(lab, lambda call: None)
     unknown = [line for line in said if "update the policy" in line]
-    assert [line.split()[2] for line in unknown] == ["ec2:DescribeInstanceTypeOfferings", "ec2:DescribeNetworkAcls"]
+    assert [line.split()[2] for line in unknown] == [
+        "autoscaling:DescribeLaunchConfigurations",
+        "autoscaling:DescribeLifecycleHooks",
+        "ec2:DescribeInstanceTypeOfferings",
+        "ec2:DescribeLaunchTemplateVersions",
+        "ec2:DescribeNetworkAcls",
+    ]
 
 
 def test_a_launch_is_tried_as_it_will_be_made_and_a_policy_against_it_is_an_error(lab: Lab) -> None:

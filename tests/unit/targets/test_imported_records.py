@@ -5,11 +5,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from command_line import call
 
-from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
-from nomad_testkit.targets.embedded.imported import ImportedImage, images_path, imported_images
+from nomad_testkit.ec2 import image_updates
+from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, Run
+from nomad_testkit.targets.embedded.imported import ImportedImage, images_path, imported_images, purge_deleted
 
-OF_02 = {
+OF_02: dict[str, Any] = {
     "ami_id": "ami-1",
     "name": "golden",
     "owner_id": "123456789012",
@@ -52,3 +54,34 @@ def test_one_that_cannot_be_read_is_left_out_and_kept(facts: Any, said: str, cap
     assert f"{path} " in caplog.text
     assert said in caplog.text
     assert path.exists()
+
+
+def test_a_deleted_image_keeps_its_files_while_a_cloud_of_an_earlier_release_runs(tmp_path: Path) -> None:
+    path = stored("ami-1", "ami.json", OF_02)
+    (cloud := tmp_path / "cloud-0").mkdir()
+    (cloud / "cloud.json").write_text('{"warden_pid": 1}')
+    Run.new().note({"target": {"name": "embedded", "state_dir": str(cloud)}})
+    assert "its files stay" in call("ami", "delete", "ami-1").stdout
+    purge_deleted()
+    assert (imported_images(), path.exists()) == ([], True)
+    (cloud / "cloud.json").unlink()
+    (images_path() / ".import-killed").mkdir()
+    purge_deleted()
+    assert list(images_path().iterdir()) == []
+
+
+def test_clouds_of_other_state_folders_are_not_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image_updates, "STATE", tmp_path)
+    monkeypatch.setattr(image_updates, "running", lambda: list(tmp_path.glob("cloud-*")))
+    for name, store in (("cloud-0", "theirs"), ("cloud-1", "ours")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "cloud.json").write_text(json.dumps({"image_store": store}))
+    (failure,) = image_updates.add("ours", [ImportedImage(**OF_02).local()])
+    assert f"no embedded cloud answers at {tmp_path / 'cloud-1'}" in failure
+    assert image_updates.remove("ours", "ami-1", tmp_path), "a cloud that does not answer may need it"
+
+
+def test_down_deletes_the_image_that_a_run_built() -> None:
+    stored("ami-1", "ami.json", {**OF_02, "run_id": "nt-20260101-abcdef"})
+    assert call("down", "nt-20260101-abcdef").exit_code == 0
+    assert list(images_path().iterdir()) == []

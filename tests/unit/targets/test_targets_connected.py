@@ -9,14 +9,16 @@ from typing import Any
 import pytest
 from local_server import QuietHandler, serving
 
-from nomad_testkit.cluster.clients import ConsulClient
 from nomad_testkit.errors import AgentApiError, Lacking, NeedsSsh, SettingsError
+from nomad_testkit.nodes.clients import ConsulClient
+from nomad_testkit.ssh import NoSsh
 from nomad_testkit.targets.connected.access import own_names
-from nomad_testkit.targets.connected.environment import address_of, options_of
+from nomad_testkit.targets.connected.environment import address_of, options_of, proxy_of
 from nomad_testkit.targets.connected.members import Member, members, sizes
-from nomad_testkit.targets.connected.shell import NoSsh
 from nomad_testkit.targets.connected.source import ConnectedSource, Connection
 from nomad_testkit.targets.source import has_ec2
+
+IDENTITY = {"nomad": {"addresses": ["10.0.0.1"]}}
 
 
 def server(name: str, address: str, status: str = "alive", **tags: str) -> dict[str, Any]:
@@ -104,15 +106,17 @@ def test_more_servers_than_a_development_agent_are_hosts_of_their_own() -> None:
         ("nomad", {"NOMAD_ADDR": "https://nomad.example/"}, "https://nomad.example"),
         ("consul", {}, "http://127.0.0.1:8500"),
         ("consul", {"CONSUL_HTTP_ADDR": "10.0.0.1:8501", "CONSUL_HTTP_SSL": "true"}, "https://10.0.0.1:8501"),
+        ("consul", {"CONSUL_HTTP_ADDR": "http://10.0.0.1:8501", "CONSUL_HTTP_SSL": "1"}, "https://10.0.0.1:8501"),
+        ("consul", {"CONSUL_HTTP_ADDR": ""}, "http://127.0.0.1:8500"),
+        ("consul", {"CONSUL_HTTP_ADDR": "unix:///run/consul.sock"}, "unix:///run/consul.sock"),
+        ("nomad", {"NOMAD_ADDR": "https://me:secret@nomad.example"}, "https://nomad.example"),
     ],
 )
 def test_addresses_are_those_of_the_agents_own_commands(agent: Any, environ: dict[str, str], expected: str) -> None:
     assert address_of(agent, environ) == expected
 
 
-@pytest.mark.parametrize(
-    "address", ["unix:///run/nomad.sock", "http://", "https://me:secret@nomad.example", "http://a:b"]
-)
+@pytest.mark.parametrize("address", ["unix://", "http://", "ftp://me:secret@nomad.example", "http://a:b"])
 def test_an_address_that_is_no_plain_url_is_refused(address: str) -> None:
     with pytest.raises(SettingsError, match=r"NOMAD_ADDR: expected a URL") as caught:
         address_of("nomad", {"NOMAD_ADDR": address})
@@ -126,6 +130,8 @@ def test_tokens_and_certificates_are_those_of_the_agents_own_commands(tmp_path: 
         "consul",
         {
             "CONSUL_HTTP_TOKEN_FILE": str(tmp_path / "token"),
+            "CONSUL_HTTP_TOKEN": "the file comes first",
+            "CONSUL_HTTP_SSL_VERIFY": "",
             "CONSUL_CACERT": str(tmp_path / "ca.pem"),
             "CONSUL_CLIENT_CERT": str(tmp_path / "cert.pem"),
             "CONSUL_CLIENT_KEY": str(tmp_path / "key.pem"),
@@ -134,10 +140,27 @@ def test_tokens_and_certificates_are_those_of_the_agents_own_commands(tmp_path: 
     )
     assert found.token == "the token"
     assert "the token" not in repr(found)
-    assert found.arguments()["server_name"] == "server.dc1.consul"
+    assert found.server_name == "server.dc1.consul"
     assert found.verify == str(tmp_path / "ca.pem")
     assert found.cert == (str(tmp_path / "cert.pem"), str(tmp_path / "key.pem"))
     assert options_of("nomad", {"NOMAD_SKIP_VERIFY": "1"}).verify is False
+    assert options_of("nomad", {"NOMAD_TOKEN": "from a file\r\n"}).token == "from a file"
+    assert options_of("nomad", {"NOMAD_ADDR": "https://me:p%40ss@nomad.example"}).login == ("me", "p@ss")
+
+
+@pytest.mark.parametrize(
+    ("url", "environ", "expected"),
+    [
+        ("https://nomad.example", {"https_proxy": "http://proxy:3128"}, "http://proxy:3128"),
+        ("http://nomad.example", {"HTTPS_PROXY": "http://proxy:3128"}, ""),
+        ("http://127.0.0.1:4646", {"HTTP_PROXY": "http://proxy:3128"}, ""),
+        ("http://a.nomad.example:4646", {"HTTP_PROXY": "proxy", "NO_PROXY": "other, *.nomad.example"}, ""),
+        ("http://10.1.2.3:4646", {"HTTP_PROXY": "proxy", "NO_PROXY": "other, 10.0.0.0/8"}, ""),
+        ("http://11.1.2.3:4646", {"HTTP_PROXY": "proxy", "NO_PROXY": "other, 10.0.0.0/8"}, "http://proxy"),
+    ],
+)
+def test_proxies_are_those_of_the_agents_own_commands(url: str, environ: dict[str, str], expected: str) -> None:
+    assert proxy_of(url, environ) == expected
 
 
 @pytest.mark.parametrize(
@@ -145,6 +168,7 @@ def test_tokens_and_certificates_are_those_of_the_agents_own_commands(tmp_path: 
     [
         ({"NOMAD_CACERT": "/no/such/file"}, "NOMAD_CACERT: expected a file that can be read, found /no/such/file"),
         ({"NOMAD_CLIENT_CERT": __file__}, "expected both NOMAD_CLIENT_CERT and NOMAD_CLIENT_KEY"),
+        ({"NOMAD_TOKEN": "two\nlines"}, "NOMAD_TOKEN: expected a token of one line in ASCII, found other characters$"),
     ],
 )
 def test_files_that_cannot_be_used_are_named(environ: dict[str, str], message: str) -> None:
@@ -187,10 +211,27 @@ def test_only_servers_of_the_region_are_hosts(agent: tuple[str, list[str]], monk
     """The region, the namespace and the token of the moment go with each request."""
     url, asked = agent
     monkeypatch.setenv("NOMAD_TOKEN", "of-today")
+    monkeypatch.setenv("NOMAD_ADDR", url)
     source = ConnectedSource(Connection("staging", url, None, "eu", namespace="web"))
     assert [one["Name"] for one in source.nomad.members()] == ["s1.eu"]
     source.close()
     assert asked == ["/v1/agent/members?region=eu&namespace=web of-today"]
+
+
+def test_a_server_without_a_leader_is_passed_over() -> None:
+    def naming(leader: str) -> type[QuietHandler]:
+        class Handler(QuietHandler):
+            def do_GET(self) -> None:
+                self.answer(200, json.dumps(["10.0.0.1:4647"] if "peers" in self.path else leader).encode())
+
+        return Handler
+
+    with serving(naming("")) as starting, serving(naming("10.0.0.1:4647")) as following:
+        entry, other = (f"http://127.0.0.1:{port}" for port in (starting, following))
+        for others, expected in (([other], other), ([entry], entry)):
+            connection = Connection("staging", entry, None, "eu", others={"nomad": others}, identity=IDENTITY)
+            with closing(ConnectedSource(connection)) as source:
+                assert source.nomad.address == expected
 
 
 def test_a_part_of_an_answer_is_none(agent: tuple[str, list[str]]) -> None:
@@ -232,7 +273,8 @@ def test_a_private_address_gets_no_token_unless_the_cluster_is_there(
                 self.answer(200, json.dumps(["10.0.0.1:4647"] if "peers" in self.path else node).encode())
 
         with serving(AtTheClustersAddress) as common:
-            source = ConnectedSource(Connection("staging", f"http://127.0.0.1:{common}", None, "eu"))
+            monkeypatch.setenv("NOMAD_ADDR", f"http://127.0.0.1:{common}")
+            source = ConnectedSource(Connection("staging", f"http://127.0.0.1:{common}", None, "eu", identity=IDENTITY))
             assert own_names(source, members([], [node("c1", "127.0.0.1")], []).values()) == found
             source.close()
     assert seen == tokens

@@ -5,14 +5,21 @@ import os
 import re
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
+from api_lab import AMI, cloud_lab
 
+from nomad_testkit import Example
+from nomad_testkit.ec2.control import FIRST_OPERATIONS
+from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.errors import PreflightError
+from nomad_testkit.errors import DeployError, PreflightError
 from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
-from nomad_testkit.targets.embedded import capacity, image_builder, target
+from nomad_testkit.targets import open_target
+from nomad_testkit.targets.embedded import built_amis, capacity, image_builder, target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget, preflight
 
 
@@ -140,3 +147,27 @@ def test_what_the_kernel_cannot_protect_is_said(tmp_path: Path, monkeypatch: pyt
         "root on its hosts is root on this machine: 2 layers cannot be mapped",
         "any user of this machine reaches its hosts: no table can have an owner",
     ]
+
+
+def test_programs_are_kept_from_aws_with_a_cloud_of_the_first_release_too(tmp_path: Path) -> None:
+    ec2 = object.__new__(EmbeddedEc2)
+    vars(ec2).update(
+        region="us-east-1", endpoint_url="http://127.31.255.254", state_dir=tmp_path, _operations=FIRST_OPERATIONS
+    )
+    with EmbeddedTarget(ec2, own_image="").in_place_of_aws() as variables:
+        assert "@127.0.0.1:" in variables["HTTPS_PROXY"]
+
+
+def test_an_unknown_ami_is_explained() -> None:
+    with cloud_lab() as lab:
+        ec2: Any = SimpleNamespace(region=lab.region, machine_address="169.254.253.1", client=lab.client)
+        with pytest.raises(DeployError, match=r"no image ami-0abc0abc .*ami list.*export-image.*ami import"):
+            EmbeddedTarget(ec2, own_image=AMI, ami="ami-0abc0abc").image(Example.load("consul-cluster"))
+
+
+def test_options_that_the_cloud_of_an_earlier_build_cannot_take_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(built_amis, "home_of", lambda ami: {"name": "embedded"})
+    said: list[str] = []
+    options = {"nomad_ami": AMI, "nomad_machine_ports": "5000", "nomad_egress": "true"}
+    open_target(Settings.load(options=options, environ={}), progress=said.append)
+    assert said[0].startswith("no effect: option --nomad-machine-ports, option --nomad-egress. ")

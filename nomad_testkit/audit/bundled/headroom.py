@@ -1,0 +1,148 @@
+"""Rules: nothing is about to run out or expire."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+from functools import partial
+
+from cryptography import x509
+
+from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, each, per_agent
+from nomad_testkit.audit.observe import TOKENS
+from nomad_testkit.audit.rule import rule as any_rule
+from nomad_testkit.nodes.agents import AgentName
+
+rule = partial(any_rule, topic="Has headroom")
+Found = Iterator[tuple[Sequence[HostFacts], str]]
+
+SOON = timedelta(days=30)
+_OPEN_FILES, _PROCESSES, _MEMORY = 16384, 1024, 512 * 2**20
+_FULL_PERCENT, _FREE_KIB = 80, 2**19
+"""From 80% on, a Nomad client deletes the directories of allocations as soon as they end."""
+_SKEW_SECONDS = 5
+_PEM = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
+_TIME_SERVICE = re.compile(r"(systemd-timesyncd|chronyd?|ntpd?|ntpsec|ntpd-rs|openntpd)\.service")
+
+
+@rule("open-files-limit", "warning", remedy="Set LimitNOFILE=65536 in the unit.", on_images=True)
+@per_agent
+def open_files_limit(agent: AgentFacts) -> Iterator[str]:
+    """Each connection and each task takes file descriptors; without any, the agent stops serving."""
+    limits = [int(number) for number in re.findall(r"open files +\d+ +(\d+)", agent.section("limits"))]
+    # A host of an embedded EC2 cannot exceed the machine's own limit, which its first process has.
+    is_capped = agent.host.is_embedded and len(set(limits)) == 1
+    limit = str(limits[0]) if limits and not is_capped else agent.unit.get("LimitNOFILE", "")
+    if limit.isdigit() and int(limit) < _OPEN_FILES and not (is_capped and int(limit) == limits[0]):
+        yield f"{agent.name} may open {limit} files (LimitNOFILE)"
+
+
+@rule("process-limit", "warning", remedy="Set the limit to infinity in the unit.", on_images=True)
+@per_agent
+def process_limit(agent: AgentFacts) -> Iterator[str]:
+    """At a limit of its unit, the agent cannot start a thread or a task, or is killed."""
+    for name, least in (("TasksMax", _PROCESSES), ("LimitNPROC", _PROCESSES), ("MemoryMax", _MEMORY)):
+        if (value := agent.unit.get(name, "")).isdigit() and int(value) < least:
+            yield f"{agent.unit['Id']} has {name}={value}"
+    if (span := agent.unit.get("RuntimeMaxUSec", "infinity")) != "infinity":
+        yield f"{agent.unit['Id']} has RuntimeMaxSec={span}"
+
+
+@rule("disk-space", "warning", remedy="Free some space, or enlarge the volume.", on_images=True)
+def disk_space(host: HostFacts) -> Iterator[str]:
+    """A server with a full disk stops Raft, and a client cannot start tasks."""
+    disks = {"/": host.section("root-disk")}
+    for agent in host.agents.values():
+        if mount := agent.section("data").splitlines()[1:2]:
+            disks.setdefault(mount[0].split()[0], agent.section("disk"))
+    for mount_point, line in disks.items():
+        if not (found := re.match(r"(\d+)% +(\d+) +(?:(\d+)%)?", line)):
+            continue
+        if int(found[1]) >= _FULL_PERCENT or int(found[2]) < _FREE_KIB:
+            yield f"{mount_point} is {found[1]}% full, with {int(found[2]) // 1024} MiB free"
+        elif int(found[3] or 0) >= _FULL_PERCENT:
+            yield f"{mount_point} uses {found[3]}% of its inodes"
+
+
+@rule("logs-unbounded", "warning", remedy="Set log_rotate_max_files, and log_level to INFO.")
+@per_agent
+def logs_unbounded(agent: AgentFacts) -> Iterator[str]:
+    """The agent's logs fill the disk, or push everything else out of the journal."""
+    prefix, file = ("Logging.", "LogFilePath") if agent.name == "consul" else ("", "LogFile")
+    if (path := agent.setting(prefix + file)) and not agent.setting(f"{prefix}LogRotateMaxFiles"):
+        yield f"{agent.name} keeps every file of {path} (log_rotate_max_files)"
+    if (level := agent.setting(f"{prefix}LogLevel", "").upper()) in ("DEBUG", "TRACE"):
+        yield f"{agent.name} has log_level {level}"
+
+
+@rule("no-time-sync", "warning", remedy="Enable chrony or systemd-timesyncd.", on_images=True)
+def no_time_sync(host: HostFacts) -> Iterator[str]:
+    """Clocks that drift break certificates, workload identities and signed requests to AWS."""
+    states = {unit: state for unit, state in host.unit_files().items() if _TIME_SERVICE.fullmatch(unit)}
+    synchronized = host.section("synchronized")
+    if synchronized != "yes" and not {"enabled", "generated"} & set(states.values()):
+        found = ", ".join(f"{unit} is {state}" for unit, state in states.items() if state != "alias")
+        yield f"no time service is enabled: {found or 'none is installed'}"
+    elif synchronized == "no" and not host.is_image:
+        yield "the time service has not synchronized the clock (NTPSynchronized=no)"
+    if abs(host.clock_offset) > _SKEW_SECONDS:
+        yield f"the clock differs by {host.clock_offset:.0f} s from that of this machine"
+
+
+@rule("certificate-expires", "error", remedy="Renew the certificate and reload the agent.")
+@per_agent
+def certificate_expires(agent: AgentFacts) -> Iterator[str]:
+    """Within 30 days the agents refuse each other's connections.
+
+    A short-lived certificate does not count while Vault, consul-template, step or certbot runs on the host.
+    """
+    agent.setting("DataDir")  # the paths come from its configuration
+    for part in re.split(r"^file ", agent.section("certificates"), flags=re.MULTILINE)[1:]:
+        ends: dict[str, datetime] = {}
+        for pem in _PEM.findall(part):
+            try:
+                certificate = x509.load_pem_x509_certificate(pem.encode())
+            except ValueError:
+                continue
+            # A bundle may keep an old certificate beside its successor.
+            subject, end = certificate.subject.rfc4514_string(), certificate.not_valid_after_utc
+            lifetime = end - certificate.not_valid_before_utc
+            if agent.host.section("renewer") and lifetime <= SOON and end - datetime.now(UTC) > lifetime / 20:
+                continue
+            ends[subject] = max(end, ends.get(subject, end))
+        # In a large bundle of authorities, most are none of the cluster's.
+        if 0 < len(ends) <= 5 and (end := min(ends.values())) < datetime.now(UTC) + SOON:
+            yield f"{agent.name}'s certificate {part.splitlines()[0]} expires on {end:%Y-%m-%d}"
+
+
+@rule("token-expires", "warning", scope="cluster", remedy="Replace the token where an agent or a service uses it.")
+def token_expires(cluster: ClusterFacts) -> Found:
+    """Whatever uses the token loses its access within 30 days. Tokens from a login do not count."""
+
+    def judge(agent: AgentName) -> Found:
+        for token in cluster.response(agent, TOKENS) or ():
+            name = token.get("Name") or token.get("Description") or token["AccessorID"][:8]
+            if not token.get("ExpirationTime") or token.get("AuthMethod") or name.startswith(("OIDC-", "JWT-")):
+                continue
+            if (end := datetime.fromisoformat(token["ExpirationTime"])) < datetime.now(UTC) + SOON:
+                yield cluster.with_role(f"{agent}_servers"), f"the {agent} token {name!r} expires on {end:%Y-%m-%d}"
+
+    return each(cluster.agents, judge)
+
+
+@rule("automatic-upgrades", "warning", remedy="Roll out new images instead, or exclude these packages.", on_images=True)
+def automatic_upgrades(host: HostFacts) -> Iterator[str]:
+    """All hosts restart their agents, or reboot, within the same hour. Security updates alone do not count."""
+    text, enabled = host.section("upgrades"), {unit for unit, state in host.unit_files().items() if state == "enabled"}
+    if "apt-daily-upgrade.timer" in enabled and re.search(r'Periodic::Unattended-Upgrade "(?!0")', text):
+        if re.search(r'Automatic-Reboot "(true|1|yes)"', text):
+            yield "unattended-upgrades reboots the host (Automatic-Reboot)"
+        origins = re.findall(r'(?:Origins-Pattern|Allowed-Origins):: "([^"]*)"', text)
+        wide = [one for one in origins if re.search(r"(?i)hashicorp|docker|^(o|origin|site)=\*$|^\*:", one)]
+        if wide and not re.search(r'Package-Blacklist:: "[^"]*nomad', text):
+            yield f"unattended-upgrades installs packages from {', '.join(wide)}"
+    timers = sorted(unit for unit in enabled if unit.startswith("dnf"))
+    installs = any("install" in unit for unit in timers) or re.search(r"apply_updates\s*=\s*(?i:yes|true|1)", text)
+    if timers and installs and not re.search(r"upgrade_type\s*=\s*security", text):
+        yield f"{timers[0]} installs all updates"

@@ -1,0 +1,199 @@
+"""What an audit has observed, as rules read it. A fact that could not be observed raises NotChecked."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import wraps
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from nomad_testkit.audit.rule import NotChecked
+from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess
+from nomad_testkit.nodes.agents import Agent, AgentName
+
+if TYPE_CHECKING:
+    from nomad_testkit.audit.cloud import Cloud
+    from nomad_testkit.cluster.host import Host
+
+T = TypeVar("T")
+Json = Mapping[str, Any]
+
+
+def known(observed: T | NotChecked) -> T:
+    """Return what was observed, or raise why it was not."""
+    if isinstance(observed, NotChecked):
+        raise NotChecked(str(observed))
+    return observed
+
+
+def at(document: Any, path: str, default: Any = None) -> Any:
+    """Return the value at a dotted path; the agents omit fields, or set them to null.
+
+    >>> at({"Client": {"Drain": None}}, "Client.Drain.Deadline", "none")
+    'none'
+    """
+    for key in path.split("."):
+        document = document.get(key) if isinstance(document, Mapping) else None
+    return default if document is None else document
+
+
+@dataclass(eq=False)
+class AgentFacts:
+    """The Consul or Nomad agent of one host."""
+
+    host: HostFacts = field(repr=False)
+    installed: Agent
+    observed: Json | NotChecked = field(repr=False)
+    """Its response to GET /v1/agent/self."""
+
+    @property
+    def name(self) -> AgentName:
+        """``consul`` or ``nomad``."""
+        return self.installed.name
+
+    @property
+    def is_server(self) -> bool:
+        """Whether its host is one of the cluster's servers of this agent."""
+        return f"{self.name}_servers" in self.host.roles
+
+    @property
+    def is_client(self) -> bool:
+        """Whether it is a Consul client, or a Nomad agent that runs jobs."""
+        return "nomad_clients" in self.host.roles if self.name == "nomad" else not self.is_server
+
+    def setting(self, path: str, default: Any = None) -> Any:
+        """Return a setting in effect, by its path in Nomad's ``config`` or Consul's ``DebugConfig``."""
+        config = known(self.observed).get("config" if self.name == "nomad" else "DebugConfig")
+        if not config:
+            raise NotChecked(f"needs a token that may read the configuration of {self.name.title()}'s agents")
+        return at(config, path, default)
+
+    @property
+    def version(self) -> tuple[int, ...]:
+        """The version that runs, such as ``(1, 11, 3)``."""
+        text = at(known(self.observed), "config.Version.Version" if self.name == "nomad" else "Config.Version", "")
+        return tuple(map(int, re.findall(r"\d+", text)[:3]))
+
+    @property
+    def unit(self) -> Mapping[str, str]:
+        """The properties of its systemd unit; empty if it has none."""
+        pairs = (line.partition("=") for line in self.section("unit").splitlines())
+        properties: dict[str, str] = {}
+        for name, _, value in pairs:  # a list has one line per item
+            properties[name] = f"{properties[name]}\n{value}" if name in properties else value
+        return properties if properties.get("LoadState", "not-found") != "not-found" else {}
+
+    @property
+    def stop_signal(self) -> str:
+        """``Int`` or ``Term``, as in the settings LeaveOnInt and LeaveOnTerm."""
+        return "Int" if self.unit.get("KillSignal") == "2" else "Term"
+
+    def section(self, name: str) -> str:
+        """Return a part of the output of the audit's script."""
+        return self.host.section(f"{self.name}.{name}")
+
+
+@dataclass(eq=False)
+class HostFacts:
+    """One host."""
+
+    host: Host = field(repr=False)
+    name: str
+    roles: frozenset[str]
+    """Any of ``consul_servers``, ``nomad_servers`` and ``nomad_clients``."""
+    cloud: Cloud = field(repr=False)
+    is_image: bool = False
+    """Whether it has booted without user data, so that its agents need not run."""
+    agents: dict[AgentName, AgentFacts] = field(default_factory=dict, repr=False)
+    observed_node: Json | NotChecked = field(default_factory=lambda: NotChecked("no Nomad client"), repr=False)
+    sections: Mapping[str, str] | NotChecked = field(default_factory=dict, repr=False)
+    clock_offset: float = 0.0
+    """By how many seconds its clock differs at least from this machine's."""
+
+    @property
+    def group(self) -> str:
+        """The name of its group."""
+        return self.host.instance.group
+
+    @property
+    def node(self) -> Json:
+        """Its node in Nomad's API."""
+        return known(self.observed_node)
+
+    @property
+    def is_embedded(self) -> bool:
+        """Whether it is a host of an embedded EC2, which shares the machine's kernel, clock and memory."""
+        return self.section("container") == "systemd-nspawn"
+
+    def section(self, name: str) -> str:
+        """Return a part of the output of the audit's script."""
+        return known(self.sections).get(name, "")
+
+    def unit_files(self) -> dict[str, str]:
+        """Map the units that the rules ask for to their states, such as ``enabled``."""
+        return {words[0]: words[1] for words in map(str.split, self.section("unit-files").splitlines()) if words[1:]}
+
+    def run(self, command: str) -> str:
+        """Run a command as root and return its output, whatever its status; for rules of your own."""
+        known(self.sections)
+        try:
+            return self.host.run(command, sudo=True, check=False).stdout.strip()
+        except (HostError, CommandFailed, NeedsAccess) as error:
+            raise NotChecked(str(error)) from error
+
+
+@dataclass(eq=False)
+class ClusterFacts:
+    """All hosts, and what the leaders report."""
+
+    hosts: Sequence[HostFacts]
+    cloud: Cloud = field(repr=False)
+    observed: Mapping[tuple[AgentName, str], Any] = field(default_factory=dict, repr=False)
+    """The responses of each agent's leader, or NotChecked, by path."""
+
+    @property
+    def agents(self) -> list[AgentName]:
+        """The agents that it has servers of."""
+        names: tuple[AgentName, ...] = ("consul", "nomad")
+        return [name for name in names if self.with_role(f"{name}_servers")]
+
+    def with_role(self, role: str) -> list[HostFacts]:
+        """List the hosts of a role, such as ``nomad_clients``."""
+        return [host for host in self.hosts if role in host.roles]
+
+    def response(self, agent: AgentName, path: str) -> Any:
+        """Return a leader's response to one of the requests of `observe.PATHS`; None if the feature is off."""
+        return known(self.observed[agent, path])
+
+
+def each(items: Iterable[T], judge: Callable[[T], Iterable[Any]]) -> Iterator[Any]:
+    """Judge all items, also after one that could not be checked; then raise why it could not."""
+    missed = None
+    for item in items:
+        try:
+            yield from judge(item)
+        except NotChecked as why:
+            missed = why
+    if missed:
+        raise missed
+
+
+def per_agent(judge: Callable[[AgentFacts], Iterable[str]]) -> Callable[[HostFacts], Iterator[str]]:
+    """Turn the judge of one agent into that of a host."""
+
+    @wraps(judge)
+    def of_host(host: HostFacts) -> Iterator[str]:
+        return each(host.agents.values(), judge)
+
+    return of_host
+
+
+def per_client(judge: Callable[[AgentFacts], Iterable[str]]) -> Callable[[HostFacts], Iterator[str]]:
+    """Turn the judge of a Nomad client into that of a host."""
+
+    @wraps(judge)
+    def of_host(host: HostFacts) -> Iterator[str]:
+        return each([agent for agent in host.agents.values() if agent.name == "nomad" and agent.is_client], judge)
+
+    return of_host

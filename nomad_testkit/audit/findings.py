@@ -1,0 +1,39 @@
+"""The result of an audit."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from typing import Any, Literal
+
+Severity = Literal["error", "warning"]
+"""An error is never intended; a warning can be."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One cause, with all hosts that have it."""
+
+    rule: str
+    severity: Severity
+    hosts: tuple[str, ...]
+    """Their names, as `status` prints them."""
+    found: str
+    """The observed value; it contains no secret."""
+    remedy: str
+
+    def describe(self) -> dict[str, Any]:
+        """Return it as JSON types."""
+        return {**asdict(self), "hosts": list(self.hosts)}
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What the rules found."""
+
+    findings: tuple[Finding, ...] = ()
+    """Errors first."""
+    not_checked: Mapping[str, str] = field(default_factory=dict)
+    """Why a rule could not look, by its id. A rule that could look at some hosts may have findings too."""
+    passed: tuple[str, ...] = ()
+    """The ids of the rules that looked everywhere and found nothing."""

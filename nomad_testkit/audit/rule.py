@@ -1,0 +1,81 @@
+"""A rule: one function that judges facts, with its id, severity, reason and remedy."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, Literal, get_args
+
+from nomad_testkit.audit.findings import Severity
+from nomad_testkit.errors import UsageError
+
+Scope = Literal["host", "cluster"]
+TOPICS = ("Survives a restart", "Survives a loss", "Runs workloads", "Has headroom", "Is locked")
+OWN = "Your own"
+
+_RULES: dict[str, Rule] = {}
+
+
+class NotChecked(Exception):
+    """Raised by a rule, or by a fact that it reads, if it cannot be observed from here; the message says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """A rule, as `rule` has registered it."""
+
+    id: str
+    severity: Severity
+    scope: Scope
+    topic: str
+    reason: str
+    remedy: str
+    on_images: bool
+    """Whether it also judges a host that has booted from an image without user data."""
+    judge: Callable[[Any], Iterable[Any] | None]
+
+
+def rule(
+    id: str, severity: Severity, *, remedy: str, scope: Scope = "host", topic: str = OWN, on_images: bool = False
+) -> Callable[[Callable[[Any], Iterable[Any] | None]], Rule]:
+    """Register a function as a rule; its docstring is the reason. Raise UsageError for a wrong argument.
+
+    The function of a host's rule takes `HostFacts`, and yields a text for each defect. That of a cluster's rule takes
+    `ClusterFacts`, and yields pairs of the affected `HostFacts` and a text.
+
+    >>> @rule("swap-on", "warning", remedy="Remove the swap file from the image.")  # doctest: +SKIP
+    ... def swap_on(host):
+    ...     '''Our services must not be paged out.'''
+    ...     if devices := host.run("swapon --noheadings --show=NAME"):
+    ...         yield f"swap on {devices}"
+    """
+    for name, found, fits, expected in (
+        ("id", id, re.fullmatch(r"[a-z][a-z0-9]*(-[a-z0-9]+)*", str(id)), "lower-case words with hyphens"),
+        ("severity", severity, severity in get_args(Severity), "error or warning"),
+        ("scope", scope, scope in get_args(Scope), "host or cluster"),
+    ):
+        if not fits:
+            raise UsageError(f"rule {id!r}: {name}: found {found!r}, expected {expected}")
+
+    def register(judge: Callable[[Any], Iterable[Any] | None]) -> Rule:
+        if not (reason := " ".join((inspect.getdoc(judge) or "").split())):
+            raise UsageError(f"rule {id!r}: found a function without a docstring, expected one that gives the reason")
+        # pytest may import a conftest.py twice in one process.
+        if id in _RULES and _origin(_RULES[id].judge) != _origin(judge):
+            raise UsageError(f"rule {id!r}: expected a new id, found that of {':'.join(_origin(_RULES[id].judge))}")
+        _RULES[id] = Rule(id, severity, scope, topic, reason, remedy, on_images and scope == "host", judge)
+        return _RULES[id]
+
+    return register
+
+
+def registered() -> list[Rule]:
+    """List the rules that are registered so far, by topic."""
+    order = (*TOPICS, OWN)
+    return sorted(_RULES.values(), key=lambda one: order.index(one.topic) if one.topic in order else len(order))
+
+
+def _origin(judge: Callable[..., Any]) -> tuple[str, str]:
+    return inspect.getsourcefile(judge) or "", judge.__qualname__

@@ -1,0 +1,104 @@
+"""Find the defects that will take a cluster down later."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say
+from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
+from nomad_testkit.files.formats import numbered
+
+if TYPE_CHECKING:
+    from nomad_testkit.audit import Rule
+    from nomad_testkit.audit.result import Result
+
+_COLORS = {"error": "red", "waived": None}
+_INDENT = " " * 9
+
+
+@main.command(short_help="Find defects that will take the cluster down later.")
+@name_option
+@click.option("--strict", is_flag=True, help="Fail for warnings too. Environment: NOMAD_TESTKIT_AUDIT_STRICT.")
+@click.option("--list", "as_list", is_flag=True, help="List the rules, and run none.")
+@json_option
+@click.pass_context
+def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_json: bool) -> None:
+    """Find what will fail after a restart, the loss of a host or some weeks, and what is open to attack. It only reads.
+
+    An error is never intended; a warning can be. The exit code is 1 for an error, with --strict for a warning too, and
+    if no rule could be checked.
+
+    Waivers come from the pytest configuration of the current folder, and your own rules from its conftest.py. The
+    files that were read are listed on standard error.
+    """
+    from nomad_testkit.plugin.audit_project import load_project
+
+    project = load_project()
+    if project.read:
+        say(f"waivers and rules: read {', '.join(map(str, project.read))}")
+    if project.ignored:
+        say(f"not read, since the project does not mention nomad_testkit: {', '.join(map(str, project.ignored))}")
+
+    from nomad_testkit import audit as audits
+    from nomad_testkit.audit.result import apply_waivers
+
+    rules = audits.rules()
+    if as_list:
+        _list(rules, as_json=as_json)
+        return
+    run, strict = chosen_run(name), strict or project.strict
+    with opened_cluster(run) as cluster:
+        cluster.refresh()
+        groups = {host.name: host.instance.group for host in cluster.hosts}
+        result = apply_waivers(audits.audit(cluster), project.waivers, groups)
+    holds = result.checked_any and not any(entry.fails(strict=strict) for entry in result.entries())
+    facts = {"run_id": run.run_id, "holds": holds, "strict": strict, **result.describe()}
+    facts["files"] = [str(file) for file in project.read]
+    head = click.style(_summary(result, len(rules)), fg="green" if holds else "red", bold=True)
+    text = "\n".join([head, *_lines(result, {one.id: one.reason for one in rules})])
+    answer(numbered(facts), text, as_json=as_json)
+    if not holds:
+        ctx.exit(FAILED)
+
+
+def _list(rules: Sequence[Rule], *, as_json: bool) -> None:
+    keys = ("id", "severity", "topic", "reason", "remedy", "on_images")
+    rows = [["RULE", "SEVERITY", "TOPIC"], *([one.id, one.severity, one.topic] for one in rules)]
+    answer({"rules": [{key: getattr(one, key) for key in keys} for one in rules]}, columns(rows), as_json=as_json)
+
+
+def _summary(result: Result, rules: int) -> str:
+    if not result.checked_any:
+        return f"none of the {rules} rules could be checked from here"
+    severities = [one.severity for one in result.findings]
+    found = [f"{(count := severities.count(word))} {word}{'' if count == 1 else 's'}" for word in ("error", "warning")]
+    found += [f"{len(result.waived)} waived"] if result.waived else []
+    return f"{', '.join(found)}; {len(result.passed)} of {rules} rules passed, {len(result.not_checked)} not checked"
+
+
+def _lines(result: Result, reasons: Mapping[str, str]) -> Iterator[str]:
+    """Yield each finding with its reason and remedy, then the rules that were not checked, by cause."""
+    unchecked: dict[str, list[str]] = {}
+    for entry in result.entries():
+        if entry.status == "not checked":
+            unchecked.setdefault(entry.found, []).append(entry.rule)
+            continue
+        word = entry.status.split()[0]
+        yield click.style(word.ljust(len(_INDENT)), fg=_COLORS.get(word, "yellow")) + str(entry)
+        if entry.status in ("error", "warning"):
+            yield _indented(f"why: {reasons[entry.rule]}")
+        if entry.remedy:
+            yield _indented(f"remedy: {entry.remedy}")
+    for why, rules in unchecked.items():
+        yield click.style("not checked: ", fg="yellow") + why
+        yield _indented(", ".join(rules))
+
+
+def _indented(text: str) -> str:
+    return textwrap.fill(
+        text, 120, initial_indent=_INDENT, subsequent_indent=_INDENT, break_long_words=False, break_on_hyphens=False
+    )

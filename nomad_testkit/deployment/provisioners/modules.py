@@ -1,0 +1,72 @@
+"""The machines of an example.toml: the bundled modules create them with boto3."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from nomad_testkit.deployment.apply import Applied, Context, apply
+from nomad_testkit.deployment.plan import plan
+from nomad_testkit.deployment.provisioners.base import Provisioner
+from nomad_testkit.deployment.survey import survey
+from nomad_testkit.deployment.sweep import sweep
+from nomad_testkit.deployment.tag_in_use import claim_tags, refuse_tags_in_use
+from nomad_testkit.events import Progress
+from nomad_testkit.examples.example import Example
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets.base import LaunchRequest
+from nomad_testkit.wait import Deadline
+
+Create = Callable[[Deadline, Progress], Applied]
+"""Creates a run's resources before the deadline, and reports each step; raises as `apply` and `apply_terraform`."""
+
+
+class Modules(Provisioner):
+    """A plan creates the resources, and the sweep destroys whatever has the run's tag or is in its journal."""
+
+    def prepare(self, example: Example, context: Context) -> Create:
+        """Check that an example can be deployed, and return the function that creates its resources.
+
+        Raise ExampleError if the target lacks something, UsageError if the budget cannot be checked or another run uses
+        the discovery tag, and as `Target.check_capacity`.
+        """
+        target, run = self.target, self.run
+        planned = plan(
+            example,
+            run_id=run.run_id,
+            region=target.region,
+            placements=survey(example, target),
+            public_key=context.public_key,
+            inbound_cidrs=target.inbound_cidrs,
+            tags=context.tags,
+        )
+        refuse_tags_in_use(planned.discovery_tags, target, run.run_id)
+        target.check_capacity(planned.launches, progress=context.progress)
+
+        def create(deadline: Deadline, report: Progress) -> Applied:
+            claim_tags(planned.discovery_tags, context, deadline)
+            outputs = apply(planned, target.client, run.journal, deadline=deadline, progress=report)
+            return Applied(
+                example,
+                outputs,
+                hosts={launch.group: launch.count for launch in planned.launches},
+                ssh_ports={launch.group: launch.ssh_port for launch in planned.launches},
+                capacity_seconds=capacity_seconds(planned.launches, context.settings),
+            )
+
+        return create
+
+    def destroy(self, progress: Progress) -> list[str]:
+        """Sweep the run's resources. Raise TeardownError if something is left."""
+        deadline = Deadline.after(self.target.teardown_seconds)
+        return sweep(self.target.client, self.run.run_id, self.run.journal, deadline=deadline, progress=progress)
+
+
+def capacity_seconds(launches: Iterable[LaunchRequest], settings: Settings) -> dict[str, float | None]:
+    """Return the time limits of groups, as the example sets them; a limit that the user has set is the only one.
+
+    >>> capacity_seconds([], Settings.load(options={"nomad_timeout": "3000"}))
+    {}
+    """
+    if settings.source("timeout") != "default":
+        return {}
+    return {launch.group: launch.capacity_seconds for launch in launches}

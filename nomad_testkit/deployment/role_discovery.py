@@ -1,0 +1,216 @@
+"""Find out which groups of hosts run which agents, where no example.toml says it.
+
+A host without an agent may be a bastion, or a client that is broken. It counts as a client unless nothing suggests
+that: not its group's name, not its user data, not its units, and not the other hosts of its group.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, fields
+from functools import partial
+
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host_watch import USER_DATA_UNIT, explain, is_configured
+from nomad_testkit.cluster.state import ask_within
+from nomad_testkit.errors import HostError
+from nomad_testkit.examples.roles import Roles
+from nomad_testkit.nodes.configuration import read_files
+from nomad_testkit.nodes.roles import configured_roles
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending
+
+USER_DATA_SECONDS = 120.0
+"""After that long, the agents of a host count although its user data still runs; it may never end."""
+LATE_SECONDS = 90.0
+"""For an agent that starts only after the user data of all hosts has ended."""
+_LOOK_SECONDS = 60.0
+_STARTS_NOMAD = r"run-nomad|nomad agent|(systemctl|service) [^#;|&]*((enable|start) [^#;|&]*nomad|nomad (re)?start)"
+_STAGE = (
+    # One command waits on the host, so that a booting host does not pay for a login per look.
+    f"for n in 1 2 3 4 5 6 7 8; do state=$(systemctl is-active {USER_DATA_UNIT}); "
+    "case $state in active|failed) break;; "
+    "inactive) case $(systemctl is-system-running) in running|degraded) state=active; break;; esac;; esac; "
+    "sleep 0.5; done; echo $state; cd /var/lib/cloud/instance && "
+    f"grep -rqsE '^[^#]*({_STARTS_NOMAD})' user-data.txt scripts && echo starts-nomad; true"
+)
+_BASTION = re.compile(r"(^|_)(bastions?|jump_?(hosts?|box|servers?)?)(_|$)")
+_OF_NOMAD = re.compile(r"(^|_)(clients?|workers?)(_|$)|^(nomad_?)?(servers?|nodes?|agents?)?$")
+OTHER_HOSTS = "if these hosts are not part of the cluster, leave them out with --nomad-other-hosts"
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """What one host runs."""
+
+    group: str
+    agents: frozenset[str] = frozenset()
+    """Those that run, or have tried to."""
+    roles: frozenset[str] = frozenset()
+    sign: str = ""
+    """Why it seems to be meant for Nomad."""
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The roles of a deployment's groups."""
+
+    roles: Roles
+    others: tuple[str, ...] = ()
+    """The groups that are not part of the cluster."""
+    moved: Mapping[str, str] = field(default_factory=dict)
+    """The new group of each instance whose group had hosts of several roles."""
+
+
+def is_bastion(group: str) -> bool:
+    """Return whether a group's name says that it only gives access to others."""
+    return bool(_BASTION.search(group))
+
+
+class RoleDiscovery:
+    """A probe that looks at hosts until the roles of all are known.
+
+    `hints` are the roles that the outputs suggest. Only the groups in `divisible` may have hosts of several roles.
+    """
+
+    def __init__(
+        self, hosts: Sequence[Host], sizes: Mapping[str, int], hints: Roles, divisible: Collection[str], end: Deadline
+    ) -> None:
+        self._hosts, self._sizes, self._hints, self._divisible = hosts, sizes, hints, divisible
+        self._impatience = end.child(min(USER_DATA_SECONDS, end.remaining() / 2))
+        self._end = end
+        self._late: Deadline | None = None
+        self._seen: dict[str, Seen] = {}
+        self._again: Sequence[Host] = hosts
+
+    def __call__(self) -> Ok[Layout] | Pending | Broken:
+        """Look at the hosts that are not settled yet."""
+        answers, _ = ask_within(_LOOK_SECONDS, {host.instance_id: partial(self._look, host) for host in self._again})
+        self._seen |= {name: answer for name, answer in answers.items() if isinstance(answer, Seen)}
+        if broken := [answer.reason for answer in answers.values() if isinstance(answer, Broken)]:
+            return Broken("\n".join(broken))
+        self._again = [host for host in self._hosts if host.instance_id not in self._seen]
+        if self._again:
+            whys = {host: getattr(answers.get(host.instance_id), "seen", "it does not answer") for host in self._again}
+            return Pending("; ".join(f"{host}: {why}" for host, why in whys.items()))
+        lacking = lacking_agents(self._seen, self._hints, self._divisible)
+        self._again = [host for host in self._hosts if host.instance_id in lacking]
+        if self._again:  # a timer or a reboot may still start it
+            groups = ",".join(dict.fromkeys(host.instance.group for host in self._again))
+            said = "; ".join(f"{host} {lacking[host.instance_id]}" for host in self._again)
+            self._late = self._late or self._end.child(LATE_SECONDS)
+            return (Broken if self._late.passed else Pending)(f"{said}; {OTHER_HOSTS} {groups}")
+        return layout(self._seen, self._sizes, self._hints, self._divisible)
+
+    def _look(self, host: Host) -> Seen | Pending | Broken:
+        try:
+            state, *more = host.run(_STAGE, sudo=True, check=False).stdout.split() or ["active"]
+            if state == "failed":
+                return Broken(explain(host))
+            if state != "active" and not (self._impatience.passed and is_configured(host)):
+                return Pending("its user data still runs")
+            seen = _seen(host, "its user data starts it" if "starts-nomad" in more else "")
+        except HostError as error:
+            return Pending(str(error))
+        return seen if state == "active" or _nomad_roles(seen) else Pending("its user data still runs, without Nomad")
+
+
+def _seen(host: Host, sign: str) -> Seen:
+    """Look at a host's agents. Raises HostError."""
+    installed = host.survey()
+    agents = [
+        agent
+        for agent in installed.values()
+        # An image may enable Nomad for all hosts, and Consul's servers stop it.
+        if agent.pid
+        or (agent.enabled and agent.name == "consul")
+        or (agent.unit and host.unit_state(agent.unit).active != "inactive")
+    ]
+    files = read_files(host.ssh, [path for agent in agents for path in agent.config_paths])
+    roles = {role for agent in agents for role in configured_roles(agent, files)}
+    if any(agent.name == "nomad" for agent in agents) and roles <= {"consul_servers"}:  # its files are hidden from us
+        nomad = host.discover()["nomad"]
+        roles |= {role for role, has in (("nomad_servers", nomad.server), ("nomad_clients", nomad.client)) if has}
+    if "nomad" in installed and installed["nomad"].enabled:
+        sign = "its unit is enabled"
+    return Seen(host.instance.group, frozenset(agent.name for agent in agents), frozenset(roles), sign)
+
+
+def lacking_agents(seen: Mapping[str, Seen], hints: Roles, divisible: Collection[str]) -> dict[str, str]:
+    """Say, by instance id, which hosts lack an agent that they should run."""
+    with_nomad = {host.group for host in seen.values() if _nomad_roles(host)}
+    with_agents = {host.group for host in seen.values() if host.agents}
+    has_servers = any("nomad_servers" in host.roles for host in seen.values())
+    lacking = {}
+    for instance_id, host in seen.items():
+        if _nomad_roles(host):
+            continue
+        is_consul_server = "consul_servers" in host.roles
+        reasons = {
+            "its agent has been started": "nomad" in host.agents,
+            "an output names its group": host.group in (*hints.nomad_servers, *hints.nomad_clients)
+            and not (is_consul_server and has_servers),
+            "others of its group do": host.group in with_nomad and not (is_consul_server and host.group in divisible),
+            host.sign: bool(host.sign) and not (is_consul_server and has_servers),
+            f"its group is named {host.group}": not is_consul_server and _is_named_for_nomad(host.group),
+        }
+        if reason := next((reason for reason, holds in reasons.items() if holds), ""):
+            lacking[instance_id] = f"runs no Nomad server or client, although {reason}"
+        elif not host.agents and (host.group in (*with_agents, *hints.consul_servers) or "consul" in host.group):
+            lacking[instance_id] = "runs no Consul agent"
+    return lacking
+
+
+def layout(
+    seen: Mapping[str, Seen], sizes: Mapping[str, int], hints: Roles, divisible: Collection[str]
+) -> Ok[Layout] | Broken:
+    """Give each group the roles of its hosts; Broken if there is no server."""
+    kinds: dict[str, set[frozenset[str]]] = {group: set() for group in sizes}
+    for host in seen.values():
+        kinds[host.group].add(host.roles)
+    moved = {
+        instance_id: f"{host.group}_{_title(host.roles)}"
+        for instance_id, host in seen.items()
+        if host.group in divisible and len(kinds[host.group]) > 1
+    }
+    roles: dict[str, dict[str, None]] = {role.name: {} for role in fields(Roles)}
+    for instance_id, host in seen.items():
+        for role in host.roles:
+            roles[role][moved.get(instance_id, host.group)] = None
+    for group in (group for group, found in kinds.items() if not found):  # it may get hosts later
+        if group in hints.nomad_clients or ("server" not in group and _is_named_for_nomad(group)):
+            roles["nomad_clients"][group] = None
+    with_agents = {host.group for host in seen.values() if host.agents}
+    others = tuple(group for group, found in kinds.items() if found and group not in with_agents)
+    if not roles["nomad_servers"] and (roles["nomad_clients"] or not roles["consul_servers"]):
+        found = "; ".join(dict.fromkeys(f"{host.group}: {_describe(host)}" for host in seen.values())) or "no host"
+        return Broken(f"expected a Nomad server among the hosts, found {found}")
+    return Ok(Layout(Roles(**{role: tuple(groups) for role, groups in roles.items()}), others, moved))
+
+
+def is_named_for_agents(group: str) -> bool:
+    """Return whether a group's name says that its hosts are part of the cluster."""
+    return "consul" in group or _is_named_for_nomad(group)
+
+
+def _is_named_for_nomad(group: str) -> bool:
+    return bool(_OF_NOMAD.search(group)) and "consul" not in group
+
+
+def _nomad_roles(host: Seen) -> frozenset[str]:
+    return host.roles - {"consul_servers"}
+
+
+def _title(roles: frozenset[str]) -> str:
+    """Name a combination of roles.
+
+    >>> _title(frozenset({"consul_servers", "nomad_servers"})), _title(frozenset({"nomad_clients"}))
+    ('servers', 'clients')
+    """
+    short = {("consul_servers", "nomad_servers"): "servers", ("nomad_clients",): "clients", (): "consul_clients"}
+    return short.get(ordered := tuple(sorted(roles))) or "_".join(ordered)
+
+
+def _describe(host: Seen) -> str:
+    roles = [role.replace("_", " ").capitalize() for role in sorted(host.roles)]
+    return " and ".join(roles) or ("Consul clients" if host.agents else "no agent")

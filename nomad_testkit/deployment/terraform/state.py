@@ -1,0 +1,61 @@
+"""The resources and outputs in a Terraform state."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """One instance of a managed resource."""
+
+    module: str
+    """Such as ``module.servers``; empty in the root module."""
+    type: str
+    name: str
+    key: str | int | None
+    """Its key of `for_each`, or its index of `count`."""
+    values: Mapping[str, Any] = field(repr=False)
+
+    @property
+    def address(self) -> str:
+        """Its address, as Terraform prints it."""
+        key = "" if self.key is None else f"[{json.dumps(self.key)}]"
+        return ".".join(filter(None, (self.module, self.type, self.name))) + key
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """What an apply has created; it contains secrets."""
+
+    resources: tuple[Resource, ...] = ()
+    outputs: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """All values, also the sensitive ones."""
+    sensitive: frozenset[str] = frozenset()
+    """The names of the sensitive outputs."""
+
+    @classmethod
+    def parse(cls, text: str) -> State:
+        """Parse a state file of version 4. Raise ValueError or KeyError if it is none, or is encrypted."""
+        document = json.loads(text)
+        resources = tuple(
+            Resource(block.get("module", ""), block["type"], block["name"], one.get("index_key"), one["attributes"])
+            for block in document["resources"]
+            if block["mode"] == "managed"
+            for one in block["instances"]
+        )
+        outputs = document.get("outputs", {})
+        sensitive = frozenset(name for name, output in outputs.items() if output.get("sensitive"))
+        return cls(resources, {name: output["value"] for name, output in outputs.items()}, sensitive)
+
+    def of_type(self, *types: str) -> list[Resource]:
+        """List the resources of these types."""
+        return [resource for resource in self.resources if resource.type in types]
+
+    @property
+    def public_outputs(self) -> dict[str, Any]:
+        """The outputs that are not sensitive."""
+        return {name: value for name, value in self.outputs.items() if name not in self.sensitive}

@@ -1,0 +1,1 @@
+"""Load balancers: moto keeps their settings, and an HAProxy for each forwards the traffic. Loaded at first use."""

@@ -1,0 +1,164 @@
+"""The modules of a Terraform configuration with their blocks: local ones, and those that `init` has installed."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.examples.hcl import parse, unquoted
+
+GENERATED = "zzz_nomad_testkit_"
+"""The prefix of the override files that a run writes; Terraform merges them in the order of their names."""
+_SUFFIXES = (".tf", ".tf.json", ".tofu", ".tofu.json")
+_LABELS = {"resource": 2, "data": 2, "ephemeral": 2, "action": 2}
+_LABELS |= dict.fromkeys(("module", "provider", "variable", "output", "check"), 1)
+_LOCAL_SOURCE = re.compile(r"""\bsource"?\s*[=:]\s*"(\.\.?/[^"?]*)""")
+_MOST_NESTED = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    """A block; its values are python-hcl2's, in either syntax: ``"text"`` with its quotes, or ``${expression}``."""
+
+    kind: str
+    labels: tuple[str, ...]
+    body: Mapping[str, Any] = field(repr=False)
+
+    @property
+    def address(self) -> str:
+        """Its address within its module."""
+        return ".".join(self.labels if self.kind == "resource" else (self.kind, *self.labels))
+
+    def nested(self, kind: str, labels: int = 0) -> list[Block]:
+        """List the blocks of a kind in this one, each of which has that many labels."""
+        return [Block(kind, names, body) for names, body in _labelled(self.body.get(kind, []), labels)]
+
+
+@dataclass(eq=False)
+class Module:
+    """The root module, or one call of a module."""
+
+    folder: Path
+    prefix: str = ""
+    """Of the addresses in it, such as ``module.servers.``."""
+    parent: Module | None = None
+    call: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """The arguments with which `parent` calls it."""
+    blocks: list[Block] = field(default_factory=list, repr=False)
+    unread: dict[str, str] = field(default_factory=dict, repr=False)
+    """The text of each file that cannot be parsed."""
+    children: dict[str, Module] = field(default_factory=dict, repr=False)
+    installed: bool = False
+    """Of the root: whether `init` has just installed its modules and providers."""
+
+    @classmethod
+    def read(cls, folder: Path, *, installed: bool = False) -> Module:
+        """Read a configuration with its local modules, and with those in ``.terraform`` if they are `installed`."""
+        index = folder / ".terraform/modules/modules.json"
+        entries = json.loads(index.read_text())["Modules"] if installed and index.exists() else []
+        return cls(folder, installed=installed)._read(
+            "", {entry["Key"]: folder / entry["Dir"] for entry in entries if entry["Key"]}
+        )
+
+    def walk(self) -> Iterator[Module]:
+        """Yield this module and all below it."""
+        yield self
+        for child in self.children.values():
+            yield from child.walk()
+
+    def of_kind(self, kind: str, *labels: str) -> list[Block]:
+        """List the blocks of a kind whose labels begin with these."""
+        return [block for block in self.blocks if block.kind == kind and block.labels[: len(labels)] == labels]
+
+    def merged(self, kind: str, *labels: str) -> dict[str, Any]:
+        """Return the arguments of such blocks; override files win."""
+        return {name: value for block in self.of_kind(kind, *labels) for name, value in block.body.items()}
+
+    def provider_names(self) -> set[str]:
+        """Return the names of the providers that it requires or uses."""
+        required = [nested for block in self.of_kind("terraform") for nested in block.nested("required_providers")]
+        names = {name for block in required for name in block.body if not name.startswith("__")}
+        return names | {
+            block.labels[0].partition("_")[0] for kind in ("resource", "data") for block in self.of_kind(kind)
+        }
+
+    def provider_source(self, name: str) -> str:
+        """Return the source of a provider by its name in this module, such as ``hashicorp/aws``, without a registry."""
+        source = f"hashicorp/{name}"
+        for required in (
+            nested for block in self.of_kind("terraform") for nested in block.nested("required_providers")
+        ):
+            if isinstance(entry := required.body.get(name), dict):
+                source = unquoted(str(entry.get("source") or entry.get('"source"') or source))
+        source = re.sub(r"^registry\.(terraform\.io|opentofu\.org)/", "", source.lower())
+        return re.sub(r"^(opentofu/|(?=[^/]*$))", "hashicorp/", source)
+
+    def _read(self, key: str, installed: Mapping[str, Path]) -> Module:
+        for file in source_files(self.folder):
+            text = file.read_text(encoding="utf-8-sig", errors="replace")
+            try:
+                read = _native(json.loads(text, object_pairs_hook=_all_of)) if file.suffix == ".json" else parse(text)
+                self.blocks += [
+                    Block(kind, labels, body)
+                    for _, document in _labelled(read, 0)
+                    for kind, value in document.items()
+                    for labels, body in _labelled(value, _LABELS.get(kind, 0))
+                ]
+            except ValueError:
+                self.unread[file.name] = text
+        names = [block.labels[0] for block in self.of_kind("module")]
+        sources = {name: unquoted(str(self.merged("module", name).get("source"))) for name in names}
+        if not installed:  # the calls in a file that cannot be parsed are known only by their sources
+            sources |= {Path(path).name: path for text in self.unread.values() for path in _LOCAL_SOURCE.findall(text)}
+        folders = {name: self.folder / path for name, path in sources.items() if path.startswith(("./", "../"))}
+        below = {name.removeprefix(key): folder for name, folder in installed.items() if name.startswith(key)}
+        folders |= {name: folder for name, folder in below.items() if "." not in name}
+        for name, folder in folders.items():
+            if folder.is_dir() and key.count(".") < _MOST_NESTED and not self._is_called_by(folder.resolve()):
+                child = Module(folder.resolve(), f"{self.prefix}module.{name}.", self, self.merged("module", name))
+                self.children[name] = child._read(f"{key}{name}.", installed)
+        return self
+
+    def _is_called_by(self, folder: Path) -> bool:
+        return self.folder == folder or (self.parent is not None and self.parent._is_called_by(folder))
+
+
+def source_files(folder: Path) -> list[Path]:
+    """List the user's files that Terraform or OpenTofu reads, override files last."""
+    paths = [path for path in folder.iterdir() if path.name.endswith(_SUFFIXES) and path.is_file()]
+    own = [path for path in paths if not path.name.startswith((".", GENERATED))]
+    return sorted(own, key=lambda path: (bool(re.search(r"(^|_)override\.", path.name)), path.name))
+
+
+def _labelled(value: Any, labels: int) -> Iterator[tuple[tuple[str, ...], dict[str, Any]]]:
+    """Yield the labels and the body of each block; both syntaxes may have a list at any level."""
+    if isinstance(value, list):
+        yield from (block for item in value for block in _labelled(item, labels))
+    elif isinstance(value, dict) and not labels:
+        yield (), value
+    elif isinstance(value, dict):
+        for name, inner in value.items():
+            yield from (((unquoted(name), *rest), body) for rest, body in _labelled(inner, labels - 1))
+
+
+def _all_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Keep all values of a repeated key: in the JSON syntax, each is a block."""
+    merged: dict[str, Any] = {}
+    for key, value in pairs:
+        merged[key] = [merged[key], value] if key in merged else value
+    return merged
+
+
+def _native(value: Any) -> Any:
+    """Write the strings of the JSON syntax as python-hcl2 does."""
+    if isinstance(value, dict):
+        return {name: _native(item) for name, item in value.items()}
+    if isinstance(value, list):
+        return [_native(item) for item in value]
+    if isinstance(value, str):
+        return f'"{value}"' if "${" in value else json.dumps(value)
+    return value

@@ -1,0 +1,36 @@
+"""End a program in good order when the process that started it is killed."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import IO
+
+from nomad_testkit.files.forks import keep_from_children
+
+
+class _Lifeline:
+    """The pipe whose end tells another process that this one has died."""
+
+    def __init__(self, pipe: IO[bytes]) -> None:
+        self.drop = pipe.close
+
+
+@contextmanager
+def terminated_if_orphaned(pid: int) -> Iterator[None]:
+    """Send a program exactly one SIGTERM if this process dies within the block.
+
+    The kernel's parent-death signal comes once for each thread of the parent that the child is passed on to, and at a
+    second signal Terraform and Packer exit without writing their state or cleaning up.
+    """
+    command = ["/bin/sh", "-c", 'read -r _ || kill -TERM "$0"', str(pid)]
+    quiet = subprocess.DEVNULL
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True) as guard:
+        assert guard.stdin is not None
+        lifeline = _Lifeline(guard.stdin)
+        keep_from_children(lifeline)
+        try:
+            yield
+        finally:
+            guard.kill()

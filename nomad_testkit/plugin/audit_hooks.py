@@ -1,0 +1,83 @@
+"""The audit in pytest: its tests run only on request, and their findings reach every report."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from nomad_testkit.errors import SettingsError
+from nomad_testkit.plugin import overrides, topologies
+from nomad_testkit.plugin.failures import Explained
+from nomad_testkit.plugin.session import FINDINGS
+
+if TYPE_CHECKING:
+    from nomad_testkit.audit.result import Entry
+    from nomad_testkit.audit.waivers import Waiver
+
+WAIVERS = "nomad_audit_waivers"
+_TESTS = Path(__file__).resolve().parents[1] / "suite" / "test_audit.py"
+
+
+class AuditWarning(UserWarning):
+    """A finding that does not fail its test, or a waiver that needs attention."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the ini key of waivers. It has no option or variable: a waiver is reviewed with the project's code."""
+    meaning = "accepted findings of the audit, one a line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
+    parser.addini(WAIVERS, meaning, type="linelist")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Collect the audit only if -m mentions it, so that a new rule fails no other selection.
+
+    pytest does not ask about a module that is an argument.
+    """
+    if collection_path.name == _TESTS.name and collection_path.resolve() == _TESTS:
+        return None if "audit" in re.findall(r"\w+", config.getoption("markexpr")) else True
+    return None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Refuse invalid waivers before anything is deployed, if a test uses them."""
+    if any(topologies.uses(item, "_nomad_waivers") for item in session.items):
+        try:
+            waivers_of(session.config)
+        except SettingsError as error:
+            raise pytest.UsageError(str(error)) from error
+
+
+@pytest.fixture(scope="session")
+def _nomad_waivers(pytestconfig: pytest.Config) -> tuple[Waiver, ...]:
+    return waivers_of(pytestconfig)
+
+
+def waivers_of(config: pytest.Config) -> tuple[Waiver, ...]:
+    """Return the waivers of the ini file. Raise SettingsError."""
+    from nomad_testkit.audit import rules
+    from nomad_testkit.audit.waivers import SYNTAX, parse_waivers
+
+    source = f"{WAIVERS} in {config.inipath or 'the ini file'}"
+    try:
+        lines = config.getini(WAIVERS)
+    except (TypeError, pytest.UsageError) as error:
+        raise SettingsError(f"{error}; expected lines of the form {SYNTAX}") from error
+    return parse_waivers(lines, [one.id for one in rules()], source)
+
+
+def record(item: pytest.Item, entries: Sequence[Entry], *, failing: Sequence[Entry] = (), why: str = "") -> None:
+    """Add entries to a test's reports. Those in `failing` fail it, with the rule's reason; other findings warn."""
+    item.stash[FINDINGS] = [entry.describe() for entry in entries]
+    for entry in entries:
+        item.user_properties.append((entry.status, str(entry)))
+        if entry not in failing and entry.status not in ("waived", "not checked"):
+            place = (str(item.path), (item.location[1] or 0) + 1)
+            overrides.warn(item.config, item.nodeid, place, f"{entry}\nremedy: {entry.remedy}", AuditWarning)
+    if failing:
+        remedies = dict.fromkeys(f"remedy: {entry.remedy}" for entry in failing)
+        raise Explained("\n".join([*map(str, failing), f"why: {why}", *remedies]), pytrace=False)

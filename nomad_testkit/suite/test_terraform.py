@@ -1,0 +1,22 @@
+"""A configuration of Terraform or OpenTofu is idempotent."""
+
+from __future__ import annotations
+
+import pytest
+
+from nomad_testkit import Cluster
+from nomad_testkit.errors import Lacking
+
+pytestmark = [pytest.mark.nomad_topology("colocated", "separate"), pytest.mark.nomad_needs("terraform")]
+
+
+def test_a_second_plan_is_empty(nomad_cluster: Cluster) -> None:
+    from nomad_testkit import pending_changes  # suites without Terraform collect this module too
+
+    try:
+        changes = pending_changes(nomad_cluster)
+    except Lacking as why:
+        pytest.skip(str(why))
+    if changes:
+        listed = "".join(f"\n  - {change}" for change in changes)
+        pytest.fail(f"expected an empty plan; another apply would:{listed}", pytrace=False)

@@ -1,0 +1,199 @@
+"""The one place that decides whether something may be changed in a connected cluster.
+
+Without `connect --allow-faults`, nothing that others made is changed. Allowed are only:
+
+- the jobs of tests, and in the connection's namespace other jobs that `harm` finds harmless;
+- a job that the user names on the command line;
+- Consul keys and Nomad variables that this process has created, or that begin with ``nomad-testkit/``;
+- logins, and Consul sessions of this process.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+from urllib.parse import parse_qs, quote, unquote, urlsplit
+
+from nomad_testkit.errors import AgentApiError, WriteRefused
+from nomad_testkit.nodes.clients.nomad import JOB_PREFIX, SUBMITTED
+from nomad_testkit.nodes.clients.transport import UNIX
+from nomad_testkit.nodes.job_services import provider_of, services_of
+
+if TYPE_CHECKING:
+    import requests
+
+    from nomad_testkit.nodes.clients.session import AgentSession
+    from nomad_testkit.targets.connected.source import ConnectedSource
+
+KEY_PREFIX = "nomad-testkit/"
+_READ_BY_POST = re.compile(r"jobs/parse|jobs/statuses|validate/job|job/.+/plan|search(/fuzzy)?")
+_HARMLESS = re.compile(r"acl/login|session/renew/.+")
+_WRITE_BY_GET = re.compile(r"client/(allocation/[^/]+/)?gc")
+_JOB = re.compile(r"job/(.+?)(?:/(?:dispatch|dispatch/payload|evaluate|periodic/force|revert|scale|stable))?")
+_ALLOCATION = re.compile(r"(?:client/)?allocation/([^/]+)/(?:gc|restart|signal|stop)")
+_DEPLOYMENT = re.compile(r"deployment/(?:allocation-health|fail|pause|promote|unblock)/([^/]+)")
+_KEY = re.compile(r"(?:kv|var)/.+")
+_SCOPE: tuple[str, ...] = ("region", "namespace", "dc", "ns", "partition")
+_NOT_FOUND = 404
+_ANY_CHANGE = "would change the cluster"
+
+
+class WritePolicy:
+    """Judges the writes of one process to one cluster; also the `Sharing` of its Nomad clients."""
+
+    def __init__(self, source: ConnectedSource) -> None:
+        self._source = source
+        self.region, self.allows_faults = source.connection.region, source.connection.allows_faults
+        self._named: set[tuple[str, str]] = set()
+        """The jobs that the user has named, by namespace and id."""
+        self._created: set[tuple[str, ...]] = set()
+        self._sessions_of_others: set[str] | None = None
+        """The sessions that Consul had before this process created its first."""
+
+    def require_faults_allowed(self, change: str = "") -> None:
+        """Raise WriteRefused unless the user has allowed to disturb the cluster; `change` is what was to be done."""
+        if not self.allows_faults:
+            raise WriteRefused(
+                f"{change}{': ' * bool(change)}expected a cluster that may be disturbed, found {self._source}; "
+                "`nomad-testkit connect --allow-faults` allows it"
+            )
+
+    def admit(self, session: AgentSession, request: requests.PreparedRequest) -> None:
+        """Raise WriteRefused for a request that would change what it may not."""
+        url = urlsplit(str(request.url))
+        prefix = "" if session.address.startswith(UNIX) else urlsplit(session.address).path
+        path = unquote(url.path).removeprefix(unquote(prefix)).removeprefix("/v1/")
+        reads = (
+            not _WRITE_BY_GET.fullmatch(path) if request.method in ("GET", "HEAD") else _READ_BY_POST.fullmatch(path)
+        )
+        if reads or _HARMLESS.fullmatch(path) or self.allows_faults:
+            return
+        query = {name: values[0] for name, values in parse_qs(url.query, keep_blank_values=True).items()}
+        if why := self._objection(session, path, query, _decoded(request.body)):
+            self.require_faults_allowed(f"{request.method} /v1/{path} {why}")
+
+    def _objection(self, session: AgentSession, path: str, query: dict[str, str], body: Any) -> str:
+        scope = {name: query[name] for name in _SCOPE if name in query}
+        fields = body if isinstance(body, dict) else {}
+        if path.startswith("var/") and fields.get("Namespace"):  # for variables, Nomad prefers the body's
+            scope["namespace"] = str(fields["Namespace"])
+
+        def read(path: str, **params: str) -> Any:
+            response = session.fetch("GET", f"/v1/{quote(path)}", params=scope | params, accept=(_NOT_FOUND,))
+            return None if response.status_code == _NOT_FOUND else session.decode(response)
+
+        if scope.get("region", self.region) != self.region:
+            return f"is for the region {scope['region']}"
+        if _KEY.fullmatch(path):
+            return self._key_objection(path, scope, "recurse" in query, read)
+        if path == "txn":
+            return self._transaction_objection(body, scope, read)
+        if path.startswith("session/"):
+            return self._session_objection(path, read)
+        if (named := _JOB.fullmatch(path)) or path == "jobs":
+            job = fields.get("Job") or {}
+            job_id = str(job.get("ID") or (named[1] if named else ""))
+            return self._job_objection(scope.get("namespace", "default"), job_id, job)
+        for kind, pattern in (("allocation", _ALLOCATION), ("deployment", _DEPLOYMENT)):
+            if (match := pattern.fullmatch(path)) and (part := read(f"{kind}/{match[1]}")):
+                return self._job_objection(part["Namespace"], part["JobID"], {})
+        return _ANY_CHANGE
+
+    def _job_objection(self, namespace: str, job_id: str, submitted: Mapping[str, Any]) -> str:
+        if submitted.get("Multiregion"):
+            return "is for several regions"
+        if job_id.startswith(JOB_PREFIX) or {(namespace, job_id), (namespace, job_id.rpartition("/")[0])} & self._named:
+            return ""
+        if namespace != self._source.connection.namespace:
+            return f"is for the namespace {namespace}"
+        if not submitted:
+            foreign = not job_id or self.is_foreign(namespace, job_id)
+            return f"would change the job {job_id!r}, which nomad_testkit did not submit" if foreign else ""
+        if not (why := self.harm(namespace, {**submitted, "ID": job_id})):
+            self.consent(namespace, job_id)  # its submitter may also stop it
+        return why
+
+    def _key_objection(self, path: str, scope: Mapping[str, str], recurse: bool, read: Callable[..., Any]) -> str:
+        if path.partition("/")[2].startswith(KEY_PREFIX):
+            return ""
+        place = (path, *scope.values())
+        if recurse:
+            present = [(f"kv/{name}", *scope.values()) for name in read(path, keys="") or ()]
+        else:
+            present = [place] if place in self._created or read(path) is not None else []
+        if not self._created.issuperset(present):
+            return f"would change data that this process did not create, outside of {KEY_PREFIX}"
+        self._created.add(place)
+        return ""
+
+    def _transaction_objection(self, operations: Any, scope: Mapping[str, str], read: Callable[..., Any]) -> str:
+        try:
+            steps = [(kind, step["Verb"], step.get("Key")) for row in operations for kind, step in row.items()]
+        except (TypeError, LookupError, AttributeError):
+            return _ANY_CHANGE
+        writes = (step for step in steps if not str(step[1]).startswith(("get", "check")))
+        objections = (
+            self._key_objection(f"kv/{key or ''}", scope, verb == "delete-tree", read) if kind == "KV" else _ANY_CHANGE
+            for kind, verb, key in writes
+        )
+        return next(filter(None, objections), "")
+
+    def _session_objection(self, path: str, read: Callable[..., Any]) -> str:
+        if path == "session/create":
+            if self._sessions_of_others is None:
+                self._sessions_of_others = {session["ID"] for session in read("session/list") or ()}
+            return ""
+        is_own = self._sessions_of_others is not None and path.rpartition("/")[2] not in self._sessions_of_others
+        return "" if is_own else "would end a session that this process did not create"
+
+    # -- Sharing
+
+    def is_foreign(self, namespace: str, job_id: str) -> bool:
+        """Return whether a job exists that nomad_testkit did not submit."""
+        return _is_foreign(self._source.nomad.in_namespace(namespace).find_job(job_id))
+
+    def harm(self, namespace: str, job: Mapping[str, Any]) -> str:
+        """Describe what the submission of a job as it is would do to those of others; empty if nothing."""
+        nomad = self._source.nomad.in_namespace(namespace)
+        if _is_foreign(earlier := nomad.find_job(job["ID"])):
+            return f"would replace the job {job['ID']!r}, which nomad_testkit did not submit"
+        own = [name for name, _ in services_of(earlier or {})]
+        for name, service in services_of(job):
+            registered = self.services(provider_of(service), namespace) or ()
+            if name not in own and name.lower() in map(str.lower, registered):
+                return f"would join the existing service {name}, and get a share of its requests"
+        preempted = (nomad.plan(job, diff=True).get("Annotations") or {}).get("PreemptedAllocs") or ()
+        if victims := sorted({f"{allocation['Namespace']}/{allocation['JobID']}" for allocation in preempted}):
+            return f"would preempt allocations of {', '.join(victims)}"
+        return ""
+
+    def consent(self, namespace: str, job_id: str) -> None:
+        """Allow writes to a job that the user has named, and to its children."""
+        self._named.add((namespace, job_id))
+
+    def services(self, provider: str, namespace: str) -> set[str] | None:
+        """Return the services that ``consul`` or ``nomad`` has registered; None if not all of them can be seen."""
+        try:
+            if provider == "nomad":
+                listed = self._source.nomad.get("/v1/services", namespace=namespace)
+                return {service["ServiceName"] for row in listed for service in row["Services"]}
+            if (consul := self._source.consul) is None:
+                return None
+            names = set(self._source.consul_at(consul.address, complete=True).services())
+        except AgentApiError:
+            return None
+        # Consul does not tell an anonymous caller that it has hidden services; its own is always there.
+        return names if "consul" in names else None
+
+
+def _is_foreign(job: Mapping[str, Any] | None) -> bool:
+    return job is not None and not job["ID"].startswith(JOB_PREFIX) and SUBMITTED not in (job.get("Meta") or {})
+
+
+def _decoded(body: Any) -> Any:
+    try:
+        return json.loads(body)
+    except (TypeError, ValueError):
+        return None

@@ -1,0 +1,21 @@
+# Defects that need no restart.
+systemctl disable consul nomad
+printf '[Unit]\nRequires=consul.service\n[Service]\nKillMode=control-group\nRestart=no\nTasksMax=512\nTimeoutStopSec=3\n' | drop_in nomad
+printf '[Service]\nKillSignal=SIGKILL\n' | drop_in consul
+prlimit --pid "$(systemctl show -p MainPID --value nomad)" --nofile=1024:1024
+echo 'telemetry { prometheus_metric = true }' > /opt/nomad/config/typo.hcl
+chmod 666 /opt/nomad/config/typo.hcl
+echo 'CONSUL_HTTP_TOKEN=5c1a7e0d-93b2-4f68-a1d4-7be02c9f3a56' >> /etc/default/run-nomad
+chmod 644 /etc/default/run-nomad
+cp /opt/consul/bin/consul /opt/consul/bin/new && mv /opt/consul/bin/new /opt/consul/bin/consul
+systemctl disable systemd-timesyncd
+for unit in backup docker; do service $unit "Type=oneshot
+ExecStart=/bin/false"; systemctl start $unit || true; done
+drop tcp dport 20000-32000
+drop udp dport 8301
+nft 'add chain inet defect out { type filter hook output priority 0; }; add rule inet defect out meta l4proto { tcp, udp } th dport 53 reject'
+# The image lacks the package, whose settings and timer these are.
+install /dev/null /usr/bin/unattended-upgrade
+printf 'APT::Periodic::Unattended-Upgrade "1";\nUnattended-Upgrade::Automatic-Reboot "true";\n' > /etc/apt/apt.conf.d/99reboot
+systemctl unmask apt-daily-upgrade.timer
+systemctl enable apt-daily-upgrade.timer

@@ -1,0 +1,1 @@
+drop tcp dport 4648

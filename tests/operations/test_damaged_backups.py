@@ -1,0 +1,31 @@
+"""A real backup that is damaged is refused, and the cluster is untouched.
+
+The bundled test is imported, so that it and this one share their clusters.
+"""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from nomad_testkit import Cluster
+from nomad_testkit.errors import UsageError
+from nomad_testkit.operations import restore
+from nomad_testkit.suite.own_clusters import read_values, write_value
+from nomad_testkit.suite.test_backups import *  # noqa: F403
+from nomad_testkit.suite.test_backups import Lost
+
+
+def test_a_damaged_snapshot_and_one_of_the_other_agent_are_refused(nomad_cluster: Cluster, lost: Lost) -> None:
+    consul, nomad = lost.backup.consul, lost.backup.nomad
+    wrong: dict[str, dict[str, Any]] = {
+        "is damaged.*of a consul client": {"consul": consul[: len(consul) // 2]},
+        "is damaged.*of a nomad client": {"nomad": nomad[:-20]},
+        "is one of nomad": {"consul": nomad},
+        "is one of consul": {"nomad": consul},
+    }
+    write_value(nomad_cluster, "backups/value", "newer")
+    for message, snapshots in wrong.items():
+        with pytest.raises(UsageError, match=message):
+            restore(nomad_cluster, replace(lost.backup, **snapshots))
+    assert read_values(nomad_cluster, "backups/value") == {"consul": "newer", "nomad": "newer"}

@@ -1,0 +1,174 @@
+"""The variants of defects that tests/audit does not plant, and sound configurations that resemble them."""
+# mypy: allow-untyped-defs, allow-untyped-calls
+
+from types import SimpleNamespace
+
+import pytest
+
+from nomad_testkit.audit import AgentFacts, ClusterFacts, HostFacts, NotChecked, Rule, rule, rules
+from nomad_testkit.audit.bundled.workloads import _firewall
+from nomad_testkit.audit.cloud import Cloud
+from nomad_testkit.audit.connections import connections
+from nomad_testkit.audit.judge import judge
+from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.modules.security_group_rules import Port
+from nomad_testkit.nodes.agents import Agent
+
+UNIT = "Id=agent.service\nLoadState=loaded\n"
+EMBEDDED = {"container": "systemd-nspawn"}
+APT = 'APT::Periodic::Unattended-Upgrade "1";\nUnattended-Upgrade::Origins-Pattern:: "origin=Debian";\n'
+TIMER = {"unit-files": "apt-daily-upgrade.timer enabled enabled"}
+
+
+def host(name="clients-0", agent="nomad", role="nomad_clients", sections=None, config=None, zone="a"):
+    instance = SimpleNamespace(group=name.partition("-")[0], availability_zone=zone)
+    real = SimpleNamespace(instance=instance, private_ip=name)
+    facts = HostFacts(real, name, frozenset([role]), Cloud(), sections=sections or {})  # type: ignore[arg-type]
+    observed = {"config" if agent == "nomad" else "DebugConfig": {"DataDir": "/d", **(config or {})}}
+    facts.agents[agent] = AgentFacts(facts, Agent(agent), observed)
+    return facts
+
+
+def report(rule_id, *hosts):
+    return judge(ClusterFacts(hosts, Cloud(client=str)), [one for one in rules() if one.id == rule_id])
+
+
+@pytest.mark.parametrize(
+    ("rule_id", "sections", "found"),
+    [
+        ("data-not-durable", {"nomad.data": "/tmp/nomad\n/ ext4 /dev/xvda\nat-boot"}, "temporary directory"),
+        ("data-not-durable", {"nomad.data": "/data/nomad\n/data xfs /dev/xvdf"}, "neither /etc/fstab"),
+        ("data-not-durable", {"nomad.data": "/data/nomad\n/data xfs /dev/xvdf\nat-boot"}, None),
+        ("data-not-durable", {"nomad.data": "/volumes/sdf/nomad\n/volumes/sdf tmpfs vol-1", **EMBEDDED}, None),
+        ("data-not-durable", {"nomad.data": "/data\n/data tmpfs vol-1\nat-boot", **EMBEDDED}, None),
+        ("data-not-durable", {"nomad.paths": "/run/nomad.hcl"}, "/run/nomad.hcl"),
+        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=enabled-runtime"}, "enabled-runtime"),
+        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=static", "nomad.wanted": "stack.service"}, None),
+        ("no-restart", {"nomad.unit": UNIT + "Restart=on-abnormal"}, "Restart=on-abnormal"),
+        (
+            "no-restart",
+            {"nomad.unit": UNIT + "Restart=always\nStartLimitBurst=1\nStartLimitIntervalUSec=1h"},
+            "Burst=1",
+        ),
+        ("no-restart", {"nomad.unit": UNIT + "Restart=always\nStartLimitBurst=5"}, None),
+        ("unit-failed", {"failed": "systemd-modules-load.service loaded failed failed", **EMBEDDED}, None),
+        ("unit-failed", {"failed": "systemd-modules-load.service loaded failed failed"}, "modules-load"),
+        ("open-files-limit", {"nomad.limits": "Max open files 1024 524288\nMax open files 1048576 1048576"}, None),
+        (
+            "open-files-limit",
+            {"nomad.limits": "Max open files 4096 4096\n" * 2, "nomad.unit": UNIT + "LimitNOFILE=65536", **EMBEDDED},
+            None,
+        ),
+        ("disk-space", {"root-disk": "85% 9000000 3%"}, "/ is 85% full"),
+        ("disk-space", {"root-disk": "5% 9000000 93%"}, "93% of its inodes"),
+        ("disk-space", {"root-disk": "5% 9000000 -"}, None),
+        ("no-time-sync", {"unit-files": "chrony.service enabled enabled", "synchronized": "no"}, "NTPSynchronized=no"),
+        ("no-time-sync", {"unit-files": "chrony.service enabled enabled\nsystemd-timesyncd.service masked"}, None),
+        ("automatic-upgrades", {"upgrades": APT, **TIMER}, None),
+        (
+            "automatic-upgrades",
+            {"upgrades": APT.replace("origin=Debian", "site=apt.hashicorp.com"), **TIMER},
+            "hashicorp",
+        ),
+        ("automatic-upgrades", {"upgrades": "apply_updates = yes", "unit-files": "dnf-automatic.timer enabled"}, "dnf"),
+        ("secret-readable", {"nomad.arguments": "secret"}, "command line"),
+    ],
+)
+def test_a_host_is_judged_by_what_its_script_printed(rule_id, sections, found):
+    findings = report(rule_id, host(sections=sections)).findings
+    assert [found in finding.found for finding in findings] == ([True] if found else [])
+
+
+@pytest.mark.parametrize(
+    ("rule_id", "config", "found"),
+    [
+        ("tls-unverified", {"TLS": {"InternalRPC": {"VerifyOutgoing": True, "VerifyIncoming": True}}}, "Hostname"),
+        ("tls-unverified", {"VerifyOutgoing": True, "VerifyServerHostname": True}, "without VerifyIncoming"),
+        ("tls-unverified", {"VerifyServerHostname": True, "VerifyIncomingRPC": True}, None),
+        ("acls-disabled", {"ACLsEnabled": True, "ACLResolverSettings": {"ACLDefaultPolicy": "allow"}}, "is allow"),
+        ("remote-execution", {"DisableRemoteExec": False}, "disable_remote_exec"),
+        ("remote-execution", {"EnableRemoteScriptChecks": True, "ACLsEnabled": True}, None),
+        ("server-leaves", {"LeaveOnTerm": False, "SkipLeaveOnInt": False}, None),
+    ],
+)
+def test_a_consul_server_is_judged_by_its_settings(rule_id, config, found):
+    findings = report(rule_id, host("servers-0", "consul", "consul_servers", config=config)).findings
+    assert [found in finding.found for finding in findings] == ([True] if found else [])
+
+
+@pytest.mark.parametrize(("zones", "count"), [("abc", 0), ("aab", 2), ("aabbc", 0), ("aaabc", 3), ("a", 0)])
+def test_no_zone_may_hold_so_many_servers_that_the_rest_is_no_quorum(zones, count):
+    servers = [host(f"servers-{at}", role="nomad_servers", zone=zone) for at, zone in enumerate(zones)]
+    assert sum(len(finding.hosts) for finding in report("quorum-in-one-zone", *servers).findings) == count
+
+
+def test_hosts_with_one_cause_are_one_finding_and_one_without_a_shell_hides_none():
+    hosts = [host(f"clients-{at}", sections={"root-disk": f"{80 + at}% 9000000 1%"}) for at in (10, 2)]
+    blind = host("clients-0")
+    blind.sections = NotChecked("needs SSH")
+    found = report("disk-space", blind, *hosts)
+    assert [finding.hosts for finding in found.findings] == [("clients-2", "clients-10")]
+    assert (found.not_checked, found.passed) == ({"disk-space": "needs SSH"}, ())
+
+
+@pytest.mark.parametrize(
+    ("rules_", "is_closed"),
+    [
+        ("-A INPUT -p udp -m udp --dport 8301 -j DROP", True),
+        ("-A INPUT ! -i lo -p udp -m multiport --dports 53,8000:9000 -j REJECT", True),
+        ('iifname != "lo" udp dport { 53, 8301 } reject', True),
+        ("-A INPUT -s 10.0.0.0/8 -p udp --dport 8301 -j ACCEPT\n-A INPUT -p udp --dport 8301 -j DROP", False),
+        ("-A INPUT -i eth1 -p udp --dport 8301 -j DROP", False),
+        ("tcp dport 8301 drop\nudp dport 18301 drop", False),
+    ],
+)
+def test_a_hosts_firewall_is_read_in_its_order(rules_, is_closed):
+    assert bool(_firewall(host(sections={"firewall": rules_}), Port("udp", 8301, "gossip"))) is is_closed
+
+
+def test_the_datacenter_of_connected_servers_is_not_their_zone():
+    servers = [host(f"servers-{at}", role="nomad_servers", zone="dc1") for at in range(3)]
+    found = judge(ClusterFacts(servers, Cloud()), [one for one in rules() if one.id == "quorum-in-one-zone"])
+    assert (found.findings, list(found.not_checked)) == ((), ["quorum-in-one-zone"])
+
+
+def test_a_value_that_the_parser_quotes_is_hidden():
+    said = "1\nAt 3:1: key 'encrypt \"pUqJrVyVRj5jsiYEkM/tFQ==\"' expected start of object"
+    (finding,) = report("config-invalid", host(sections={"nomad.validate": said})).findings
+    assert "pUqJ" not in finding.found
+
+
+def test_no_rule_passes_without_hosts():
+    assert judge(ClusterFacts([], Cloud()), rules()).passed == ()
+
+
+def test_a_rule_that_fails_is_named():
+    broken = Rule("mine", "error", "host", "", "why", "how", False, lambda host: host.typo)
+    with pytest.raises(TestkitError, match="the rule mine failed: AttributeError"):
+        judge(ClusterFacts([host()], Cloud()), [broken])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        (("My Rule", "error"), "id: found 'My Rule'"),
+        (("mine", "fatal"), "expected error or warning"),
+        (("imdsv1", "error"), "a new id"),
+    ],
+)
+def test_a_wrong_rule_is_refused(arguments, error):
+    def mine(host):
+        """A reason."""
+
+    rules()
+    with pytest.raises(UsageError, match=error):
+        rule(*arguments, remedy="")(mine)
+
+
+def test_the_connections_grow_linearly():
+    config = {"Ports": {"RPC": 4647, "Serf": 4648}, "Client": {"MinDynamicPort": 20000, "MaxDynamicPort": 32000}}
+    servers = [host(f"servers-{at}", role="nomad_servers", config=config) for at in range(3)]
+    clients = [host(f"clients-{at}", config=config) for at in range(200)]
+    found = connections(ClusterFacts([*servers, *clients], Cloud()))
+    assert {one.receiver for one in found} == {*servers, *clients}
+    assert len(found) < 6 * len(clients)

@@ -1,0 +1,61 @@
+"""When the units of a booting host end a deployment."""
+
+from itertools import count
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from eventually import eventually
+
+from nomad_testkit.cluster import host_watch
+from nomad_testkit.cluster.host import UnitState
+from nomad_testkit.ssh import CommandResult
+from nomad_testkit.wait import Deadline
+
+USAGE = "".join(f"  -option-{number}\n" for number in range(100))
+JOURNAL = (
+    f"Starting\n==> invalid config key telemetry.old\n{USAGE}Failed with result 'exit-code'.\n"
+    "Start request repeated too quickly.\nFailed with result 'exit-code'.\n"
+)
+
+
+@pytest.mark.parametrize(
+    ("user_data", "consul", "crashes", "broken"),
+    [
+        ("active", "failed", False, True),
+        ("active", "activating", True, True),
+        ("active", "active", False, False),
+        ("activating", "failed", False, False),  # enabled in the image, and not configured yet
+        ("activating", "activating", True, False),
+    ],
+)
+def test_a_failing_agent_counts_after_the_user_data(
+    monkeypatch: pytest.MonkeyPatch, user_data: str, consul: str, crashes: bool, broken: bool
+) -> None:
+    monkeypatch.setattr(host_watch, "_FIRST_LOOK", 0)
+    monkeypatch.setattr(host_watch, "USER_DATA_SECONDS", 1e6)
+    restarts, polls = count(7, crashes), list[str]()
+
+    def state(unit: str) -> UnitState:
+        active = {"consul.service": consul, "cloud-final.service": user_data}.get(unit, "inactive")
+        return UnitState(unit, active, "", "success", 0, next(restarts) if unit == "consul.service" else 0)
+
+    def run(command: str, **_: Any) -> CommandResult:
+        polls.append(command)
+        return CommandResult(9 * (consul == "failed" and "consul.service" in command), "", "")
+
+    host: Any = SimpleNamespace(
+        instance_id="i-1",
+        ssh=SimpleNamespace(ensure=lambda *_, **__: None, patience=1.0),
+        discover=dict,
+        known_agents={},
+        unit_state=state,
+        unit_states=lambda *units: [state(unit) for unit in units],
+        journal=lambda *_: JOURNAL,
+        run=run,
+    )
+    watch = host_watch.HostWatch(Deadline.after(600))
+    watch.add(host)
+    eventually("a verdict", lambda: watch.broken or len(polls) > 3 * host_watch.CRASHES)
+    watch.stop()
+    assert ("invalid config key telemetry.old" in (watch.broken or ""), bool(watch.broken)) == (broken, broken)

@@ -1,0 +1,46 @@
+"""Instances that a crashed provider has left outside of the state."""
+
+from types import SimpleNamespace
+from typing import Any
+
+from api_lab import AMI, Lab
+
+from nomad_testkit.deployment.terraform.state import Resource, State
+from nomad_testkit.deployment.terraform.strays import terminate_strays
+from nomad_testkit.errors import TerraformError
+from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, tag_list
+from nomad_testkit.targets.base import find_instances
+
+RUN = "nt-20260314-57a415"
+
+
+def launch(lab: Lab, tags: dict[str, str]) -> str:
+    tagged = [{"ResourceType": "instance", "Tags": tag_list(tags)}]
+    launched = lab.ec2.run_instances(
+        ImageId=AMI, InstanceType="t3.micro", MinCount=1, MaxCount=1, TagSpecifications=tagged
+    )
+    return str(launched["Instances"][0]["InstanceId"])
+
+
+def terminated(lab: Lab, state: Any) -> list[str]:
+    workspace: Any = SimpleNamespace(state=state)
+    target: Any = SimpleNamespace(client=lab.client)
+    return terminate_strays(workspace, workspace, target, RUN)
+
+
+def test_only_the_runs_instances_outside_of_state_and_groups_are_terminated(lab: Lab) -> None:
+    stray, recorded = launch(lab, {RUN_TAG: RUN}), launch(lab, {RUN_TAG: RUN})
+    adopted, foreign = launch(lab, {RUN_TAG: RUN, GROUP_TAG: "clients"}), launch(lab, {RUN_TAG: f"{RUN}0"})
+    state = State((Resource("", "aws_instance", "server", 0, {"id": recorded}),))
+
+    assert terminated(lab, lambda _: state) == [f"instance {stray}, which was not in the state"]
+
+    found = find_instances(lab.ec2, ids=[stray, recorded, adopted, foreign])
+    assert [one for one in found if found[one]["State"]["Name"] in ("shutting-down", "terminated")] == [stray]
+
+
+def test_an_unreadable_state_does_not_stop_the_teardown(lab: Lab) -> None:
+    def unreadable(_: object) -> State:
+        raise TerraformError("the state is encrypted")
+
+    assert terminated(lab, unreadable) == []

@@ -1,0 +1,134 @@
+"""Without --allow-faults, no client of a connected cluster changes what others made."""
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+from scripted_agent import ScriptedAgent, scripted_agent
+
+from nomad_testkit.errors import WriteRefused
+from nomad_testkit.nodes.clients.nomad import SUBMITTED
+from nomad_testkit.targets.connected.source import ConnectedSource, Connection
+
+Write = Callable[[Any, Any], object]
+
+STATE = {
+    "/v1/job/theirs": {"ID": "theirs"},
+    "/v1/job/ours": {"ID": "ours", "Meta": {SUBMITTED: "job run"}},
+    "/v1/allocation/a1": {"JobID": "theirs", "Namespace": "dev"},
+    "/v1/allocation/a2": {"JobID": "nomad-testkit-web-1", "Namespace": "dev"},
+    "/v1/deployment/d1": {"JobID": "theirs", "Namespace": "dev"},
+    "/v1/job/hog/plan": {"Annotations": {"PreemptedAllocs": [{"Namespace": "prod", "JobID": "web"}]}},
+    "/v1/catalog/services": {"consul": [], "shop": []},
+    "/v1/session/list": [{"ID": "s1"}],
+    "/v1/kv/app/": ["app/theirs"],
+    "/v1/kv/app/theirs": [{}],
+    "/v1/var/app/theirs": {},
+}
+REFUSED: dict[str, Write] = {
+    "replace a job": lambda nomad, consul: nomad.register({"ID": "theirs"}),
+    "stop a job": lambda nomad, consul: nomad.deregister("theirs"),
+    "stop a job by python-nomad": lambda nomad, consul: nomad.raw.job.deregister_job("theirs"),
+    "scale a job": lambda nomad, consul: nomad.put("/v1/job/theirs/scale", {}),
+    "restart its allocation": lambda nomad, consul: nomad.put("/v1/client/allocation/a1/restart", {}),
+    "fail its deployment": lambda nomad, consul: nomad.put("/v1/deployment/fail/d1", {}),
+    "another namespace": lambda nomad, consul: nomad.in_namespace("prod").register({"ID": "new"}),
+    "preempt": lambda nomad, consul: nomad.register({"ID": "hog"}),
+    "join a service": lambda nomad, consul: nomad.register(
+        {"ID": "new", "TaskGroups": [{"Name": "g", "Services": [{"Name": "shop"}]}]}
+    ),
+    "end a session": lambda nomad, consul: consul.put("/v1/session/destroy/s1", None),
+    "a transaction": lambda nomad, consul: consul.put("/v1/txn", [{"KV": {"Verb": "set", "Key": "app/theirs"}}]),
+    "another region": lambda nomad, consul: nomad.put("/v1/jobs?region=us", {"Job": {"ID": "new"}}),
+    "several regions": lambda nomad, consul: nomad.register({"ID": "new", "Multiregion": {"Regions": []}}),
+    "drain": lambda nomad, consul: nomad.put("/v1/node/n1/drain", {}),
+    "overwrite a variable": lambda nomad, consul: nomad.put_variable("app/theirs", {}),
+    "overwrite a key": lambda nomad, consul: consul.put_key("app/theirs", ""),
+    "leave the prefix": lambda nomad, consul: consul.put_key("nomad-testkit/../app/theirs", ""),
+    "delete a key by python-consul2": lambda nomad, consul: consul.raw.kv.delete("app/theirs"),
+    "delete a tree": lambda nomad, consul: consul.delete_key("app/", recurse=True),
+    "remove a member": lambda nomad, consul: consul.force_leave("db"),
+}
+ALLOWED: dict[str, Write] = {
+    "parse": lambda nomad, consul: nomad.parse(""),
+    "log in": lambda nomad, consul: nomad.put("/v1/acl/login", {}),
+    "a session": lambda nomad, consul: consul.put("/v1/session/create", {}),
+    "a transaction": lambda nomad, consul: consul.put(
+        "/v1/txn", [{"KV": {"Verb": "get", "Key": "app/theirs"}}, {"KV": {"Verb": "set", "Key": "app/new"}}]
+    ),
+    "a test's job elsewhere": lambda nomad, consul: nomad.in_namespace("other").deregister("nomad-testkit-web-1"),
+    "a new job": lambda nomad, consul: nomad.register({"ID": "new"}),
+    "a job of `job run`": lambda nomad, consul: nomad.deregister("ours"),
+    "a test's job": lambda nomad, consul: nomad.put("/v1/job/nomad-testkit-web-1/dispatch", {}),
+    "its allocation": lambda nomad, consul: nomad.put("/v1/allocation/a2/stop", {}),
+    "a new key": lambda nomad, consul: consul.put_key("app/new", ""),
+    "a new variable": lambda nomad, consul: nomad.put_variable("app/new", {}),
+    "the kit's keys": lambda nomad, consul: consul.delete_key("nomad-testkit/", recurse=True),
+}
+
+
+@pytest.fixture(name="agent")
+def _agent() -> Iterator[ScriptedAgent]:
+    with scripted_agent(public=dict(STATE)) as agent:
+        yield agent
+
+
+def connected(agent: ScriptedAgent, **how: Any) -> "closing[ConnectedSource]":
+    return closing(ConnectedSource(Connection("prod", agent.url, agent.url, "eu", "dev", **how)))
+
+
+@pytest.mark.parametrize("write", REFUSED.values(), ids=REFUSED)
+def test_what_others_made_is_changed_only_with_permission(write: Write, agent: ScriptedAgent) -> None:
+    with connected(agent) as source, pytest.raises(WriteRefused, match=r"found prod, .*--allow-faults"):
+        write(source.nomad, source.consul)
+    assert agent.writes == []
+    with connected(agent, allows_faults=True) as source:
+        write(source.nomad, source.consul)
+    assert len(agent.writes) == 1
+
+
+@pytest.mark.parametrize("write", ALLOWED.values(), ids=ALLOWED)
+def test_the_users_own_things_need_none(write: Write, agent: ScriptedAgent) -> None:
+    with connected(agent) as source:
+        write(source.nomad, source.consul)
+    assert len(agent.writes) == 1
+
+
+def test_a_process_may_change_and_delete_what_it_has_created(agent: ScriptedAgent) -> None:
+    with connected(agent) as source:
+        assert source.consul is not None
+        source.consul.put_key("mine/a", "")
+        source.nomad.register({"ID": "mine"})
+        agent.public |= {"/v1/kv/mine/a": [{}], "/v1/kv/mine/": ["mine/a"], "/v1/job/mine": {"ID": "mine"}}
+        source.consul.put_key("mine/a", "again")
+        source.consul.delete_key("mine/", recurse=True)
+        source.nomad.deregister("mine")
+        source.consul.put("/v1/session/create", {})
+        source.consul.put("/v1/session/destroy/s2", None)
+        with pytest.raises(WriteRefused):
+            source.consul.put("/v1/session/destroy/s1", None)
+    assert len(agent.writes) == 7
+
+
+def test_the_address_may_have_a_path(agent: ScriptedAgent) -> None:
+    agent.url += "/api/v1/nomad"
+    with connected(agent) as source:
+        source.nomad.parse("")
+    assert agent.writes == ["POST /api/v1/nomad/v1/jobs/parse"]
+
+
+def test_a_garbage_collection_is_a_write_though_it_is_a_get(agent: ScriptedAgent) -> None:
+    with connected(agent) as source, pytest.raises(WriteRefused):
+        source.nomad.get("/v1/client/gc")
+
+
+@pytest.mark.parametrize(
+    ("listed", "expected"), [({"consul": [], "web": []}, {"consul", "web"}), ({}, None), (403, None)]
+)
+def test_services_that_consul_may_hide_are_unknown(
+    listed: Any, expected: set[str] | None, agent: ScriptedAgent
+) -> None:
+    agent.public["/v1/catalog/services"] = listed
+    with connected(agent) as source:
+        assert source.writes.services("consul", "dev") == expected
