@@ -1,14 +1,16 @@
 """The clients at work, the sequence of faults, and the verdict of a check; the checker has its own tests."""
 
 import json
+import math
 import re
 import shlex
 import threading
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, cast
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 from fault_lab import cluster_of
@@ -31,6 +33,7 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 def without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("PAUSE", "PAUSE_WITHOUT"):
         monkeypatch.setattr(kv_clients, name, 0.001)
+    monkeypatch.setattr(kv_clients, "KEY_SECONDS", math.inf)
 
 
 # -- clients
@@ -106,6 +109,7 @@ def test_a_refused_connection_has_no_effect_and_a_lost_one_may() -> None:
 # -- sequences of faults
 
 QUICK = {"pause": 0.0, "lasts": 0.0}
+CHECK = "nomad_testkit.faults.linearizability.check"
 
 
 def test_a_seed_stands_for_one_sequence() -> None:
@@ -168,8 +172,20 @@ class Lab:
         return list(sequence.carry_out(self.cluster, faults, todo, until, lambda: next(ticks)))
 
     def check(self, **how: Any) -> Any:
-        given = {"seed": 42, "seconds": 0.2, "sequence": [FaultStep("kill", 0, pause=0.05, lasts=0.05)], **how}
-        return check_kv(self.cluster, cast("Faults", self), **given)
+        """Check with one fault, after 400 requests; the deadline's clock stands still, so that speed plays no part."""
+        given = {"seed": 42, "seconds": 0.2, "sequence": [FaultStep("kill", 0, **QUICK)], **how}
+        stopped = Mock(after=partial(Deadline.after, clock=lambda: 1e9))  # at which 1e-9 s round to none
+        with patch(f"{CHECK}.Deadline", stopped), patch(f"{CHECK}.carry_out", self._after_requests):
+            return check_kv(self.cluster, cast("Faults", self), **given)
+
+    def _after_requests(self, *args: Any) -> Iterator[Done]:
+        enough = len(self.store.asked) + 400
+
+        def probe() -> Ok[None] | Pending:
+            return Ok(None) if len(self.store.asked) >= enough else Pending("too few")
+
+        wait_until("400 requests", probe, deadline=Deadline.after(120), interval=0.01)
+        return sequence.carry_out(*args)
 
 
 @pytest.fixture
@@ -232,7 +248,7 @@ def test_a_linearizable_store_passes_and_nothing_is_left_in_it(lab: Lab, tmp_pat
 def test_a_violation_is_shown_with_its_operations_and_the_command_that_replays_it(tmp_path: Path) -> None:
     lab = Lab(Losing())
     with pytest.raises(CheckFailed) as caught:
-        lab.check(artifacts=tmp_path / "artifacts", replay="pytest --this", seconds=0.5)
+        lab.check(artifacts=tmp_path / "artifacts", replay="pytest --this")
     lines = str(caught.value).splitlines()
     assert lines[0].startswith("Consul KV is not linearizable with consistent reads: no order of operations explains")
     assert re.fullmatch(r"- nomad-testkit/linearizability-[0-9a-f]{8}/0-\d", lines[2])
@@ -247,7 +263,7 @@ def test_a_violation_is_shown_with_its_operations_and_the_command_that_replays_i
 
 def test_what_is_undecided_is_no_success(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     undecided = Judgement("unknown", 3, 100, {}, ("k/0-0",), 60.0)
-    monkeypatch.setattr("nomad_testkit.faults.linearizability.check.check_history", lambda *_, **__: undecided)
+    monkeypatch.setattr(f"{CHECK}.check_history", lambda *_, **__: undecided)
     with pytest.raises(CheckFailed, match="could not be decided for 1 of 3 keys within 60 s, so nothing is") as caught:
         lab.check()
     assert str(caught.value).endswith("\nTo replay it: --nomad-fault-seed 42 --nomad-fault-time 0.2")
