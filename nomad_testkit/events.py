@@ -1,13 +1,14 @@
-"""Events of clusters for listeners such as the report: checks, faults, and the cluster's life."""
+"""Events of clusters for listeners such as the report: checks, faults, steps, traffic, and the cluster's life."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-Moment = Literal["deploying", "ready", "failed", "state", "kept", "destroyed"]
+Moment = Literal["deploying", "ready", "failed", "state", "hosts", "kept", "destroyed"]
 
 Progress = Callable[[str], None]
 """Takes one line of progress for the user."""
@@ -52,6 +53,22 @@ class FaultEvent:
 
 
 @dataclass(frozen=True, slots=True)
+class StepEvent:
+    """A step of an operation, from `began` to `ended`, in seconds since the epoch. Steps may contain others."""
+
+    run_id: str
+    what: str
+    """Such as ``replace servers-0``."""
+    began: float
+    ended: float
+    hosts: tuple[str, ...] = ()
+    """The instance ids of the hosts that it changes."""
+    drain: bool = False
+    """Whether it is the drain of `hosts`."""
+    failed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterEvent:
     """A moment in the life of a cluster; `facts` are of JSON types and hold no secret."""
 
@@ -72,9 +89,10 @@ class WaitEvent:
     """Seconds until it gives up."""
 
 
-Event = CheckEvent | FaultEvent | ClusterEvent
+Event = CheckEvent | FaultEvent | StepEvent | ClusterEvent
 Listener = Callable[[Event | WaitEvent], None]
 _listeners: list[Listener] = []
+_under_way: dict[object, StepEvent] = {}
 
 
 def emit(event: Event | WaitEvent) -> None:
@@ -100,3 +118,19 @@ def listen(listener: Listener) -> Callable[[], None]:
     """
     _listeners.append(listener)
     return lambda: _listeners.remove(listener)
+
+
+@contextmanager
+def under_way(step: StepEvent) -> Iterator[None]:
+    """List a step in `steps_under_way` while the block runs; its event comes only at its end."""
+    key = object()
+    _under_way[key] = step
+    try:
+        yield
+    finally:
+        del _under_way[key]
+
+
+def steps_under_way(run_id: str) -> list[StepEvent]:
+    """Return the steps and faults of a cluster that have not ended, as if they ended now."""
+    return [replace(step, ended=time.time()) for step in tuple(_under_way.values()) if step.run_id == run_id]

@@ -10,13 +10,13 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent, WaitEvent
+from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent, StepEvent, WaitEvent
 from nomad_testkit.report.model import ClusterRecord, Outcome, RunOutcome, RunReport, TestRecord, healed
 
 Facts = dict[str, Any]
 """JSON types, which a worker of pytest-xdist can send to the controller."""
 
-_KINDS: dict[str, type[Event]] = {"check": CheckEvent, "fault": FaultEvent, "cluster": ClusterEvent}
+_KINDS: dict[str, type[Event]] = {"check": CheckEvent, "fault": FaultEvent, "step": StepEvent, "cluster": ClusterEvent}
 
 
 class EventLog:
@@ -83,6 +83,7 @@ class Collector:
     _tests: dict[str, TestRecord] = field(default_factory=dict)
     _checks: dict[str, list[CheckEvent]] = field(default_factory=dict)
     _faults: dict[str, list[FaultEvent]] = field(default_factory=dict)
+    _steps: dict[str, list[StepEvent]] = field(default_factory=dict)
     _clusters: dict[str, ClusterRecord] = field(default_factory=dict)
     _problems: list[str] = field(default_factory=list)
 
@@ -115,6 +116,8 @@ class Collector:
                 self._checks.setdefault(nodeid, []).append(event)
             elif isinstance(event, FaultEvent):
                 self._faults.setdefault(nodeid, []).append(event)
+            elif isinstance(event, StepEvent):
+                self._steps.setdefault(event.run_id, []).append(event)
             else:
                 self._clusters[event.run_id] = _after(self._clusters.get(event.run_id), event, nodeid, in_setup)
 
@@ -162,7 +165,7 @@ class Collector:
             seconds=(time.time() if ended is None else ended) - self.began,
             tests=tests,
             clusters=tuple(
-                _with_artifacts(cluster, artifacts)
+                replace(_with_artifacts(cluster, artifacts), steps=tuple(self._steps.get(cluster.run_id, ())))
                 for cluster in sorted(self._clusters.values(), key=lambda cluster: cluster.began)
             ),
             problems=tuple(self._problems),
@@ -220,6 +223,8 @@ def _after(cluster: ClusterRecord | None, event: ClusterEvent, nodeid: str, in_s
     if event.moment == "state":
         # Keep the first and the last state, which show the changes.
         return replace(known, states=(*known.states[:1], facts))
+    if event.moment == "hosts":
+        return replace(known, sightings=(*known.sightings, {**facts, "at": event.at}))
     if event.moment == "kept":
         return replace(known, outcome="kept")
     # The failure stays the outcome after the cluster is destroyed.

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from nomad_testkit.events import CheckEvent, FaultEvent
+from nomad_testkit.events import CheckEvent, FaultEvent, StepEvent
 
 Outcome = Literal["passed", "failed", "error", "skipped", "xfailed", "xpassed", "unfinished"]
 RunOutcome = Literal["passed", "failed", "interrupted", "nothing"]
@@ -121,6 +121,9 @@ class ClusterRecord:
     """Whether a fixture deployed it, rather than a test."""
     failed_in: str = ""
     """The test during which its deployment failed."""
+    steps: tuple[StepEvent, ...] = ()
+    sightings: tuple[Mapping[str, Any], ...] = ()
+    """The hosts and elections that `note_hosts` saw, each time with its `at`."""
 
     @property
     def versions(self) -> dict[str, tuple[str, ...]]:
