@@ -6,8 +6,7 @@ An HTML comment before a block tells tests what a reader learns from the text ar
 ``<!-- prints -->``          the block is what the command before it prints, with ``...`` for what differs
 ``<!-- exit: N -->``         the last command of the block ends with that status
 ``<!-- part: NAME -->``      the block is an excerpt of that file
-
-The paragraph before a block that is not run says why: ``*Not run by the tests of this page: WHY.*``
+``<!-- not run: WHY -->``    the commands are parsed, but not run
 
 With ``<!-- account -->`` at its top, a page's commands use an embedded EC2 instead of an AWS account.
 """
@@ -26,9 +25,8 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 COMMANDS = "bash"
 LANGUAGES = (COMMANDS, "python", "toml", "hcl", "text", "json", "yaml", "ini")
-NOTES = ("file", "prints", "exit", "part", "account")
+NOTES = ("file", "prints", "exit", "part", "not run", "account")
 _NOTE = re.compile(r"<!--\s*([a-z ]+?)\s*(?::\s*(.*?))?\s*-->", re.DOTALL)
-_NOT_RUN = re.compile(r"\*Not run by the tests of this page: (.+)\.\*", re.DOTALL)
 _MARKDOWN = MarkdownIt("commonmark", {"html": True}).enable("table")
 
 
@@ -68,8 +66,6 @@ def blocks(page: Path) -> list[Block]:
             for name, value in _NOTE.findall(token.content):
                 assert name in NOTES, f"{page}:{token.map}: {name} is none of {NOTES}"
                 notes[name] = " ".join(value.split())
-        elif token.type == "inline" and (why := _NOT_RUN.fullmatch(token.content)):
-            notes["not run"] = " ".join(why[1].split())
         elif token.type == "code_block":
             raise AssertionError(f"{page}:{_line(token)}: an indented block has no language; fence it")
         elif token.type == "fence" and not token.info.startswith("{"):
