@@ -22,18 +22,18 @@ _INDENT = " " * 9
 
 @main.command(short_help="Find defects that will take the cluster down later.")
 @name_option
-@click.option("--strict", is_flag=True, help="Fail for warnings too. Environment: NOMAD_TESTKIT_AUDIT_STRICT.")
-@click.option("--list", "as_list", is_flag=True, help="List the rules, and run none.")
+@click.option("--strict", is_flag=True, help="Treat warnings as errors. Environment: NOMAD_TESTKIT_AUDIT_STRICT.")
+@click.option("--list", "as_list", is_flag=True, help="List the rules without running them.")
 @json_option
 @click.pass_context
 def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_json: bool) -> None:
-    """Find what will fail after a restart, the loss of a host or some weeks, and what is open to attack. It only reads.
+    """Find security holes, and defects that will show after a restart, a lost host or a few weeks.
 
-    An error is never intended; a warning can be. The exit code is 1 for an error, with --strict for a warning too, and
-    if no rule could be checked.
+    The audit is read-only. An error is always a defect; a warning may be intentional. The exit code is 1 if there is an
+    error (with --strict, also a warning), or if no rule could be checked.
 
-    Waivers come from the pytest configuration of the current folder, and your own rules from its conftest.py. The
-    files that were read are listed on standard error.
+    Waivers are read from the pytest configuration in the current directory, and custom rules from its conftest.py. The
+    files read are listed on standard error.
     """
     from nomad_testkit.plugin.audit_project import load_project
 

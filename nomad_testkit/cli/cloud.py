@@ -23,23 +23,23 @@ if TYPE_CHECKING:
     from nomad_testkit.ec2.handle import EmbeddedEc2
 
 
-@main.group(short_help="Start, list and end embedded EC2s for any tool.")
+@main.group(short_help="Start, list and stop embedded EC2s for other tools.")
 def cloud() -> None:
-    """Start an embedded EC2 for any tool, list those on this machine, and end them."""
+    """Start, list and stop embedded EC2s for use with any AWS tool."""
 
 
 @cloud.command("up", short_help="Start an embedded EC2 without instances.")
 @settings_options("region", "users", "machine_ports", "egress", "cached_releases", "unlimited", *AGENTS)
 @json_option
 def up(as_json: bool, **given: Any) -> None:
-    """Start an embedded EC2 without instances, leave it up, and print the variables by which tools reach it.
+    """Start an empty embedded EC2, leave it running, and print the environment variables that point tools at it.
 
     \b
     eval "$(nomad-testkit cloud up)"       in sh, bash or zsh
 
-    It has the base image, the one with Consul and Nomad, and those of `nomad-testkit ami list`.
+    Its AMIs are the base image, the image with Consul and Nomad, and those in `nomad-testkit ami list`.
 
-    A program that ignores AWS_ENDPOINT_URL still calls AWS: start it with `nomad-testkit cloud run`.
+    A tool that ignores AWS_ENDPOINT_URL still calls the real AWS: start it with `nomad-testkit cloud run`.
     """
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -56,7 +56,7 @@ def up(as_json: bool, **given: Any) -> None:
 @cloud.command("list")
 @json_option
 def list_(as_json: bool) -> None:
-    """List the embedded EC2s on this machine, with what is in them."""
+    """List the embedded EC2s on this machine and their contents."""
     clouds = []
     for name in _names():
         try:
@@ -80,16 +80,16 @@ def _names() -> list[str]:
 _name_argument = click.argument("name", metavar="[CLOUD]", required=False, shell_complete=completing(_names))
 
 
-@cloud.command("env", short_help="Print the environment of aws, boto3 and other tools.")
+@cloud.command("env", short_help="Print environment variables for aws, boto3 and other tools.")
 @_name_argument
 @json_option
 def env(name: str | None, as_json: bool) -> None:
-    """Print the variables by which aws, boto3 and other tools reach an embedded EC2.
+    """Print the environment variables that point aws, boto3 and other tools at an embedded EC2.
 
     \b
     eval "$(nomad-testkit cloud env)"      in sh, bash or zsh
 
-    A program that ignores AWS_ENDPOINT_URL still calls AWS: start it with `nomad-testkit cloud run`.
+    A tool that ignores AWS_ENDPOINT_URL still calls the real AWS: start it with `nomad-testkit cloud run`.
     """
     with _attached(name) as ec2:
         environment = _environment(ec2)
@@ -99,23 +99,23 @@ def env(name: str | None, as_json: bool) -> None:
 @cloud.command(
     "run",
     context_settings={"allow_interspersed_args": False},
-    short_help="Run a program with an embedded EC2 in place of AWS.",
+    short_help="Run a command with an embedded EC2 in place of AWS.",
 )
 @click.option(
     "--name",
     metavar="CLOUD",
     shell_complete=completing(_names),
-    help="The name of the embedded EC2; can be left out as for `down`.",
+    help="The embedded EC2's name; optional if AWS_ENDPOINT_URL points to it or there is only one.",
 )
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def run_(name: str | None, command: tuple[str, ...]) -> None:
-    """Run COMMAND on this machine with an embedded EC2 in place of AWS; return its exit code.
+    """Run COMMAND on this machine with an embedded EC2 in place of AWS, and return its exit code.
 
     \b
     nomad-testkit cloud run -- packer build template.json
 
-    Packer 1.6, version 4 of Terraform's AWS provider and other programs ignore AWS_ENDPOINT_URL. This command also
-    leads what they ask of AWS's own addresses to the embedded EC2, by a proxy.
+    Some tools, such as Packer 1.6 and version 4 of Terraform's AWS provider, ignore AWS_ENDPOINT_URL. This command also
+    sets up a proxy that redirects their requests from AWS's endpoints to the embedded EC2.
     """
     with _attached(name) as ec2, ec2.in_place_of_aws() as variables:
         lines = f'{_environment(ec2)}\nexec "$@"'
@@ -133,11 +133,12 @@ def run_(name: str | None, command: tuple[str, ...]) -> None:
 @_name_argument
 @json_option
 def down(name: str | None, as_json: bool) -> None:
-    """End an embedded EC2 and everything in it, whoever created it.
+    """Stop an embedded EC2 and destroy everything in it.
 
-    CLOUD can be left out if AWS_ENDPOINT_URL leads to it, or if there is only one.
+    This includes resources that other tools created. CLOUD is optional if AWS_ENDPOINT_URL points to it, or if there is
+    only one.
 
-    It is not ended while tests or another command use a cluster in it.
+    The command refuses while tests or another command are using one of its clusters.
     """
     with _attached(name) as ec2:
         described = _describe(ec2)

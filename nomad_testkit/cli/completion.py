@@ -13,7 +13,7 @@ PROGRAM = "nomad-testkit"
 @main.command(short_help="Print the completion script for a shell.")
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print the script by which a shell completes commands, options, and names of runs, hosts, checks and examples.
+    """Print a shell completion script for commands, options, runs, hosts, checks and examples.
 
     \b
     bash, 4.4 or newer:  eval "$(nomad-testkit completion bash)"    in ~/.bashrc

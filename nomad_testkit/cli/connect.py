@@ -21,18 +21,18 @@ def _name(ctx: click.Context, param: click.Parameter, value: str) -> str | None:
     return checked_name(ctx, param, value)
 
 
-@main.command(short_help="Use a cluster that is there already.")
+@main.command(short_help="Connect to an existing cluster.")
 @click.argument("name", callback=_name)
-@click.option("--servers", type=Whole(min=1), metavar="N", help="How many Nomad servers there should be.")
-@click.option("--clients", type=Whole(min=0), metavar="N", help="How many eligible Nomad clients there should be.")
-@click.option("--ssh", is_flag=True, help="Look into the hosts too, as your own `ssh` reaches them.")
+@click.option("--servers", type=Whole(min=1), metavar="N", help="Expected number of Nomad servers.")
+@click.option("--clients", type=Whole(min=0), metavar="N", help="Expected number of eligible Nomad clients.")
+@click.option("--ssh", is_flag=True, help="Also inspect the hosts, using your own `ssh` configuration.")
 @click.option(
     "--ssh-config",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, resolve_path=True),
-    help="As --ssh, with this file in place of ~/.ssh/config.",
+    help="Like --ssh, but read this file instead of ~/.ssh/config.",
 )
-@click.option("--allow-faults", is_flag=True, help="Let tests and commands disturb the cluster.")
+@click.option("--allow-faults", is_flag=True, help="Allow tests and commands to disrupt the cluster.")
 @json_option
 def connect(
     name: str,
@@ -43,16 +43,16 @@ def connect(
     allow_faults: bool,
     as_json: bool,
 ) -> None:
-    """Find the cluster at NOMAD_ADDR and CONSUL_HTTP_ADDR, and remember it as NAME.
+    """Discover the cluster at NOMAD_ADDR and CONSUL_HTTP_ADDR, and save the connection as NAME.
 
     \b
     export NOMAD_ADDR=https://nomad.example:4646 NOMAD_TOKEN=...
     nomad-testkit connect staging --servers 3 --clients 12
     nomad-testkit check
 
-    Tokens and certificates are read from the variables of `nomad` and `consul` at each use, and never stored. A token
-    is sent only to its own cluster. Without --servers and --clients there should be at least as many as now.
-    `nomad-testkit down NAME` only forgets the cluster.
+    Tokens and certificates are never stored: each command reads them from the usual environment variables of `nomad`
+    and `consul`. A token is sent only to its own cluster. Without --servers and --clients, checks expect at least the
+    current numbers. `nomad-testkit down NAME` removes the connection and leaves the cluster running.
     """
     from nomad_testkit.deployment.connect import connect as connect_to
 

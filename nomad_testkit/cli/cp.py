@@ -20,14 +20,14 @@ _ON_HOST = re.compile(r"(?P<host>[\w.-]+):(?P<path>.*)", re.DOTALL)
 @name_option
 @click.option("-q", "--quiet", is_flag=True, help="Do not show progress.")
 def cp(paths: tuple[str, ...], name: str | None, quiet: bool) -> None:
-    """Copy each SOURCE, a file or folder, to TARGET. HOST:PATH names a path on a host.
+    """Copy each SOURCE, a file or directory, to TARGET. Write HOST:PATH for a path on a host.
 
     \b
     nomad-testkit cp servers-0:/var/log/cloud-init.log .
     nomad-testkit cp app.tar.gz clients-0:/tmp/
 
-    HOST is named as for `ssh`. Both SOURCE and TARGET may be on hosts. The copy has the rights of the run's SSH user;
-    read a file of root's with `nomad-testkit exec --sudo HOST cat FILE`.
+    HOST is a host name, instance id or address. Both SOURCE and TARGET may be on hosts. Files are copied as the run's
+    SSH user; to read a file that needs root, use `nomad-testkit exec --sudo HOST cat FILE`.
     """
     if len(paths) < 2:
         raise UsageError(f"found only {paths[0]}, expected SOURCE... TARGET, such as servers-0:/etc/hosts .")

@@ -24,11 +24,13 @@ if TYPE_CHECKING:
 @click.option("--force", is_flag=True, help="Forget a connected cluster even if a fault on it cannot be undone.")
 @json_option
 def down(name: str | None, force: bool, as_json: bool) -> None:
-    """Destroy a run and everything that belongs to it.
+    """Destroy a run and all its resources.
 
-    NAME is the name or id of the run, and can be left out if there is only one; `--name NAME` means the same. A run
-    that tests or another command are using is not destroyed. A cluster that `nomad-testkit connect` found is only
-    forgotten, after the faults that a killed process left on it are undone.
+    NAME (or `--name NAME`) is the run's name or id, and is optional if there is only one run. The command refuses while
+    tests or another command are using the run.
+
+    A cluster from `nomad-testkit connect` keeps running: the command undoes any faults that a killed process left on
+    it, and removes the connection.
     """
     if name and (outcome := _delete_built(name)):
         answer({"run_id": name, "name": None, "outcome": outcome}, outcome, as_json=as_json)

@@ -19,18 +19,18 @@ if TYPE_CHECKING:
     from nomad_testkit.nodes.agents import AgentName
 
 
-@main.command(short_help="Print the environment of nomad, consul and aws.")
+@main.command(short_help="Print environment variables for nomad, consul and aws.")
 @named_run
 @json_option
 def env(name: str | None, as_json: bool) -> None:
-    """Print the variables by which nomad, consul, aws and other programs reach the cluster.
+    """Print the environment variables that point nomad, consul, aws and other tools at the cluster.
 
     \b
     eval "$(nomad-testkit env)"      in sh, bash or zsh
 
-    PATH begins with nomad and consul in the versions that the cluster runs, if the cache has them. Variables that would
-    lead to another cluster or account are unset. Secrets are read from files that only their owner can read; --json
-    names these files.
+    If the cluster's versions of nomad and consul are cached, they are put first in PATH. Variables that point to
+    another cluster or account are unset. Secrets are read from owner-only files; --json prints the paths of these
+    files.
     """
     from nomad_testkit.cluster.shell_environment import shell_environment
 

@@ -10,9 +10,9 @@ from nomad_testkit.cli.group import answer, columns, json_option, main
 @main.command(short_help="List the bundled examples.")
 @json_option
 def examples(as_json: bool) -> None:
-    """List the bundled examples, with the number of hosts that each deploys by default.
+    """List the bundled examples, with their default number of hosts.
 
-    `nomad-testkit up NAME` deploys an example; `nomad-testkit init --example NAME` copies it for you to change.
+    `nomad-testkit up NAME` deploys an example; `nomad-testkit init --example NAME` copies it for you to edit.
     """
     bundle = bundled()
     rows = [["EXAMPLE", "HOSTS", "WHAT IT DEPLOYS"]]

@@ -12,21 +12,23 @@ from nomad_testkit.cli.lookup import chosen_run, complete_hosts, name_option, op
 from nomad_testkit.cli.ssh import replace_process, ssh_arguments
 
 
-@main.command("exec", context_settings={"allow_interspersed_args": False}, short_help="Run a program on a host.")
+@main.command(
+    "exec", context_settings={"allow_interspersed_args": False}, short_help="Run a command on a host, without a shell."
+)
 @name_option
 @click.option("--sudo", is_flag=True, help="Run COMMAND as root.")
-@click.option("-t", "--tty", is_flag=True, help="Give COMMAND a terminal.")
+@click.option("-t", "--tty", is_flag=True, help="Allocate a terminal for COMMAND.")
 @click.argument("host", shell_complete=complete_hosts)
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def exec_(name: str | None, sudo: bool, tty: bool, host: str, command: tuple[str, ...]) -> None:
-    """Run COMMAND on HOST, with this command's standard input and exit code.
+    """Run COMMAND on HOST, forward standard input to it, and return its exit code.
 
     \b
     nomad-testkit exec servers-0 consul kv put greeting 'hello  world'
     nomad-testkit exec --sudo clients-0 -- journalctl -u nomad
 
-    COMMAND gets its arguments unchanged; with `ssh`, a shell on the host would split and expand them. HOST is named as
-    for `ssh`. Options come before HOST.
+    Arguments are passed unchanged, whereas `ssh` lets a shell on the host split and expand them. HOST is a host name,
+    instance id or address. Options go before HOST.
     """
     words = command[1:] if command[0] == "--" and len(command) > 1 else command
     if words[0].startswith("-"):

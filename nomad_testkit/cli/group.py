@@ -23,11 +23,11 @@ FAILED, WRONG_USAGE, INTERRUPTED, UNREAD = 1, 2, 130, 141
 EXIT_CODES = """\b
 Exit codes:
   0    success
-  1    failure: of a deployment, a check or a job, or because something is missing
-  2    wrong usage: an unknown option or name, or a setting or example with an error
+  1    a deployment, check or job failed, or a requirement is missing
+  2    usage error: an unknown option or name, or an invalid setting or example
   130  interrupted by Ctrl-C, SIGTERM or a closed terminal; a deployment in progress is destroyed
-  141  nobody reads the output any more, as after `| head`; a deployment in progress is completed first
-ssh and exec end with the exit code of their command, or with 255 if the connection fails."""
+  141  broken pipe, as after `| head`; a deployment in progress is completed first
+ssh and exec return their command's exit code, or with 255 if the connection fails."""
 
 
 class _WrongUsage(click.ClickException):
@@ -83,12 +83,12 @@ class CommandGroup(click.Group):
 )
 @click.version_option(package_name="nomad-testkit")
 def main() -> None:
-    """Deploy clusters of Nomad and Consul, inspect and use them, and destroy them.
+    """Deploy, inspect, test and destroy Nomad and Consul clusters.
 
     \b
     nomad-testkit doctor                                 show what is missing on this machine
     nomad-testkit up nomad-consul-colocated-cluster      deploy an example
-    nomad-testkit connect NAME                           or use the cluster that NOMAD_ADDR names
+    nomad-testkit connect NAME                           or use the existing cluster at NOMAD_ADDR
     eval "$(nomad-testkit env)"                          point nomad, consul and aws at the cluster
     pytest --nomad-attach NAME                           run tests on it
     nomad-testkit down                                   destroy it

@@ -10,14 +10,14 @@ from nomad_testkit.cli.group import main
 
 
 @main.command("iam-policy", short_help="Print the IAM policy that deployments need.")
-@click.option("--packer", "besides", flag_value="packer", help="Print what Packer needs in addition, to build an AMI.")
+@click.option("--packer", "besides", flag_value="packer", help="Print the extra permissions for Packer builds.")
 @click.option(
-    "--terraform", "besides", flag_value="terraform", help="Print what is needed in addition for examples in Terraform."
+    "--terraform", "besides", flag_value="terraform", help="Print the extra permissions for Terraform examples."
 )
 def iam_policy(besides: Literal["packer", "terraform"] | None) -> None:
-    """Print the smallest IAM policy that lets a run deploy a cluster and destroy it.
+    """Print the minimal IAM policy for deploying and destroying a cluster.
 
-    Its names are those of the partition of your AWS region: China, GovCloud and others have their own.
+    The policy uses the partition of your AWS region, such as China or GovCloud.
     """
     from nomad_testkit.targets.aws.account import home_region, partition_of
     from nomad_testkit.targets.aws.policy import policy_text

@@ -52,12 +52,12 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
     return [*complete_hosts(ctx, param, incomplete), *(log for log in LOGS if log.startswith(incomplete))]
 
 
-@main.command(short_help="Show logs of hosts.")
+@main.command(short_help="Show host logs.")
 @click.argument("words", metavar="[HOST]... [LOG]", nargs=-1, shell_complete=_complete)
 @name_option
-@click.option("-f", "--follow", is_flag=True, help="Show new lines until Ctrl-C.")
-@click.option("-n", "--lines", type=Whole(min=0), default=100, show_default=True, help="How many lines to show.")
-@click.option("--since", type=Age(), metavar="AGE", help="Show only lines of the last AGE, such as 10m or 2h.")
+@click.option("-f", "--follow", is_flag=True, help="Follow new lines until Ctrl-C.")
+@click.option("-n", "--lines", type=Whole(min=0), default=100, show_default=True, help="Number of lines to show.")
+@click.option("--since", type=Age(), metavar="AGE", help="Show only lines newer than AGE, such as 10m or 2h.")
 @json_option
 def logs(
     words: tuple[str, ...], name: str | None, follow: bool, lines: int, since: float | None, as_json: bool
@@ -66,10 +66,11 @@ def logs(
 
     LOG is agents (the default), consul, nomad, user-data or console.
 
-    HOST is named as for `ssh`. Lines of several hosts are sorted by time and begin with the host's name. The console is
-    also there for a host that has stopped. The lines of user-data and console have no times. Secrets are masked.
+    HOST is a host name, instance id or address. Lines from several hosts are merged by time and prefixed with the
+    host's name. The console log is also available for a stopped host. The user-data and console logs have no
+    timestamps. Secrets are masked.
 
-    Without SSH the agents send only what they log from now on: for 5 s, or with --follow until Ctrl-C.
+    Without SSH, only new agent logs are available. They are streamed for 5 s, or until Ctrl-C with --follow.
     """
     log = words[-1] if words and words[-1] in LOGS else "agents"
     wanted = words[:-1] if words and words[-1] in LOGS else words

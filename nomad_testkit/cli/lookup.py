@@ -51,7 +51,7 @@ name_option = click.option(
     "--name",
     metavar="NAME",
     shell_complete=complete_runs,
-    help="The name or id of the run; can be left out if only one is up.",
+    help="The run's name or id; optional if only one is up.",
 )
 
 

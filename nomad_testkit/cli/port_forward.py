@@ -33,13 +33,13 @@ class _Forward(click.ParamType):  # type: ignore[type-arg]
 @click.argument("ports", metavar="[LOCAL:]PORT...", nargs=-1, required=True, type=_Forward())
 @name_option
 def port_forward(host: str, ports: tuple[tuple[int, str, int], ...], name: str | None) -> None:
-    """Forward 127.0.0.1:LOCAL to PORT of HOST until Ctrl-C.
+    """Forward 127.0.0.1:LOCAL to PORT on HOST until Ctrl-C.
 
     \b
     nomad-testkit port-forward servers-0 4646 8080:8500
     nomad-testkit port-forward clients-0 5432:172.31.0.9:5432      via clients-0
 
-    The connection uses SSH, so no security group rule has to open the port. HOST is named as for `ssh`.
+    The tunnel uses SSH, so the port needs no security group rule. HOST is a host name, instance id or address.
     """
     run = chosen_run(name)
     with opened_cluster(run) as cluster:

@@ -46,22 +46,22 @@ class Finding:
         return {True: "ok", False: "NO", None: "?"}[self.good]
 
 
-@main.command(short_help="Explain why a host does not reach a port.")
+@main.command(short_help="Explain why a host cannot reach a port.")
 @click.argument("from_", metavar="FROM", shell_complete=complete_hosts)
 @click.argument("to", metavar="TO:PORT[/udp]", shell_complete=complete_hosts)
 @name_option
 @json_option
 @click.pass_context
 def reach(ctx: click.Context, from_: str, to: str, name: str | None, as_json: bool) -> None:
-    """Say whether the host FROM reaches PORT of the host TO, and if not, why.
+    """Report whether host FROM can reach PORT on host TO, and if not, why.
 
     \b
     nomad-testkit reach clients-0 servers-0:4647
     nomad-testkit reach servers-0 clients-0:8301/udp
 
-    The command examines the security group rules of both hosts, the network ACLs between them, the route on FROM and
-    the listener on TO, and for TCP tries a connection from FROM. TO may also be an address outside the cluster. The
-    exit code is 1 if FROM does not reach TO.
+    The command checks both hosts' security groups, the network ACLs between them, the route on FROM and the listener on
+    TO. For TCP it also tries to connect. TO may be an address outside the cluster. The exit code is 1 if the port is
+    unreachable.
     """
     match = _TARGET.fullmatch(to)
     if match is None or not 0 < int(match["port"]) < 65536:

@@ -24,17 +24,17 @@ if TYPE_CHECKING:
     default=50,
     show_default=True,
     metavar="N",
-    help="How many runs to include at most.",
+    help="Maximum number of runs to include.",
 )
 @click.option("--example", metavar="NAME", help="Include only runs of this example.")
 @json_option
 def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
-    """Show the last pytest run on this machine that deployed a cluster, and how it differs from the one before.
+    """Show the last pytest run on this machine that deployed a cluster, compared with the previous one.
 
-    With --trend, show how long clusters took to boot, form and heal in the last runs. Each phase is timed from the end
-    of the phase before it; `ready` is their sum. A STEP is a lasting change of a figure.
+    With --trend, show how long clusters took to boot, form and recover in recent runs. Each phase is timed from the end
+    of the previous one; `ready` is their sum. STEP marks a lasting change in a duration.
 
-    For a page about a run, use `pytest --nomad-report FILE.html`.
+    For an HTML report of a run, use `pytest --nomad-report FILE.html`.
     """
     from nomad_testkit.errors import near_miss
     from nomad_testkit.report.history import RunHistory

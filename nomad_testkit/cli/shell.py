@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 @click.option("-c", "--command", metavar="CODE", help="Run CODE and exit.")
 @click.pass_context
 def shell(ctx: click.Context, name: str | None, command: str | None) -> None:
-    """Open a Python shell with the cluster NAME as `nomad_cluster`, and with every check.
+    """Open a Python shell with the cluster NAME bound to `nomad_cluster` and all checks imported.
 
     \b
     nomad-testkit shell -c 'print(nomad_cluster.nomad.leader())'
     >>> nomad_cluster.require(NodesReady(2))
     >>> nomad_cluster.servers[0].run("uptime").stdout
 
-    Code can also be piped in. The exit code is 1 if the code raises an error.
+    Code can also be piped in. The exit code is 1 if the code raises an exception.
     """
     run = chosen_run(name)
     with opened_cluster(run) as cluster:

@@ -27,11 +27,10 @@ OPTIONS = OPENSSH_OPTIONS
 @click.argument("host", shell_complete=complete_hosts)
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 def ssh(name: str | None, host: str, command: tuple[str, ...]) -> None:
-    """Log in to HOST, or run COMMAND there and end with its exit code.
+    """Log in to HOST, or run COMMAND there and return its exit code.
 
-    HOST is a name from `nomad-testkit status`, such as servers-0, an instance id or an address. A shell on the host
-    reads COMMAND, as with the system's ssh; `nomad-testkit exec` passes the arguments unchanged. Options come before
-    HOST.
+    HOST is a name from `nomad-testkit status` (such as servers-0), an instance id or an address. As with OpenSSH, a
+    shell on the host interprets COMMAND; use `nomad-testkit exec` to pass arguments unchanged. Options go before HOST.
     """
     run = chosen_run(name)
     with opened_cluster(run) as cluster:

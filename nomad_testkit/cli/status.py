@@ -37,14 +37,13 @@ _MEANINGS = {
 @json_option
 @click.pass_context
 def status(ctx: click.Context, name: str | None, watch: bool, as_json: bool) -> None:
-    """Show the run NAME, or all runs of this machine, with their hosts and the state of each agent.
+    """Show the run NAME, or all runs on this machine, with their hosts and the state of each agent.
 
-    An agent is leader, alive, ready, ineligible, draining, failed, left, stopped or not there. Hosts are named GROUP-N,
-    numbered from 0 in the order of their launch. Faults that a killed process left on a cluster are undone and listed;
-    those of running processes are only listed.
+    An agent's state is one of: leader, alive, ready, ineligible, draining, failed, left, stopped, not there. Hosts are
+    named GROUP-N, numbered from 0 in launch order. Active faults are listed, and those left by a killed process are
+    undone.
 
-    The exit code is 1 if anything is down: an agent, a leader, a host or the embedded EC2. It is also 1 if a fault
-    cannot be undone.
+    The exit code is 1 if an agent, a leader, a host or the embedded EC2 is down, or if a fault cannot be undone.
     """
 
     def look() -> tuple[str, bool]:

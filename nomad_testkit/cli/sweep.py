@@ -27,10 +27,10 @@ from nomad_testkit.targets.source import is_connected
 @click.option(
     "--expired",
     is_flag=True,
-    help="Destroy runs in an AWS account whose time is up. They are found by the tag nomad-testkit-expires; runs of "
-    "other machines that may still be in use are spared.",
+    help="Destroy expired runs in an AWS account, found by the tag nomad-testkit-expires. Other machines' runs that "
+    "may still be in use are kept.",
 )
-@click.option("--dry-run", is_flag=True, help="List what would be destroyed, and destroy nothing.")
+@click.option("--dry-run", is_flag=True, help="Only list what would be destroyed.")
 @click.option(
     "--region",
     "regions",
@@ -41,14 +41,14 @@ from nomad_testkit.targets.source import is_connected
 @click.option(
     "--endpoint-url",
     metavar="URL",
-    help="Use this API instead of AWS, for example that of an embedded EC2.",
+    help="Use this API instead of AWS, for example an embedded EC2.",
 )
 @click.option(
     "--aws-account",
     envvar="NOMAD_TESTKIT_AWS_ACCOUNT",
     metavar="ID",
-    help="The only account in which --older-than and --expired may destroy anything. Without it, the account of the "
-    "credentials is swept, with a warning.",
+    help="The only account in which --older-than and --expired may destroy anything. Without it, the current "
+    "credentials' account is swept, with a warning.",
 )
 @json_option
 def sweep(
@@ -62,7 +62,7 @@ def sweep(
 ) -> None:
     """Destroy the clusters that were deployed on this machine and are not in use.
 
-    With --older-than or --expired, search an AWS account instead, and destroy what lost runs of any machine left there.
+    With --older-than or --expired, search an AWS account instead, and destroy abandoned runs from any machine.
     """
     outcomes = _Outcomes(as_json)
     if older_than is not None or expired:

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from nomad_testkit.runs.run import Run
 
 
-@main.command(short_help="Show the addresses of the web interfaces.")
+@main.command(short_help="Show the web UI addresses.")
 @named_run
 @json_option
 def ui(name: str | None, as_json: bool) -> None:
-    """Show the addresses of the web interfaces of Nomad and Consul, and how to reach them from another machine."""
+    """Show the addresses of the Nomad and Consul web UIs, and how to reach them from another machine."""
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
         facts = _ui(run, cluster)

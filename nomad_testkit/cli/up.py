@@ -42,16 +42,16 @@ def checked_name(ctx: click.Context, param: click.Parameter, value: str | None) 
     return value
 
 
-@main.command(short_help="Deploy an example and leave it up.")
+@main.command(short_help="Deploy an example and leave it running.")
 @click.argument("example", shell_complete=complete_examples)
-@click.option("--name", metavar="NAME", callback=checked_name, help="A name for the run, for use in other commands.")
+@click.option("--name", metavar="NAME", callback=checked_name, help="Name the run, for use in other commands.")
 @settings_options(*DEPLOYING, "timeout", "artifacts")
 @json_option
 def up(example: str, name: str | None, as_json: bool, **given: Any) -> None:
-    """Deploy EXAMPLE and leave it up.
+    """Deploy EXAMPLE and leave it running.
 
-    EXAMPLE is the name of a bundled example, or a folder with an example.toml. If the deployment fails or is
-    interrupted, it is destroyed. --ami also takes the AMIs of `nomad-testkit ami build` and `nomad-testkit ami import`.
+    EXAMPLE is a bundled example's name, or a directory with an example.toml or Terraform files. A failed or interrupted
+    deployment is destroyed. --ami also accepts AMIs from `nomad-testkit ami build` and `nomad-testkit ami import`.
     """
     from nomad_testkit.cli.status import describe_run
     from nomad_testkit.deployment.lifecycle import deployed

@@ -13,7 +13,7 @@ from nomad_testkit.redaction import redact
 
 LOOK_SECONDS = 2.0
 
-watch_option = click.option("-w", "--watch", is_flag=True, help="Repeat every 2 s until Ctrl-C.")
+watch_option = click.option("-w", "--watch", is_flag=True, help="Refresh every 2 s until Ctrl-C.")
 
 
 def show(look: Callable[[], tuple[str, bool]], *, watch: bool) -> bool:

@@ -35,13 +35,13 @@ def nomad_settings(pytestconfig: pytest.Config) -> Settings:
 
 @pytest.fixture(scope="session")
 def nomad_topology(request: pytest.FixtureRequest) -> str:
-    """The topology of the test's mark: ``colocated`` (the default), ``separate`` or ``encrypted``."""
+    """The topology that the test is marked with: ``colocated`` (the default), ``separate`` or ``encrypted``."""
     return str(getattr(request, "param", None) or topologies.DEFAULT)
 
 
 @pytest.fixture(scope="session")
 def nomad_example(nomad_settings: Settings, nomad_topology: str) -> Example:
-    """The example to deploy; override it in conftest.py to change it."""
+    """The example to deploy; override it in conftest.py."""
     from nomad_testkit.examples.settings import chosen_example
 
     with _refused_without_traceback():
@@ -73,7 +73,7 @@ def nomad_cluster(
     nomad_target: Target,
     pytestconfig: pytest.Config,
 ) -> Iterator[Cluster]:
-    """The ready cluster of nomad_example, destroyed after its last test."""
+    """A ready cluster deployed from nomad_example, destroyed after its last test."""
     from nomad_testkit.plugin import xdist_cluster
     from nomad_testkit.plugin.waiting import waits_shown
 
@@ -101,7 +101,7 @@ def nomad_cluster(
 
 @pytest.fixture
 def nomad_faults(nomad_cluster: Cluster) -> Iterator[Faults]:
-    """Faults of the cluster's hosts and network, undone after the test."""
+    """Injects host and network faults, and undoes them after the test."""
     from nomad_testkit.faults import Faults
 
     with Faults(nomad_cluster) as faults:
@@ -110,7 +110,7 @@ def nomad_faults(nomad_cluster: Cluster) -> Iterator[Faults]:
 
 @pytest.fixture(scope="session")
 def nomad_fault_seed(nomad_settings: Settings, pytestconfig: pytest.Config) -> int:
-    """The seed of a sequence of faults: --nomad-fault-seed, or a random one that is printed."""
+    """The seed of the fault sequence: --nomad-fault-seed, or a random one that is printed."""
     if nomad_settings.fault_seed is not None:
         return nomad_settings.fault_seed
     seed = secrets.randbelow(10**9)
@@ -120,7 +120,7 @@ def nomad_fault_seed(nomad_settings: Settings, pytestconfig: pytest.Config) -> i
 
 @pytest.fixture
 def nomad_fault_replay(request: pytest.FixtureRequest, nomad_settings: Settings, nomad_fault_seed: int) -> str:
-    """The command that repeats this test with the same faults, for its failure message."""
+    """The command that replays this test with the same faults, for use in a failure message."""
     config, test = request.config, f"{request.path}::{request.node.nodeid.partition('::')[2]}"
     given = [arg for arg in config.invocation_params.args if str(arg) not in config.args]
     seed = ["--nomad-fault-seed", nomad_fault_seed, "--nomad-fault-time", f"{nomad_settings.fault_time:g}"]
@@ -129,7 +129,7 @@ def nomad_fault_replay(request: pytest.FixtureRequest, nomad_settings: Settings,
 
 @pytest.fixture(scope="session")
 def nomad_template() -> Path | None:
-    """The Packer template of nomad_ami, None for the bundled one."""
+    """The Packer template that nomad_ami is built from; None selects the bundled template."""
     return None
 
 
@@ -137,7 +137,7 @@ def nomad_template() -> Path | None:
 def nomad_ami(
     nomad_settings: Settings, nomad_template: Path | None, nomad_target: Target, pytestconfig: pytest.Config
 ) -> Iterator[str]:
-    """The id of --nomad-ami, or of an AMI that Packer builds and that is deleted after the session."""
+    """The AMI id from --nomad-ami; without it, Packer builds an AMI that is deleted after the session."""
     from nomad_testkit.plugin import xdist_cluster
 
     workers, progress = join_workers(pytestconfig), progress_of(pytestconfig)
@@ -153,7 +153,7 @@ def nomad_ami(
 def nomad_ami_host(
     nomad_settings: Settings, nomad_ami: str, nomad_example: Example, nomad_target: Target, pytestconfig: pytest.Config
 ) -> Iterator[Host]:
-    """An instance of nomad_ami without user data; its SSH user is that of nomad_example."""
+    """An instance of nomad_ami without user data; it uses nomad_example's SSH user."""
     from nomad_testkit.deployment.amis import launched
     from nomad_testkit.deployment.lifecycle import login_user
 
@@ -168,13 +168,13 @@ def nomad_ami_host(
 
 @pytest.fixture
 def nomad_api(nomad_cluster: Cluster) -> NomadClient:
-    """The API of the cluster's Nomad leader."""
+    """An API client for the cluster's Nomad leader."""
     return nomad_cluster.nomad
 
 
 @pytest.fixture
 def consul_api(nomad_cluster: Cluster) -> ConsulClient:
-    """The API of the cluster's Consul leader."""
+    """An API client for the cluster's Consul leader."""
     return nomad_cluster.consul
 
 

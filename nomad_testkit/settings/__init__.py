@@ -57,128 +57,126 @@ class Settings:
         "embedded",
         read.matching("|".join(TARGETS), f"one of {', '.join(TARGETS)}"),
         "NAME",
-        f"target of deployments: {' or '.join(TARGETS)}",
+        f"where to deploy: {' or '.join(TARGETS)}",
     )
     region: str = setting_field(
-        "us-east-1", read.REGION, "REGION", "AWS region of the target; the target aws defaults to boto3's own settings"
+        "us-east-1", read.REGION, "REGION", "AWS region; the aws target defaults to boto3's configured region"
     )
     example: str | None = setting_field(
         None,
         read.folder_or_name,
         "FOLDER",
-        "example to deploy: a folder with an example.toml or *.tf, or the name of a bundled one",
+        "example to deploy: a bundled example's name, or a directory with example.toml or *.tf files",
     )
     ami: str | None = setting_field(
-        None, read.AMI, "AMI", "AMI of every host, instead of the example's or the target's own"
+        None, read.AMI, "AMI", "AMI for all hosts; overrides the example's and the target's default"
     )
     users: tuple[int, ...] | None = setting_field(
         None,
         read.users,
         "USER,...",
-        "users of this machine who may reach the hosts and the API of an embedded EC2, besides root and the user "
-        "behind sudo",
+        "local users who may access the embedded EC2's hosts and API, besides root and the user who ran sudo",
     )
     machine_ports: tuple[int, ...] | None = setting_field(
-        None, read.ports, "PORT,...", "TCP and UDP ports of this machine that the hosts of an embedded EC2 may reach"
+        None, read.ports, "PORT,...", "TCP and UDP ports on this machine that embedded hosts may connect to"
     )
     egress: bool = setting_field(
-        False, read.switch, None, "let hosts of an embedded EC2 reach the internet, as far as this machine reaches it"
+        False, read.switch, None, "give embedded hosts the same internet access as this machine"
     )
     cached_releases: bool = setting_field(
         False,
         read.switch,
         None,
-        "let hosts of an embedded EC2 download Consul and Nomad from releases.hashicorp.com, which this machine's "
-        "cache then serves",
+        "serve embedded hosts' Consul and Nomad downloads from releases.hashicorp.com out of the local cache",
     )
     unlimited: bool = setting_field(
         False,
         read.switch,
         None,
-        "let hosts of an embedded EC2 use all memory and processors of this machine, whatever their instance types",
+        "do not limit embedded hosts to the memory and CPUs of their instance types",
     )
     servers: int | None = setting_field(
-        None, read.number_from(1), "N", "number of Nomad servers, instead of the example's"
+        None, read.number_from(1), "N", "number of Nomad servers; overrides the example"
     )
     clients: int | None = setting_field(
-        None, read.number_from(0), "N", "number of Nomad clients, instead of the example's"
+        None, read.number_from(0), "N", "number of Nomad clients; overrides the example"
     )
     var: Mapping[str, str] = setting_field(
-        {}, read.VARIABLE, "KEY=VALUE", "value of a variable of the example; repeatable", repeatable=True
+        {}, read.VARIABLE, "KEY=VALUE", "set an example variable; repeatable", repeatable=True
     )
     timeout: float = setting_field(
         300.0,
         read.seconds,
         "SECONDS",
-        "time limit for a deployment to become ready; for one of *.tf the default is 900",
+        "timeout for a cluster to become ready; Terraform examples default to 900",
     )
     election_timeout: float = setting_field(
-        30.0, read.seconds, "SECONDS", "in tests of faults, time limit for the election of a new leader"
+        30.0, read.seconds, "SECONDS", "timeout for a leader election in fault tests"
     )
-    heal_timeout: float = setting_field(
-        120.0, read.seconds, "SECONDS", "in tests of faults, time limit for everything else to heal"
-    )
+    heal_timeout: float = setting_field(120.0, read.seconds, "SECONDS", "timeout for all other recovery in fault tests")
     fault_seed: int | None = setting_field(
         None,
         read.number_from(0, digits=18),
         "N",
-        "seed of a sequence of faults, instead of a random one that is printed",
+        "seed for the fault sequence; without it, a random seed is chosen and printed",
     )
-    fault_time: float = setting_field(30.0, read.seconds, "SECONDS", "duration of a sequence of faults")
-    keep: bool = setting_field(False, read.switch, None, "leave clusters up, and print how to reach and destroy them")
+    fault_time: float = setting_field(30.0, read.seconds, "SECONDS", "duration of the fault sequence")
+    keep: bool = setting_field(
+        False, read.switch, None, "leave clusters running, and print how to access and destroy them"
+    )
     pause: bool = setting_field(
-        False, read.switch, None, "pause at a failing test with its cluster up, and print how to enter it"
+        False, read.switch, None, "pause when a test fails, and print how to access its cluster"
     )
     attach: str | None = setting_field(
-        None, str.strip, "NAME", "use the cluster of `nomad-testkit up` with this name or id, and leave it up"
+        None, str.strip, "NAME", "test a cluster from `nomad-testkit up` or `connect`, by name or id; it stays up"
     )
     artifacts: Path = setting_field(
         Path("nomad-artifacts"),
         read.folder,
         "FOLDER",
-        "folder for evidence of failures and recorded histories, created when needed",
+        "directory for failure evidence and recorded histories, created on demand",
     )
     report: Path | None = setting_field(None, read.page, "FILE.html", "write an HTML report of the run")
     consul_version: str = setting_field(
-        "1.16.3", read.VERSION, "VERSION", "Consul on the target's own image; latest is the newest"
+        "1.16.3", read.VERSION, "VERSION", "Consul version of the default image, or latest"
     )
     nomad_version: str = setting_field(
-        "1.11.3", read.VERSION, "VERSION", "Nomad on the target's own image; latest is the newest"
+        "1.11.3", read.VERSION, "VERSION", "Nomad version of the default image, or latest"
     )
     consul_binary: Path | None = setting_field(
-        None, read.program, "FILE", "Consul executable, instead of a downloaded or built one"
+        None, read.program, "FILE", "Consul binary to use instead of downloading or building one"
     )
     nomad_binary: Path | None = setting_field(
-        None, read.program, "FILE", "Nomad executable, instead of a downloaded or built one"
+        None, read.program, "FILE", "Nomad binary to use instead of downloading or building one"
     )
     terraform: Path | None = setting_field(
         None,
         read.program,
         "FILE",
-        "Terraform or OpenTofu executable for an example of *.tf, instead of the one in PATH",
+        "Terraform or OpenTofu binary to use instead of the one in PATH",
     )
     credential: Mapping[str, str] = setting_field(
         {},
         read.CREDENTIAL,
         "KIND=SOURCE",
-        "source of a token or certificate of a cluster of *.tf that the run does not find by itself, such as "
+        "where to read a Terraform cluster's token or certificate if it is not discovered, such as "
         "nomad_token=secret:ID or nomad_ca=output:NAME; repeatable",
         repeatable=True,
     )
     bootstrap_acls: bool = setting_field(
-        False, read.switch, None, "bootstrap the ACLs of a cluster of *.tf if its user data does not"
+        False, read.switch, None, "bootstrap a Terraform cluster's ACLs if its user data does not"
     )
     aws_account: str | None = setting_field(
-        None, read.ACCOUNT, "ID", "account that the target aws may deploy to; it refuses all others"
+        None, read.ACCOUNT, "ID", "the only AWS account that the aws target may deploy to"
     )
     aws_vpc: str | None = setting_field(
-        None, read.VPC, "VPC", "VPC of the target aws, instead of the region's default VPC"
+        None, read.VPC, "VPC", "VPC for the aws target; overrides the region's default VPC"
     )
     aws_source_cidr: tuple[str, ...] | None = setting_field(
         None,
         read.blocks,
         "CIDR[,CIDR]",
-        "networks that may reach SSH and the APIs of hosts on AWS, instead of this machine's public address",
+        "networks allowed to reach SSH and the agents' APIs on AWS; overrides this machine's public address",
     )
     aws_allow_anywhere: bool = setting_field(
         False, read.switch, None, "allow any network in nomad_aws_source_cidr, even 0.0.0.0/0"
@@ -187,16 +185,16 @@ class Settings:
         None,
         read.matching(r"(ssh://)?([\w.][\w.-]*@)?\w[\w.-]*(?(1)(:\d+)?)", "[USER@]HOST, or ssh://[USER@]HOST:PORT"),
         "[USER@]HOST",
-        "jump host to the hosts on AWS, which your own `ssh` logs in to, instead of a bastion of the deployment",
+        "reach hosts on AWS through this jump host, using your own `ssh`, instead of deploying a bastion",
     )
     aws_budget: float | None = setting_field(
-        None, read.dollars, "USD", "refuse deployments on AWS with a higher estimated cost within nomad_aws_max_time"
+        None, read.dollars, "USD", "refuse an AWS deployment whose estimated cost over nomad_aws_max_time is higher"
     )
     aws_max_time: float = setting_field(
-        7200.0, read.seconds, "SECONDS", "lifetime of a cluster on AWS, after which its tests are interrupted"
+        7200.0, read.seconds, "SECONDS", "maximum lifetime of a cluster on AWS, after which its tests are interrupted"
     )
     aws_skip_permissions: bool = setting_field(
-        False, read.switch, None, "deploy on AWS even if the account lacks permissions, and list them"
+        False, read.switch, None, "deploy on AWS even if permissions are missing, and list them"
     )
     aws_context: Mapping[str, str] = setting_field(
         {},
@@ -206,7 +204,7 @@ class Settings:
         repeatable=True,
     )
     aws_endpoint_url: str | None = setting_field(
-        None, read.URL, "URL", "API endpoint of the target aws, like AWS_ENDPOINT_URL"
+        None, read.URL, "URL", "API endpoint for the aws target, like AWS_ENDPOINT_URL"
     )
     sources: Mapping[str, str] = field(default_factory=dict, compare=False)
     """The source of each value that is not a default."""
@@ -216,28 +214,28 @@ class Settings:
         None,
         read.folder,
         "FOLDER",
-        "record the calls to an AWS account and its answers, without secrets",
+        "record AWS API requests and responses in this directory, without secrets",
     )
     other_hosts: tuple[str, ...] | None = setting_field(
-        None, read.groups, "GROUP,...", "groups of a Terraform configuration whose hosts are not part of the cluster"
+        None, read.groups, "GROUP,...", "groups in a Terraform example whose hosts are not part of the cluster"
     )
     var_file: tuple[Path, ...] = setting_field(
-        (), read.file, "FILE", "tfvars file for an example of *.tf; repeatable, and later ones win", repeatable=True
+        (), read.file, "FILE", "tfvars file for a Terraform example; repeatable, later files win", repeatable=True
     )
     provider_version: Mapping[str, str] = setting_field(
         {},
         read.PROVIDER_VERSION,
         "NAME=VERSION",
-        "version of a provider for an example of *.tf, such as aws=4.67.0; repeatable",
+        "provider version for a Terraform example, such as aws=4.67.0; repeatable",
         repeatable=True,
     )
     allow_outside: tuple[str, ...] | None = setting_field(
         None,
         read.names,
         "NAME,...",
-        "providers and provisioners of an example of *.tf that may act outside the target, such as vault,local-exec",
+        "Terraform providers and provisioners that may act outside the target, such as vault,local-exec",
     )
-    audit_strict: bool = setting_field(False, read.switch, None, "let warnings of the audit fail, as its errors do")
+    audit_strict: bool = setting_field(False, read.switch, None, "treat audit warnings as errors")
 
     def __post_init__(self) -> None:
         if self.var:

@@ -53,7 +53,7 @@ class Setting:
         """The help text, with the default and the other ways to set it."""
         default, several = "none" if self.repeatable else format_value(self.default), ("", "")
         if self.repeatable:
-            several = (f" with {SEPARATOR} between them", " one a line")
+            several = (f" separated by '{SEPARATOR}'", " one per line")
         return f"{self.help} (default: {default}; environment {self.variable}{several[0]}, ini {self.key}{several[1]})"
 
     def texts(self, given: str | Sequence[str] | None) -> list[str]:

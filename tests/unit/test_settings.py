@@ -121,7 +121,7 @@ def test_help_names_the_default_and_the_other_ways() -> None:
     assert "(default: off;" in rows["keep"].description
     assert "(default: none;" in rows["ami"].description
     assert rows["var"].description.endswith(
-        "(default: none; environment NOMAD_TESTKIT_VAR with ; between them, ini nomad_var one a line)"
+        "(default: none; environment NOMAD_TESTKIT_VAR separated by ';', ini nomad_var one per line)"
     )
 
 
