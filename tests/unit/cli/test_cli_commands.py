@@ -110,7 +110,7 @@ def test_policies_are_printed_as_the_nightly_has_them() -> None:
 
 def test_exit_codes_are_told_and_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     text = call("--help").stdout
-    for line in ("0    success", "1    failure", "2    wrong usage", "130  interrupted"):
+    for line in ("0    success", "1    a deployment", "2    usage error", "130  interrupted"):
         assert f"  {line}" in text
 
     errors: list[tuple[BaseException, int]] = [(UsageError("x"), 2), (DeployError("x"), 1), (KeyboardInterrupt(), 130)]
