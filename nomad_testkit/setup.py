@@ -141,7 +141,9 @@ def environment(command: Sequence[str], tox: Path, pip_config: str) -> Mapping[s
     """
     at_once = {"TOX_PARALLEL": "3"} if list(command) == ["tox"] else {}
     path = os.pathsep.join([str(tox / "bin"), os.environ.get("PATH", os.defpath)])
-    return {**at_once, **uv_settings(pip_config), **os.environ, "PATH": path}
+    # tox keeps its installers' command lines in .tox/NAME/log; a CI shows them, since its files are gone afterwards.
+    quiet = {} if os.environ.get("CI") else {"TOX_QUIET": "1"}
+    return {**at_once, **quiet, **uv_settings(pip_config), **os.environ, "PATH": path}
 
 
 def needs_clusters(command: Sequence[str]) -> bool:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from nomad_testkit.checks.diagnosis import Judged
 
 NOT_LOOKED_AT = "not looked at"
+VERDICTS = ("ok", "pending", "broken", NOT_LOOKED_AT)
 _EXPECTED = "expected what `nomad-testkit check --json` prints"
 
 
@@ -47,7 +48,8 @@ class EarlierResults:
             require_format(path, facts, error=UsageError)
         results = cls(path, _verdicts(path, facts))
         if not results.held:
-            raise UsageError(f"{path}: expected a check that held, found none, so there is nothing to compare with")
+            none = f"{path}: expected a check that held, found none, so there is nothing to compare with"
+            raise UsageError("\n".join([none, *results.unknown_verdicts()]))
         return results
 
     @property
@@ -55,11 +57,22 @@ class EarlierResults:
         """The checks that held."""
         return frozenset(name for name, verdict in self.verdicts.items() if verdict == "ok")
 
+    def unknown_verdicts(self) -> list[str]:
+        """Report each verdict that this release does not know; such a check cannot fail the comparison."""
+        return [
+            f"{self.path}: found the verdict {verdict!r} for {name}, expected one of {', '.join(VERDICTS)}; "
+            "this check is not compared"
+            for name, verdict in self.verdicts.items()
+            if verdict not in VERDICTS
+        ]
+
     def remark(self, judged: Judged) -> str:
         """Say how a check has changed for the better, or that it is no worse; empty for one that held before."""
         before = self.verdicts[judged.name]
         if before == "ok":
             return ""
+        if before not in VERDICTS:
+            return f"; its verdict in {self.path.name} is unknown"
         was = "was not looked at" if before == NOT_LOOKED_AT else "did not hold"
         return f"; it {was} in {self.path.name}" + (" either" if before != NOT_LOOKED_AT and judged.failed else "")
 

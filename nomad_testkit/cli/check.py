@@ -97,6 +97,8 @@ def _read_earlier(path: Path, names: Sequence[str]) -> EarlierResults:
     from nomad_testkit.checks.results import EarlierResults
 
     earlier = EarlierResults.read(path)
+    for line in earlier.unknown_verdicts():
+        say(line)
     if lacking := [name for name in names if name not in earlier.verdicts]:
         raise UsageError(f"{path}: expected a result of {lacking[0]}, found only {', '.join(earlier.verdicts)}")
     return earlier

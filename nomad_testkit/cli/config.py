@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from nomad_testkit.cli.group import answer, columns, json_option, main
+from nomad_testkit.cli.group import answer, columns, json_option, main, say
 
 
 @main.group()
@@ -23,7 +23,9 @@ def show(with_defaults: bool, as_json: bool) -> None:
     """
     from nomad_testkit.plugin.asking import ask_pytest
 
-    file, settings = ask_pytest()
+    file, settings, ignored = ask_pytest()
+    for line in ignored:
+        say(line)
     rows = [row for row in settings.described() if with_defaults or row["source"] != "default"]
     shown = [["SETTING", "VALUE", "SOURCE"], *([row["name"], row["value"], row["source"]] for row in rows)]
     nothing = "no setting differs from its default; `nomad-testkit config show --all` lists the defaults"

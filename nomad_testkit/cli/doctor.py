@@ -26,9 +26,10 @@ _OPTIONAL = {"packer": "`nomad-testkit ami build`, and tests of AMIs", "ssh": "`
 @main.command(short_help="Show what is missing, and install it.")
 @click.option("--fix", is_flag=True, help="Install what is missing, and build what the first deployment would build.")
 @click.option("--optional", "with_optional", is_flag=True, help="With --fix: install optional programs too.")
+@click.option("--quiet", is_flag=True, help="List only the requirements that are missing.")
 @settings_options("target", "region", "terraform", *AGENTS)
 @json_option
-def doctor(fix: bool, with_optional: bool, as_json: bool, **given: Any) -> None:
+def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: Any) -> None:
     """Show what a deployment needs, whether it is there, and how to fix what is not.
 
     If nothing is missing, one host of the embedded EC2 boots and runs a task, to prove that this machine can do it.
@@ -45,13 +46,13 @@ def doctor(fix: bool, with_optional: bool, as_json: bool, **given: Any) -> None:
     missing = _missing(needs)
     marks = {FOUND: "ok", LATER: "later", MISSING: "MISSING"}
     lines = []
-    for need in needs:
+    for need in missing if quiet else needs:
         mark = "-" if need.optional and need.state == MISSING else marks[need.state]
         lines.append(f"{mark:8} {need.what}" + (f": {need.where}" if need.where else ""))
         if need.remedy and need.state != FOUND:
             lines.append(f"{'':9}{with_own_options(need.remedy)}")
     fixes = "`nomad-testkit doctor --fix` installs what it can"
-    lines += ["", f"{len(missing)} missing; {fixes}" if missing else "everything needed is there"]
+    lines += [*([""] if lines else []), f"{len(missing)} missing; {fixes}" if missing else "everything needed is there"]
     answer({"ready": not missing, "findings": list(map(_described, needs))}, "\n".join(lines), as_json=as_json)
     if missing:
         click.get_current_context().exit(FAILED)

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import textwrap
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -17,13 +19,17 @@ from nomad_testkit.images import base_image
 from nomad_testkit.images.agents import sources
 from nomad_testkit.images.agents.binary import AgentName, Source
 from nomad_testkit.images.cache import Cache
+from nomad_testkit.redaction import redact
 from nomad_testkit.settings import Settings
+from nomad_testkit.wait import Deadline
 
 # Measured on two processors: Go keeps any number of them busy.
 _GO_CPU_SECONDS = 400.0
 _SECONDS: dict[Source, float] = {"release": 10.0, "conda-forge": 15.0}
 _BASE_IMAGE_SECONDS = 35.0
 _HOWS: dict[Source, str] = {"release": "downloaded", "conda-forge": "from conda-forge", "build": "built by Go"}
+_STEPS, _STEP_SECONDS = ("base image: ", "a build of "), 30.0
+"""The beginnings of the lines that report a step, and the seconds between two that are shown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,16 +62,25 @@ def work_left(settings: Settings, *, cache: Cache) -> list[Work]:
 def make_missing(settings: Settings, *, cache: Cache, progress: Progress) -> None:
     """Put the agents and the base image into the cache, unless they are there.
 
-    While Go builds one of them, the others are made. Each line of `progress` says how long it will take. Raises
-    AgentSourceError, ImageError and CacheError.
+    While Go builds one of them, the others are made. Each line of `progress` says how long it will take. It gets only
+    some steps of mmdebstrap and Go; a log in the cache has all. Raises AgentSourceError, ImageError and CacheError.
     """
     left = work_left(settings, cache=cache)
     if not left:
         return
     ends = time.monotonic() + sum(work.seconds for work in left)
     progress(f"making what is needed once, {duration(ends - time.monotonic())}: {'; '.join(map(str, left))}")
+    log, pause = cache.root / "prepare.log", Deadline.after(_STEP_SECONDS)
+    progress(f"the details are in {log}")
 
     def report(line: str) -> None:
+        nonlocal pause
+        with suppress(OSError), log.open("a", encoding="utf-8") as file:  # the cache explains why it cannot write
+            print(time.strftime("%F %T"), redact(line), file=file)
+        if line.startswith(_STEPS):
+            if not pause.passed:
+                return
+            pause, line = Deadline.after(_STEP_SECONDS), textwrap.shorten(line, 90, placeholder=" ...")
         remaining = ends - time.monotonic()
         progress(f"{line} ({duration(remaining)} left)" if remaining > 0 else f"{line} (longer than usual)")
 

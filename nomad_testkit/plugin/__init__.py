@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import suppress
 from typing import Any, Literal
 
@@ -89,10 +89,19 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    """Show the settings in force with their sources."""
+    """Show the settings that the user chose, with their sources."""
     settings = config.stash[SETTINGS]
-    lines = settings.in_force() if isinstance(settings, Settings) else str(settings).splitlines()
+    lines = settings.in_force()[:-1] if isinstance(settings, Settings) else str(settings).splitlines()
     return [f"nomad_testkit: {line}" for line in (*lines, *mistyped_variables(os.environ))]
+
+
+def pytest_report_collectionfinish(config: pytest.Config, items: Sequence[pytest.Item]) -> list[str]:
+    """Show the default settings, if a test uses them."""
+    settings = config.stash[SETTINGS]
+    shown = config.get_verbosity() >= 0 and not config.getoption("no_header")
+    if shown and isinstance(settings, Settings) and any(topologies.uses(item, "nomad_settings") for item in items):
+        return [f"nomad_testkit: {settings.in_force()[-1]}"]
+    return []
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

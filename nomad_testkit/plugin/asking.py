@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
 
 from nomad_testkit.errors import SettingsError
+from nomad_testkit.plugin.mistyped import mistyped_keys, mistyped_variables
 from nomad_testkit.plugin.session import load_settings
 from nomad_testkit.settings import Settings
 
@@ -22,13 +24,15 @@ class _Asked:
         return 0
 
 
-def ask_pytest() -> tuple[Path | None, Settings]:
-    """Return the file that pytest reads its ini values from, and the settings in force.
+def ask_pytest() -> tuple[Path | None, Settings, list[str]]:
+    """Return the file that pytest reads its ini values from, the settings in force, and those that it ignores.
 
     Raises SettingsError, also if pytest refuses its configuration; it has then said why.
     """
     config = configuration()
-    return config.inipath, load_settings(config)
+    file = config.inipath.name if config.inipath else "the ini values"
+    ignored = [*mistyped_keys(config._get_unknown_ini_keys(), file), *mistyped_variables(os.environ)]
+    return config.inipath, load_settings(config), ignored
 
 
 def configuration(*arguments: str) -> pytest.Config:

@@ -1,4 +1,4 @@
-"""Environment variables that look like settings, and are none."""
+"""Environment variables and ini keys that look like settings, but are not."""
 
 from __future__ import annotations
 
@@ -27,3 +27,17 @@ def mistyped_variables(names: Iterable[str]) -> Iterator[str]:
                 .replace(" or ", f" or {PREFIX}")
             )
             yield f"found {name}, which is ignored{hint}"
+
+
+def mistyped_keys(unknown: Iterable[str], file: str) -> Iterator[str]:
+    """Report those of an ini file's unknown keys that look like settings.
+
+    >>> list(mistyped_keys(["NOMAD_CLIENTS", "asyncio_mode"], "tox.ini"))
+    ['found NOMAD_CLIENTS in tox.ini, which is ignored; did you mean nomad_clients?']
+    """
+    known = [setting.key for setting in table()]
+    for key in sorted(unknown):
+        plain = key.lower().lstrip("-").replace("-", "_").replace("nomad_testkit_", "nomad_")
+        if plain.startswith("nomad"):
+            hint = f"; did you mean {plain}?" if plain in known else did_you_mean(plain, known)
+            yield f"found {key} in {file}, which is ignored{hint}"

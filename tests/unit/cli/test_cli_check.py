@@ -65,6 +65,16 @@ def test_only_what_held_before_counts(before: Path, says: Says) -> None:
     )
 
 
+def test_an_unknown_verdict_is_reported(before: Path) -> None:
+    before.write_text(before.read_text().replace('"pending"', '"OK"'))
+    result = call("check", "--against", str(before))
+    assert f"{before}: found the verdict 'OK' for autopilot-healthy, expected one of ok, pending, " in result.stderr
+    assert "its verdict in before.json is unknown" in result.stdout
+    before.write_text(before.read_text().replace('"ok"', '"OK"'))
+    refused = call("check", "--against", str(before))
+    assert (refused.exit_code, "found the verdict 'OK' for leader" in refused.stderr) == (2, True)
+
+
 def test_scripts_read_both_verdicts_and_the_format(before: Path, says: Says) -> None:
     says(leader=Pending("none"))
     told = json_answer("check", "--against", str(before), "--within", "0", exits=1)

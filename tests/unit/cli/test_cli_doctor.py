@@ -27,6 +27,7 @@ def test_doctor_tells_what_is_missing_with_its_fix_and_fixes_it(monkeypatch: pyt
     assert result.exit_code == 1
     assert "MISSING  nft\n         apt-get install nftables\nlater    base image\n" in result.stdout
     assert "-        packer\n" in result.stdout
+    assert call("doctor", "--quiet").stdout.startswith("MISSING  nft\n         apt-get install nftables\n\n1 missing")
     assert json.loads(call("doctor", "--json").stdout) == {
         "ready": False,
         "findings": [

@@ -1,6 +1,7 @@
 """What a first deployment needs is made at the same time, and nothing is made twice."""
 
 import importlib.metadata
+import math
 import venv
 from collections.abc import Callable
 from pathlib import Path
@@ -44,6 +45,21 @@ def test_everything_else_is_made_while_go_builds(steps: list[str], tmp_path: Pat
     assert steps == ["consul begins", "nomad begins", "nomad ends", "base image", "consul ends"]
     assert "consul 1.16.3, built by Go (about " in lines[0]
     assert "nomad 1.11.3, downloaded (about 10 s); the base image (about 40 s)" in lines[0]
+
+
+@pytest.mark.parametrize(("pause", "shown"), [(math.inf, 0), (0, 2)])
+def test_steps_are_shown_now_and_then_and_all_are_logged(
+    pause: float, shown: int, steps: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    said = ["making the base image from https://me:hunter22secret@mirror", "base image: one", "base image: two"]
+    monkeypatch.setattr(base_image, "base_image", lambda _, progress: [progress(line) for line in said])
+    monkeypatch.setattr(prepare, "_STEP_SECONDS", pause)
+    lines: list[str] = []
+    prepare.make_missing(SETTINGS, cache=Cache(tmp_path), progress=lines.append)
+    assert (lines[1], len(lines)) == (f"the details are in {tmp_path / 'prepare.log'}", 3 + shown)
+    logged = (tmp_path / "prepare.log").read_text()
+    assert [line in logged for line in said] == [False, True, True]
+    assert "making the base image" in logged
 
 
 def test_an_error_ends_everything(steps: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

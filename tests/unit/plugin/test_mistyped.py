@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 import nomad_testkit
 from nomad_testkit.plugin.mistyped import OTHERS, PREFIX, mistyped_variables
 from nomad_testkit.settings import table
@@ -14,3 +16,9 @@ def test_every_variable_that_the_package_reads_is_known() -> None:
     settings = {setting.variable.removeprefix(PREFIX) for setting in table()}
     assert read - settings == OTHERS - {"COMPLETE"}  # click makes the name of that
     assert list(mistyped_variables(PREFIX + name for name in (*OTHERS, *settings))) == []
+
+
+def test_only_a_run_with_our_fixtures_shows_the_defaults(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile("def test_plain(): pass\ndef test_ours(nomad_settings): pass")
+    assert "nomad_testkit: " not in str(pytester.runpytest("-k", "plain").stdout)
+    pytester.runpytest("-k", "ours").stdout.fnmatch_lines(["nomad_testkit: target=embedded, * (default)"])
