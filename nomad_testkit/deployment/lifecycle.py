@@ -12,6 +12,7 @@ from functools import partial
 
 from nomad_testkit import targets
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.delivery import deliver
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import LOGIN, RunSecrets
 from nomad_testkit.cluster.shell_environment import shell_environment
@@ -19,7 +20,6 @@ from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.api_evidence import note_api_failures
 from nomad_testkit.deployment.apply import Context
 from nomad_testkit.deployment.boot import Boot
-from nomad_testkit.deployment.delivery import deliver
 from nomad_testkit.deployment.evidence import evidence_note
 from nomad_testkit.deployment.interrupts import deferred, termination_raises, time_limit
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events

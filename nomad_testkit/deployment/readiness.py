@@ -15,12 +15,12 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.discovery import group_names, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch, is_configured
+from nomad_testkit.cluster.launch_failures import LaunchFailures
 from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
+from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
-from nomad_testkit.deployment.launch_failures import LaunchFailures
 from nomad_testkit.deployment.provisioners import Provisioner
-from nomad_testkit.deployment.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.modules.network import Instance

@@ -28,7 +28,7 @@ LAYERS = """
     targets
     cluster
     checks
-    faults operations inspection audit
+    faults inspection audit operations
     deployment
     report
     plugin

@@ -8,9 +8,9 @@ import pytest
 from fault_lab import ROLES
 from recording_host import RecordingHost
 
+from nomad_testkit.cluster import delivery
+from nomad_testkit.cluster.delivery import deliver
 from nomad_testkit.cluster.secrets import RunSecrets
-from nomad_testkit.deployment import delivery
-from nomad_testkit.deployment.delivery import deliver
 from nomad_testkit.errors import WaitTimeout
 from nomad_testkit.examples.security import Security
 from nomad_testkit.ssh import CommandResult

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.deployment.stuck_hosts import WARNINGS, likely_causes, stuck_hosts
+from nomad_testkit.cluster.stuck_hosts import WARNINGS, likely_causes, stuck_hosts
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.redaction import remember
 from nomad_testkit.ssh import CommandResult
@@ -112,8 +112,8 @@ def test_a_unit_that_the_user_data_could_not_start_shows_its_journal(
     log.write_text("Job for vault.service failed because the control process exited with error code.\n")
     journalctl.write_text(f'#!/bin/sh\ncase "$*" in *vault.service*) echo "{journal}" ;; esac\n')
     journalctl.chmod(0o755)
-    monkeypatch.setattr("nomad_testkit.deployment.stuck_hosts.USER_DATA_LOG", str(log))
-    monkeypatch.setattr("nomad_testkit.deployment.stuck_hosts.CLOUD_INIT_LOG", str(tmp_path / "missing.log"))
+    monkeypatch.setattr("nomad_testkit.cluster.stuck_hosts.USER_DATA_LOG", str(log))
+    monkeypatch.setattr("nomad_testkit.cluster.stuck_hosts.CLOUD_INIT_LOG", str(tmp_path / "missing.log"))
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
 
     def run(script: str, **_: object) -> CommandResult:
