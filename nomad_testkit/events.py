@@ -66,6 +66,29 @@ class StepEvent:
     drain: bool = False
     """Whether it is the drain of `hosts`."""
     failed: bool = False
+    fault: bool = False
+    """Whether it is a fault under way; a FaultEvent reports its end."""
+
+
+@dataclass(frozen=True, slots=True)
+class TrafficEvent:
+    """The requests to a service from `began` to `ended`, in seconds since the epoch."""
+
+    run_id: str
+    service: str
+    began: float
+    ended: float
+    sent: int
+    longest_gap: float
+    """The most seconds without a successful response."""
+    summary: str
+    outages: tuple[Mapping[str, Any], ...] = ()
+    """Losses in close succession with the same `cause`, `instance` and `step`: their `count`, `began` and `ended`."""
+
+    @property
+    def lost(self) -> int:
+        """The number of lost requests."""
+        return sum(outage["count"] for outage in self.outages)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +112,7 @@ class WaitEvent:
     """Seconds until it gives up."""
 
 
-Event = CheckEvent | FaultEvent | StepEvent | ClusterEvent
+Event = CheckEvent | FaultEvent | StepEvent | TrafficEvent | ClusterEvent
 Listener = Callable[[Event | WaitEvent], None]
 _listeners: list[Listener] = []
 _under_way: dict[object, StepEvent] = {}

@@ -10,13 +10,19 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent, StepEvent, WaitEvent
+from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent, StepEvent, TrafficEvent, WaitEvent
 from nomad_testkit.report.model import ClusterRecord, Outcome, RunOutcome, RunReport, TestRecord, healed
 
 Facts = dict[str, Any]
 """JSON types, which a worker of pytest-xdist can send to the controller."""
 
-_KINDS: dict[str, type[Event]] = {"check": CheckEvent, "fault": FaultEvent, "step": StepEvent, "cluster": ClusterEvent}
+_KINDS: dict[str, type[Event]] = {
+    "check": CheckEvent,
+    "fault": FaultEvent,
+    "step": StepEvent,
+    "traffic": TrafficEvent,
+    "cluster": ClusterEvent,
+}
 
 
 class EventLog:
@@ -84,6 +90,7 @@ class Collector:
     _checks: dict[str, list[CheckEvent]] = field(default_factory=dict)
     _faults: dict[str, list[FaultEvent]] = field(default_factory=dict)
     _steps: dict[str, list[StepEvent]] = field(default_factory=dict)
+    _traffic: dict[str, list[TrafficEvent]] = field(default_factory=dict)
     _clusters: dict[str, ClusterRecord] = field(default_factory=dict)
     _problems: list[str] = field(default_factory=list)
 
@@ -118,6 +125,8 @@ class Collector:
                 self._faults.setdefault(nodeid, []).append(event)
             elif isinstance(event, StepEvent):
                 self._steps.setdefault(event.run_id, []).append(event)
+            elif isinstance(event, TrafficEvent):
+                self._traffic.setdefault(event.run_id, []).append(event)
             else:
                 self._clusters[event.run_id] = _after(self._clusters.get(event.run_id), event, nodeid, in_setup)
 
@@ -165,7 +174,11 @@ class Collector:
             seconds=(time.time() if ended is None else ended) - self.began,
             tests=tests,
             clusters=tuple(
-                replace(_with_artifacts(cluster, artifacts), steps=tuple(self._steps.get(cluster.run_id, ())))
+                replace(
+                    _with_artifacts(cluster, artifacts),
+                    steps=tuple(self._steps.get(cluster.run_id, ())),
+                    traffic=tuple(self._traffic.get(cluster.run_id, ())),
+                )
                 for cluster in sorted(self._clusters.values(), key=lambda cluster: cluster.began)
             ),
             problems=tuple(self._problems),

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from nomad_testkit.events import CheckEvent, FaultEvent, StepEvent
+from nomad_testkit.events import CheckEvent, FaultEvent, StepEvent, TrafficEvent
 
 Outcome = Literal["passed", "failed", "error", "skipped", "xfailed", "xpassed", "unfinished"]
 RunOutcome = Literal["passed", "failed", "interrupted", "nothing"]
@@ -122,6 +122,7 @@ class ClusterRecord:
     failed_in: str = ""
     """The test during which its deployment failed."""
     steps: tuple[StepEvent, ...] = ()
+    traffic: tuple[TrafficEvent, ...] = ()
     sightings: tuple[Mapping[str, Any], ...] = ()
     """The hosts and elections that `note_hosts` saw, each time with its `at`."""
 

@@ -21,6 +21,7 @@ from nomad_testkit.cluster.timeline import PHASES
 from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.report import causes
+from nomad_testkit.report.changes import brief, changes
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.timelines import deployment_timeline, run_timeline
 from nomad_testkit.report.topology import by_group, host_names, titles, topology
@@ -84,6 +85,9 @@ def render(report: RunReport, folder: Path) -> str:
     return _template().render(
         report=report,
         run_timeline=run_timeline,
+        changes=changes,
+        brief=lambda text: brief(text, names),
+        traffic=[traffic for cluster in report.clusters for traffic in cluster.traffic],
         links={test.nodeid: f"test-{number}" for number, test in enumerate(report.tests, 1)},
         failures={
             test.nodeid: f"failed-{number}"
@@ -207,11 +211,17 @@ def host_rows(cluster: ClusterRecord) -> Iterator[tuple[str, str, str, str, str,
     seen = {host["instance_id"]: host for state in cluster.states for host in state["hosts"]}
     last = {host["instance_id"] for host in (cluster.states[-1]["hosts"] if cluster.states else ())}
     deployed = {host["instance_id"]: host for host in cluster.timeline}
+    sighted = {
+        host["instance_id"]: {**host, "zone": host["availability_zone"]}
+        for sighting in cluster.sightings
+        for host in sighting["hosts"]
+    }
     for instance_id, name in host_names(cluster).items():
-        facts = seen.get(instance_id) or deployed[instance_id]
+        facts = seen.get(instance_id) or deployed.get(instance_id) or sighted[instance_id]
         words = [", ".join(facts.get("roles", ()))]
         words += [f"{agent} leader" for agent in facts.get("leads", ()) if instance_id in last]
         words += [f"{agent} {facts[agent.lower()]}" for agent in ("Consul", "Nomad") if facts.get(agent.lower())]
+        words += [sighted.get(instance_id, {}).get("image_id", "")]
         words += ["gone in the end"] if cluster.states and instance_id not in last else []
         entered = deployed.get(instance_id, {}).get("entered", {})
         came = ", ".join(

@@ -32,10 +32,14 @@ class Bar:
     link: str = ""
     """The id of the element that tells more."""
 
+    def within(self, total: float) -> Bar:
+        """Return the part of it that is on an axis of `total` seconds."""
+        return replace(self, start=max(0.0, self.start), end=min(total, self.end))
+
 
 @dataclass(frozen=True)
 class Row:
-    """One line of the axis; its bars do not overlap."""
+    """One line of the axis; a later bar covers an earlier one."""
 
     name: str
     bars: tuple[Bar, ...]
@@ -117,14 +121,14 @@ def run_timeline(cluster: ClusterRecord, tests: Sequence[TestRecord], links: dic
     if ready:
         began.append(Bar("deployment", "deployed", 0.0, ready, f"ready after {format_duration(ready)}"))
     faults = [fault for test in tests for fault in test.faults]
-    rows = _rows("Tests", began)
-    rows += _rows("Faults", [bar for fault in faults for bar in _fault(fault, cluster.began)])
+    rows = packed("Tests", began)
+    rows += packed("Faults", [bar for fault in faults for bar in fault_bars(fault, cluster.began)])
     if healed := tuple(_healed(faults, cluster.began)):
         rows.append(Row("Held again", healed))
     total = max(bar.end for row in rows for bar in row.bars)
     if not total:
         return None
-    rows += [Row(f"{agent} leader", leads) for agent in ("Consul", "Nomad") if (leads := _led(cluster, agent, total))]
+    rows += leader_rows(cluster, cluster.began, total)
     rows += _hit(cluster, faults)
     return Timeline(total, tuple(rows))
 
@@ -137,7 +141,7 @@ def _test(test: TestRecord, began: float, ready: float, link: str) -> Bar:
     return Bar(short(test.nodeid), _STYLES.get(test.outcome, "other"), start, end, what, link)
 
 
-def _fault(fault: FaultRecord, began: float) -> tuple[Bar, Bar]:
+def fault_bars(fault: FaultRecord, began: float) -> tuple[Bar, Bar]:
     start, end = fault.began - began, fault.began - began + fault.seconds
     undone = end + fault.undo_seconds
     return (
@@ -149,8 +153,8 @@ def _fault(fault: FaultRecord, began: float) -> tuple[Bar, Bar]:
 def _hit(cluster: ClusterRecord, faults: Sequence[FaultRecord]) -> Iterator[Row]:
     """Yield the rows of each host that a fault names, with its faults."""
     for instance_id, name in host_names(cluster).items():
-        hit = [bar for fault in faults if instance_id in fault.what for bar in _fault(fault, cluster.began)]
-        yield from _rows(name, [replace(bar, name="", link="") for bar in hit])
+        hit = [bar for fault in faults if instance_id in fault.what for bar in fault_bars(fault, cluster.began)]
+        yield from packed(name, [replace(bar, name="", link="") for bar in hit])
 
 
 def _healed(faults: Iterable[FaultRecord], began: float) -> Iterable[Bar]:
@@ -161,20 +165,28 @@ def _healed(faults: Iterable[FaultRecord], began: float) -> Iterable[Bar]:
             yield Bar("", "held", at, at, f"{healing.check} held again: {healing.wanted}")
 
 
-def _led(cluster: ClusterRecord, agent: str, total: float) -> tuple[Bar, ...]:
-    """Return who led an agent; each leader is shown until the next election."""
+def leader_rows(cluster: ClusterRecord, began: float, total: float) -> list[Row]:
+    """Return who led each agent in the `total` seconds from `began`; a leader is shown until the next election."""
     names = host_names(cluster)
-    state = cluster.states[-1] if cluster.states else {}
-    won = [win for win in state.get("elections", ()) if win["agent"] == agent and win["at"] < cluster.began + total]
-    ends = [*(win["at"] - cluster.began for win in won[1:]), total]
-    return tuple(
-        Bar(name, "leads", at, end, f"elected after {format_duration(at)}", f"host-{win['instance_id']}")
-        for win, end in zip(won, ends, strict=False)
-        for name, at in [(names[win["instance_id"]], max(0.0, win["at"] - cluster.began))]
-    )
+    # The journal of a server that was replaced was read before its end.
+    seen = [win for facts in (*cluster.sightings, *cluster.states[-1:]) for win in facts.get("elections", ())]
+    rows = []
+    for agent in ("Consul", "Nomad"):
+        won = sorted({(win["at"] - began, win["instance_id"]) for win in seen if win["agent"] == agent})
+        bars = tuple(
+            Bar(names[host], "leads", at, end, _elected(at), f"host-{host}").within(total)
+            for (at, host), (end, _) in pairwise([*won, (total, "")])
+            if at < total and end > 0
+        )
+        rows += [Row(f"{agent} leader", bars)] if bars else []
+    return rows
 
 
-def _rows(name: str, bars: Sequence[Bar]) -> list[Row]:
+def _elected(at: float) -> str:
+    return f"elected after {format_duration(at)}" if at >= 0 else "elected before"
+
+
+def packed(name: str, bars: Sequence[Bar]) -> list[Row]:
     """Distribute bars over as few rows as possible, as they overlap if there are several workers."""
     rows: list[list[Bar]] = []
     for bar in sorted(bars, key=lambda bar: (bar.start, bar.end)):

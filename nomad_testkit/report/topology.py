@@ -20,10 +20,17 @@ def host_names(cluster: ClusterRecord) -> dict[str, str]:
     """Return the name of every host that a cluster has ever had, by its id: ``servers-0``, as on the command line."""
     groups = {
         str(host["instance_id"]): str(host["group"])
-        for hosts in (cluster.timeline, *(state.get("hosts", ()) for state in cluster.states))
+        for hosts in (cluster.timeline, *(facts.get("hosts", ()) for facts in (*cluster.states, *cluster.sightings)))
         for host in sorted(hosts, key=servers_first)
     }
-    return {name: name for name in groups} if cluster.target == CONNECTED else group_names([*groups.items()])
+    if cluster.target == CONNECTED:
+        return {name: name for name in groups}
+    # The texts of steps have the names that the test knew.
+    known = {
+        host["instance_id"]: host["name"] for facts in cluster.sightings for host in facts["hosts"] if host["name"]
+    }
+    names = group_names([*groups.items()], known)
+    return {instance_id: names[instance_id] for instance_id in groups}
 
 
 def servers_first(host: Mapping[str, Any]) -> tuple[bool, str, str]:

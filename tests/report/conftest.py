@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from made_reports import audited, green, interrupted, large, red, red_night, without_cluster
+from made_reports import audited, green, interrupted, large, red, red_night, rollout, without_cluster
 
 from nomad_testkit.report.page import write
 
@@ -40,6 +40,7 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
         "small": large(6),
         "interrupted": interrupted(),
         "audited": audited(),
+        "rollout": rollout(),
         "without": without_cluster(),
     }
     return {name: write(report, folder / f"{name}.html") for name, report in reports.items()}

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 OpenPage = Callable[..., Any]
 PHONE, DESK = 360, 1280
-NAMES = ("green", "red", "red night", "large", "interrupted", "audited", "without")
+NAMES = ("green", "red", "red night", "large", "interrupted", "audited", "rollout", "without")
 
 
 def box(found: Locator) -> dict[str, float]:
@@ -107,7 +107,7 @@ def test_no_printed_page_is_almost_empty_and_links_are_told_once(name: str, open
 
 
 @pytest.mark.parametrize("width", [DESK, 794])  # the second is that of A4
-@pytest.mark.parametrize("name", ["green", "red night", "large"])
+@pytest.mark.parametrize("name", ["green", "red night", "large", "rollout"])
 def test_tables_do_not_break_words(name: str, width: int, opened: OpenPage) -> None:
     with opened(name, width=width, unfolded=True) as page:
         broken = page.evaluate(

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.cluster.timeline import PHASES
-from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent
+from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent, StepEvent, TrafficEvent
 from nomad_testkit.report.collector import Collector, PhaseFacts, as_facts
 from nomad_testkit.report.model import RunReport
 
@@ -249,6 +249,44 @@ def red_night(artifacts: Path) -> RunReport:
         for facts in phases(f"tests/test_colocated.py::test_ready[{number}]", [missing], began=began, **failed):
             made.add_phase(facts)
     return made.report(ended=BEGAN + 95, outcome="failed", artifacts=artifacts, arguments=["--nomad-clients", "6"])
+
+
+OLD_AMI, NEW_AMI = "ami-0123456789abcdef0", "ami-0fedcba9876543210"
+
+
+def rollout(clients: int = 2) -> RunReport:
+    """A run in which every host was replaced, 20 s each, and the last client without a drain."""
+    run_id, began = "nt-20260921-000010", BEGAN + 20
+    old, new = hosts(3, clients), hosts(3, clients, before=100)
+    ended = began + 20 * len(old)
+
+    def sighting(at: float, gone: int, launched: int, **more: Any) -> ClusterEvent:
+        found = [
+            {key: host[key] for key in ("instance_id", "group", "private_ip")}
+            | {"availability_zone": host["zone"], "image_id": ami, "launched": "", "name": ""}
+            for some, ami in ((old[gone:], OLD_AMI), (new[:launched], NEW_AMI))
+            for host in some
+        ]
+        return ClusterEvent(run_id, "hosts", {"hosts": found, "elections": [], **more}, at)
+
+    deploying, ready, first, *_ = cluster_events(run_id, at=BEGAN + 3, clients=clients)
+    won = [{"agent": agent, "instance_id": instance(3), "at": BEGAN + 12} for agent in ("Consul", "Nomad")]
+    events: list[Event] = [deploying, ready, first, sighting(began, 0, 0, elections=won)]
+    for number, host in enumerate(old):
+        at, ids = began + 20 * number, (host["instance_id"],)
+        events += [sighting(at + 2, number, number + 1), sighting(at + 18, number + 1, number + 1)]
+        events.append(StepEvent(run_id, f"replace {ids[0]}", at, at + 20, ids))
+        if host["group"] == "clients" and host is not old[-1]:
+            events.append(StepEvent(run_id, f"drain {ids[0]}", at + 9, at + 16, ids, drain=True))
+    events.append(StepEvent(run_id, f"verify {HOSTILE}", ended, ended + 10, failed=True))
+    outage = {"cause": "refused", "instance": f"172.31.0.7:24031 on {HOSTILE}", "step": f"replace {ids[0]}"}
+    outages = (outage | {"count": 18, "began": ended - 6, "ended": ended - 2.5},)
+    events.append(TrafficEvent(run_id, HOSTILE, began, ended + 10, 1100, 0.3, f"18 to {HOSTILE} were lost", outages))
+    won = [{"agent": agent, "instance_id": instance(101), "at": began + 55} for agent in ("Consul", "Nomad")]
+    events.append(ClusterEvent(run_id, "state", state(new, ended + 10, 2) | {"elections": won}, ended + 10))
+    events.append(ClusterEvent(run_id, "destroyed", {"seconds": 2.1}, ended + 13))
+    tests = phases("test_rollout.py::test_rollout", events, run_id=run_id, began=began, seconds=ended + 10 - began)
+    return collector(tests).report(ended=ended + 13, outcome="passed", settings=SETTINGS, software=SOFTWARE)
 
 
 def interrupted() -> RunReport:

@@ -25,6 +25,7 @@ from made_reports import (
     phases,
     red,
     red_night,
+    rollout,
     state,
     without_cluster,
 )
@@ -58,6 +59,8 @@ WANTED = check("nt-1", "AllocationsRunning", "1 running", "0 running", held=Fals
 DESTROYED = ClusterEvent("nt-1", "destroyed", {"seconds": 1.0}, BEGAN)
 REPORTS: dict[str, Callable[[Path], RunReport]] = {
     "green": lambda folder: green(1),
+    "rollout": lambda folder: rollout(),
+    "large rollout": lambda folder: rollout(20),
     "red": red,
     "red night": red_night,
     "large": lambda folder: large(10),
