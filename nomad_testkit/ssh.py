@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 from nomad_testkit.errors import BrokenError, CommandFailed, HostError, NeedsSsh, WaitTimeout
-from nomad_testkit.ssh_channels import close_channel, collect, feed, open_channel, open_tunnel
+from nomad_testkit.ssh_channels import close_channel, collect, feed, open_channel, open_program, open_tunnel
 from nomad_testkit.ssh_keys import pinned, read_private_key
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -165,6 +165,10 @@ class SshConnection:
             finally:
                 close_channel(channel)
 
+    def converse(self, command: str) -> socket.socket:
+        """Start a command line, and return a socket to its standard input and output. Raise HostError and OSError."""
+        return open_program(self._open_channel(Deadline.after(COMMAND_TIMEOUT)), command)
+
     def put(
         self,
         source: bytes | str | Path,
@@ -236,8 +240,6 @@ class SshConnection:
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-    # -- the connection
 
     def _has_waited(self, given_up: Deadline) -> None:
         """Take longer over the next attempt if a failed one took all its time.
@@ -320,8 +322,6 @@ class SshConnection:
                 return Pending(f"sshd agreed on no keys within {patience:.0f} s")
             return Pending(str(error) or type(error).__name__)
         return Ok(client)
-
-    # -- one command
 
     def _execute(
         self, command: str, *, timeout: float, sudo: bool, stdin: IO[bytes] | None

@@ -60,6 +60,18 @@ def open_tunnel(
     return RelayedSocket(fileno=_as_socket(channel, sessions.release).detach())
 
 
+def open_program(channel: paramiko.Channel, command: str) -> socket.socket:
+    """Run a command in a session; its standard input ends when the returned socket is closed. Raise OSError."""
+    import paramiko
+
+    try:
+        channel.exec_command(command)
+    except (paramiko.SSHException, EOFError) as error:
+        close_channel(channel)
+        raise ConnectionError(f"SSH failed: {error}") from None
+    return _as_socket(channel)
+
+
 def _as_socket(channel: paramiko.Channel, closed: Callable[[], None] = lambda: None) -> socket.socket:
     ours, theirs = socket.socketpair()
 

@@ -71,6 +71,7 @@ def probe_job(
     provider: str | None = None,
     message: str = MESSAGE,
     min_healthy_time: float = 1.0,
+    shutdown_delay: float = 0.0,
     within: float = 30.0,
     stop_within: float | Deadline = STOP_WITHIN,
 ) -> Iterator[Job]:
@@ -79,7 +80,8 @@ def probe_job(
     Each task prints `message`. Then a ``batch`` job exits, a ``service`` keeps running, and ``http`` serves the message
     on a dynamic port, as the service `job.name` with an HTTP check. `provider` registers it: ``consul`` if the cluster
     has Consul, else ``nomad``. `count` allocations are spread over the clients; None is one for each of
-    `probe_clients`. Each client uses a driver that it has, unless `driver` selects one. Times are in seconds.
+    `probe_clients`. Each client uses a driver that it has, unless `driver` selects one. A task keeps serving for
+    `shutdown_delay` after its service is deregistered. Times are in seconds.
 
     Raises WaitTimeout with each client's reason if none can run the job `within` that time, and UsageError.
 
@@ -98,6 +100,8 @@ def probe_job(
     spec = _job(kind, clients, count or len(clients), driver)
     for group in spec["TaskGroups"]:
         group |= _group(kind, group["Name"], provider, message, min_healthy_time)
+        if shutdown_delay:
+            _prepare_for_drains(group, shutdown_delay, min_healthy_time)
     with cluster.submitted(json.dumps(spec), stop_within=stop_within) as job:
         yield job
 
@@ -210,6 +214,15 @@ def _group(kind: Kind, driver: str, provider: str, message: str, min_healthy_tim
         group["Networks"] = [{"DynamicPorts": [port]}]
         group["Services"] = [{"Name": "${JOB}", "PortLabel": "http", "Provider": provider, "Checks": [check]}]
     return group
+
+
+def _prepare_for_drains(group: Json, shutdown_delay: float, min_healthy_time: float) -> None:
+    """Let a group's allocations migrate one by one without losing a request, on a slow machine too."""
+    group["ShutdownDelay"] = int(shutdown_delay * _SECOND)
+    times = {"MinHealthyTime": int(min_healthy_time * _SECOND), "HealthyDeadline": 300 * _SECOND}
+    group["Migrate"] = {"MaxParallel": 1, "HealthCheck": "checks", **times}
+    for service in group.get("Services", ()):
+        service["Checks"][0]["Timeout"] = 60 * _SECOND
 
 
 def _script(kind: Kind, message: str) -> Json:

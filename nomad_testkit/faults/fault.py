@@ -5,12 +5,13 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, TestkitError, UsageError, did_you_mean
-from nomad_testkit.events import FaultEvent, emit
+from nomad_testkit.events import FaultEvent, StepEvent, emit, under_way
 from nomad_testkit.faults.repairs import Repairs, describe_failure, raise_left
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 
@@ -37,6 +38,7 @@ class Fault:
     run_id: str = ""
     """The run of the cluster."""
     _began: float | None = None
+    _step: ExitStack = field(default_factory=ExitStack, init=False, repr=False)
 
     @property
     def seconds(self) -> float:
@@ -50,10 +52,12 @@ class Fault:
             raise UsageError(f"the fault was used already: {self.what}; make a new one for each `with`")
         self._began = time.monotonic()
         logger.info("fault: %s", self.what)
+        self._step.enter_context(under_way(StepEvent(self.run_id, self.what, time.time(), time.time(), fault=True)))
         try:
             self._make(self.repairs)
         except BaseException as error:
-            raise_left(self.repairs.run(), error)
+            with self._step:
+                raise_left(self.repairs.run(), error)
             if isinstance(error, (TestkitError, *AWS_ERRORS)) and not isinstance(error, (FaultError, UsageError)):
                 failed = FaultError(f"could not {self.what}: {describe_failure(error)}")
                 for note in getattr(error, "__notes__", ()):
@@ -65,8 +69,9 @@ class Fault:
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         ended, seconds = time.time(), self.seconds
-        left = self.repairs.run()
-        emit(FaultEvent(self.run_id, self.what, ended - seconds, ended, self.seconds - seconds, tuple(left)))
+        with self._step:
+            left = self.repairs.run()
+            emit(FaultEvent(self.run_id, self.what, ended - seconds, ended, self.seconds - seconds, tuple(left)))
         logger.info("%s: %s", "not undone" if left else "undone", self.what)
         raise_left(left, error)
 

@@ -12,11 +12,16 @@ from nomad_testkit.operations.backup import Backup, restore, save
 from nomad_testkit.operations.drain import drained, node_id
 from nomad_testkit.operations.health import require_healthy
 from nomad_testkit.operations.hosts import cut_power, replace_servers, scale
+from nomad_testkit.operations.traffic_flow import Traffic, traffic
+from nomad_testkit.operations.traffic_results import Loss
+from nomad_testkit.operations.traffic_sample import sample_service
 from nomad_testkit.operations.upgrades import upgrade
 
 __all__ = [
     "Agent",
     "Backup",
+    "Loss",
+    "Traffic",
     "cut_power",
     "drained",
     "get_agent",
@@ -24,8 +29,10 @@ __all__ = [
     "replace_servers",
     "require_healthy",
     "restore",
+    "sample_service",
     "save",
     "scale",
+    "traffic",
     "upgrade",
 ]
 

@@ -101,9 +101,15 @@ class OpenSsh(SshConnection):
     def dial(self, address: str, port: int, *, timeout: float = ATTEMPT_TIMEOUT) -> socket.socket:
         """Open a TCP connection from the host. If that fails, the socket closes without data. Raise OSError."""
         try:
-            command = self._command("-W", with_port(address, port))
+            return self._as_socket(self._command("-W", with_port(address, port)))
         except HostError as error:
             raise ConnectionError(str(error)) from None
+
+    def converse(self, command: str) -> socket.socket:
+        """Start a command line, and return a socket to it. If that fails, the socket closes without data."""
+        return self._as_socket([*self._command(), command])
+
+    def _as_socket(self, command: list[str]) -> socket.socket:
         ours, theirs = socket.socketpair()
         with ours:
             # It exits when the socket closes.

@@ -1,0 +1,330 @@
+"""Steady requests to a service during operations and faults."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from itertools import count
+
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.steps import note_hosts
+from nomad_testkit.errors import AgentApiError, CheckFailed, TestkitError, WaitTimeout
+from nomad_testkit.events import CheckEvent, Event, StepEvent, TrafficEvent, WaitEvent, emit, listen, steps_under_way
+from nomad_testkit.faults.arguments import number
+from nomad_testkit.operations.health import WITHIN
+from nomad_testkit.operations.traffic_arguments import parse_target
+from nomad_testkit.operations.traffic_discovery import AllocationWatch, Discovery, Endpoint
+from nomad_testkit.operations.traffic_results import Attempt, Loss, Results, unexcused
+from nomad_testkit.operations.traffic_routes import Routes
+from nomad_testkit.operations.traffic_senders import NO_INSTANCE, UNMEASURED, Outcome, Request
+from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+
+LOOKUP_SECONDS = 0.5
+"""Callers cache what discovery lists; one that looked up before each request would hide a missing shutdown_delay."""
+REFRESH_SECONDS = 3.0
+_MOST_IN_FLIGHT = 500
+_PASSING = (TestkitError, *AWS_ERRORS)
+"""Errors of the cluster's APIs, which are to be expected while it changes."""
+
+
+class Traffic:
+    """The requests to one service, so far or in all; see `traffic`."""
+
+    def __init__(self, cluster: Cluster, service: str, request: Request, *, rate: float, timeout: float) -> None:
+        self.service = service
+        """The service's name, or its URL without the query."""
+        self._cluster, self._interval = cluster, 1 / rate
+        self._routes = Routes(cluster, request, timeout=timeout)
+        self._discovery = None if request.address else Discovery(cluster, service)
+        self._endpoints: Sequence[Endpoint] = [Endpoint(request.address, request.port)] if request.address else []
+        self._listed = 0.0
+        self._served: set[str] = set()
+        self._allocations = AllocationWatch(cluster) if "nomad" in cluster.agents else None
+        self._results = Results()
+        self._turns = count()
+        self._began = time.time()
+        self._threads: list[threading.Thread] = []
+        self._in_flight: list[threading.Thread] = []
+        self._stopping, self._stopped = threading.Event(), threading.Event()
+        self._failures: list[str] = []
+        self._hearing = threading.Lock()
+
+    @property
+    def sent(self) -> int:
+        """The number of requests that succeeded or were lost."""
+        return len(self._results.measured)
+
+    @property
+    def lost(self) -> int:
+        """The number of requests without a successful response."""
+        return len(self.losses)
+
+    @property
+    def losses(self) -> Sequence[Loss]:
+        """The lost requests, each with its time, cause and step."""
+        return self._results.losses
+
+    @property
+    def unmeasured(self) -> int:
+        """The number of further requests that say nothing about the service: their sender failed, or was too late."""
+        return len(self._results.attempts) - self.sent
+
+    @property
+    def longest_gap(self) -> float:
+        """The most seconds without a successful response."""
+        return self._results.longest_gap
+
+    @property
+    def undrained(self) -> Sequence[str]:
+        """The allocations that went down with hosts that nobody had drained; known once the traffic has stopped."""
+        return [f"{one.allocation} on {one.host}" for one in self._results.undrained]
+
+    def __str__(self) -> str:
+        unmeasured = f", {count} more not measured" if (count := self.unmeasured) else ""
+        return (
+            f"{self.lost} of {self.sent} requests to {self.service} were lost{unmeasured}; "
+            f"longest gap {self.longest_gap:.1f} s; sent from {self._routes.route}"
+        )
+
+    def await_requests(self, requests: int = 10, *, within: float = WITHIN) -> None:
+        """Wait until so many requests that are sent from now on have succeeded or were lost. Raises WaitTimeout."""
+        since = time.time()
+
+        def probe() -> Ok[None] | Pending | Broken:
+            if self._failures or self._stopping.is_set():
+                return Broken(next(iter(self._failures), "the traffic has stopped"))
+            ended = sum(attempt.began >= since for attempt in self._results.measured)
+            return Ok(None) if ended >= requests else Pending(f"{ended} have ended")
+
+        wait_until(f"{requests} requests to {self.service}", probe, deadline=Deadline.after(within))
+
+    def require_no_loss(self) -> None:
+        """Stop sending. Raise CheckFailed, with causes and steps, if a request was lost or a host was not drained."""
+        __tracebackhide__ = True
+        self._stop()
+        self._require_proof()
+        lines = self._results.explain(discovered=self._discovery is not None)
+        seen = "\n  ".join([str(self), *lines])
+        lasted = time.time() - self._began
+        emit(CheckEvent(self._cluster.run_id, "Traffic", "no request lost", seen, not lines, self._began, lasted))
+        if self.undrained and not self.lost:
+            raise CheckFailed(f"hosts of {self.service} were taken away without a drain, although {seen}")
+        if lines:
+            raise CheckFailed(seen)
+
+    def _require_proof(self) -> None:
+        __tracebackhide__ = True
+        reasons = [*self._failures, self._results.blindness(), "" if self.sent else "no request was sent"]
+        if reason := next(filter(None, reasons), ""):
+            raise CheckFailed(f"the traffic to {self.service} proves nothing: {reason} ({self})")
+
+    def _start(self, within: float) -> None:
+        tries = count()
+
+        def probe() -> Ok[None] | Pending:
+            try:
+                self._look_up()
+                if self._discovery and not self._endpoints:
+                    return Pending(self._discovery.explain_absence())
+                if self._allocations:
+                    self._allocations.look()
+            except AgentApiError as error:
+                if not error.is_transient:
+                    raise
+                return Pending(str(error))
+            return self._routes.choose(self._endpoints, patient=next(tries) > 0)
+
+        self._cluster.refresh()
+        try:
+            wait_until("a response", probe, deadline=Deadline.after(within), interval=0.5)
+        except WaitTimeout as error:
+            raise CheckFailed(f"{self.service} never responded: {error}") from None
+        with suppress(*_PASSING):
+            self._look_up()  # trying the routes took some time
+        note_hosts(self._cluster)
+        self._began = time.time()
+        self._threads = [
+            self._spawn(partial(self._repeat, self._launch, self._interval, self._stopping)),
+            self._spawn(partial(self._repeat, self._look_up, LOOKUP_SECONDS, self._stopped)),
+            self._spawn(partial(self._repeat, self._follow_hosts, REFRESH_SECONDS, self._stopped)),
+        ]
+
+    def _spawn(self, work: Callable[[], None]) -> threading.Thread:
+        def run() -> None:
+            try:
+                work()
+            except Exception as error:  # reported by the test's thread
+                self._failures.append(f"its sender died: {error!r}")
+
+        thread = threading.Thread(target=run, name="nomad-testkit traffic", daemon=True)
+        thread.start()
+        return thread
+
+    def _repeat(self, work: Callable[[], None], seconds: float, end: threading.Event) -> None:
+        while not end.is_set():
+            pause = Deadline.after(seconds)
+            with suppress(*_PASSING):
+                work()
+            end.wait(pause.remaining())
+
+    def _launch(self) -> None:
+        """Send a request without waiting for earlier ones, as independent callers do."""
+        self._hear(None)
+        self._in_flight = [thread for thread in self._in_flight if thread.is_alive()]
+        if len(self._in_flight) < _MOST_IN_FLIGHT:
+            self._in_flight.append(self._spawn(partial(self._request, next(self._turns))))
+        else:
+            outcome = Outcome(UNMEASURED, f"{_MOST_IN_FLIGHT} requests were waiting for their responses")
+            self._results.attempts.append(Attempt(time.time(), time.time(), None, outcome))
+
+    def _request(self, turn: int) -> None:
+        began, endpoints = time.time(), self._endpoints
+        if not endpoints:
+            self._results.attempts.append(Attempt(began, began, None, Outcome(NO_INSTANCE)))
+            return
+        rounds, index = divmod(turn, len(endpoints))
+        endpoint = endpoints[index]
+        host = self._routes.host_of(endpoint)
+        host = host or next(
+            (old for old in list(self._cluster.former_hosts.values()) if endpoint.address in old.addresses), None
+        )
+        outcome = self._routes.send(endpoint, rounds + index)
+        names = (host.instance_id, host.name) if host else ()
+        self._results.attempts.append(Attempt(began, time.time(), endpoint, outcome, *names))
+
+    def _look_up(self) -> None:
+        """Update the instances. While discovery fails, the last ones get the requests, as with most callers."""
+        if self._discovery is None:
+            return
+        began, found = time.time(), self._discovery.passing()
+        self._results.delisted |= dict.fromkeys(set(self._endpoints) - set(found), self._listed)
+        for endpoint in found:
+            self._results.delisted.pop(endpoint, None)
+            self._served.add(endpoint.allocation)
+        self._endpoints, self._listed = found, began
+
+    def _follow_hosts(self) -> None:
+        before, gone = list(self._cluster.hosts), len(self._cluster.former_hosts)
+        try:
+            self._cluster.refresh()
+        finally:
+            self._routes.maintain(self._endpoints)
+        if list(self._cluster.hosts) != before:
+            note_hosts(self._cluster)
+        if self._allocations and len(self._cluster.former_hosts) > gone:
+            self._allocations.look()
+
+    def _hear(self, event: Event | WaitEvent | None) -> None:
+        """Record the steps under way, and one that has just ended."""
+        run_id = self._cluster.run_id
+        with self._hearing:
+            ended = [event] if isinstance(event, StepEvent) and event.run_id == run_id else []
+            for step in (*steps_under_way(run_id), *ended):
+                known = self._results.steps.get((step.what, step.began))
+                if known is None or known.failed or step.fault:  # a step counts as failed until its event comes
+                    self._results.steps[step.what, step.began] = step
+
+    def _stop(self, *, at_once: bool = False) -> None:
+        """Stop sending and, unless `at_once`, wait for the outcomes of all requests."""
+        if self._stopping.is_set():
+            return
+        self._stopping.set()
+        try:
+            if self._threads and not at_once:
+                self._finish()
+        finally:
+            self._stopped.set()
+            self._routes.close()
+            if self._threads:
+                facts = (self.sent, self.longest_gap, str(self), tuple(self._results.outages()))
+                emit(TrafficEvent(self._cluster.run_id, self.service, self._began, time.time(), *facts))
+
+    def _finish(self) -> None:
+        self._threads[0].join()
+        for _ in self._endpoints or [None]:  # the state in which the block left each instance counts too
+            self._launch()
+        for thread in self._in_flight:
+            thread.join()
+        self._stopped.set()
+        for thread in self._threads:
+            thread.join()
+        with suppress(*_PASSING):
+            self._look_up()
+        try:
+            deadline = Deadline.after(WITHIN)
+            wait_until("Nomad's allocations", self._find_undrained, deadline=deadline, interval=1.0)
+        except WaitTimeout as error:
+            self._failures.append(f"it is unknown whether the hosts were drained: {error}")
+
+    def _find_undrained(self) -> Ok[None] | Pending:
+        try:
+            self._cluster.refresh()
+            if self._allocations is None or not self._cluster.former_hosts:
+                return Ok(None)
+            self._allocations.look()
+        except _PASSING as error:
+            return Pending(str(error))
+        found = self._allocations.undrained(self._served if self._discovery else None, self._name)
+        self._results.undrained = unexcused(found, self._results.steps)
+        # A host may still drain itself while it shuts down.
+        leaving = {one.instance_id for one in self._cluster.stopped if one.state in ("shutting-down", "stopping")}
+        waiting = [one.host for one in self._results.undrained if one.instance_id in leaving]
+        return Pending(f"{waiting[0]} is shutting down") if waiting else Ok(None)
+
+    def _name(self, instance_id: str) -> str:
+        name = self._cluster.names.get(instance_id, instance_id)
+        return name if name == instance_id else f"{name} ({instance_id})"
+
+
+@contextmanager
+def traffic(
+    cluster: Cluster,
+    service: str,
+    *,
+    path: str = "/",
+    headers: Mapping[str, str] | None = None,
+    rate: float = 10.0,
+    timeout: float = 30.0,
+    within: float = 120.0,
+) -> Iterator[Traffic]:
+    """Send `rate` GET requests a second to a service during a `with` block, and record which of them are lost.
+
+    `service` is the name of a service in Consul or Nomad, whose passing instances get `path` in turn, or the URL of a
+    load balancer. Each request has a new connection and is never retried. It is lost unless a complete response with a
+    status below 400 arrives within `timeout` seconds. Nothing on the cluster is changed.
+
+    Raises CheckFailed if the service does not respond `within` so many seconds before the block, and after the block if
+    the senders failed; UsageError for a bad argument. Lost requests raise only in `Traffic.require_no_loss`.
+
+    >>> with traffic(cluster, "web") as requests:  # doctest: +SKIP
+    ...     replace_servers(cluster)
+    >>> requests.require_no_loss()  # doctest: +SKIP
+    """
+    __tracebackhide__ = True
+    name, request = parse_target(service, path, headers or {})
+    rate = number("rate", rate, least=0.1, most=100, unit="requests a second")
+    timeout, within = number("timeout", timeout, least=0.1, unit="s"), number("within", within, least=0, unit="s")
+    with ExitStack() as stack:
+        # A copy has its own connections, and finds new hosts without changing `cluster` under the test's feet.
+        own = Cluster.from_description(cluster.describe(), target=cluster.target)
+        own.names.update(cluster.names)
+        for host in own.hosts:
+            host.rename(own.names[host.instance_id])
+        stack.callback(own.close)
+        flow = Traffic(own, name, request, rate=rate, timeout=timeout)
+        stack.callback(listen(flow._hear))
+        stack.callback(flow._stop, at_once=True)
+        flow._start(within)
+        try:
+            yield flow
+        except Exception as error:
+            flow._stop(at_once=True)
+            if flow.lost:
+                error.add_note(str(flow))
+            raise
+        flow._stop()
+        flow._require_proof()

@@ -1,0 +1,42 @@
+"""A sample service to send traffic to, for clusters that run none of their own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from nomad_testkit.checks import AllocationsRunning, ServiceHealthy
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.probe_jobs import probe_job
+from nomad_testkit.errors import TestkitError
+from nomad_testkit.faults.arguments import number
+from nomad_testkit.operations.health import WITHIN
+
+
+@contextmanager
+def sample_service(
+    cluster: Cluster,
+    *,
+    count: int = 2,
+    shutdown_delay: float = 5.0,
+    provider: str | None = None,
+    driver: str | None = None,
+) -> Iterator[str]:
+    """Run an HTTP service that survives drains during a `with` block, and yield its name once it is healthy.
+
+    It needs no download, and runs with raw_exec, exec or Docker. `provider` is ``consul`` or ``nomad``. Raises as
+    `probe_job` does, and CheckFailed.
+
+    >>> with sample_service(cluster) as name, traffic(cluster, name) as requests:  # doctest: +SKIP
+    ...     replace_servers(cluster)
+    """
+    delay = number("shutdown_delay", shutdown_delay, least=0, unit="s")
+    with probe_job(
+        cluster, "http", count=count, provider=provider, driver=driver, shutdown_delay=delay, within=WITHIN
+    ) as job:
+        cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, count), within=WITHIN)
+        try:
+            yield job.name
+        finally:
+            with suppress(TestkitError):  # the server that took the job may have been replaced
+                job.nomad = cluster.nomad.in_namespace(job.namespace)

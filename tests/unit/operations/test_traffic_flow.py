@@ -1,0 +1,142 @@
+"""Traffic to a server on this machine, by its URL and through a stand-in for Consul."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from eventually import SECONDS, eventually
+from local_server import QuietHandler, serving
+
+from nomad_testkit import Cluster, events
+from nomad_testkit.cluster.steps import step
+from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
+from nomad_testkit.examples.example import Roles
+from nomad_testkit.faults.fault import Fault
+from nomad_testkit.operations import traffic
+from nomad_testkit.operations.traffic_routes import Routes
+from nomad_testkit.operations.traffic_senders import Outcome
+
+HOW: dict[str, Any] = {"rate": 100, "timeout": SECONDS, "within": SECONDS}
+
+
+class Service(QuietHandler):
+    status = 200
+    answered: list[int]
+
+    def do_GET(self) -> None:
+        self.answered.append(status := self.status)
+        self.answer(status, b"")
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    Service.status, Service.answered = 200, []
+    with serving(Service) as port:
+        yield port
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    target: Any = SimpleNamespace(describe=dict, instances=lambda run_id: [])
+    return Cluster("nt-1", target, [], Roles(("servers",), (), ()), "admin", Path())
+
+
+def test_every_failed_request_is_reported_with_its_step_or_fault(cluster: Cluster, port: int) -> None:
+    heard: list[Any] = []
+    stop = events.listen(heard.append)
+    with traffic(cluster, f"http://127.0.0.1:{port}/?token=hidden", **HOW) as requests:
+        for status, change in ((503, step(cluster, "one")), (404, Fault("two", lambda _: None, run_id="nt-1"))):
+            with change:
+                Service.status = status
+                requests.await_requests(3)
+                Service.status = 200
+    stop()
+    assert requests.sent == len(Service.answered) - 1  # the first one showed that the service responds
+    assert requests.lost == len(Service.answered) - Service.answered.count(200)
+    assert {("5xx", "one"), ("4xx", "two")} <= {(loss.cause, loss.step) for loss in requests.losses}
+    assert [(one.sent, one.lost) for one in heard if isinstance(one, events.TrafficEvent)] == [
+        (requests.sent, requests.lost)
+    ]
+    with pytest.raises(CheckFailed, match=rf"\d+ 5xx \(HTTP 503\) at 127.0.0.1:{port}, during one") as failure:
+        requests.require_no_loss()
+    assert "hidden" not in str(failure.value)
+
+
+def test_a_step_around_the_traffic_counts_and_so_does_the_state_at_the_end(cluster: Cluster, port: int) -> None:
+    with step(cluster, "outer"), traffic(cluster, f"http://127.0.0.1:{port}", **HOW | {"rate": 0.1}) as requests:
+        Service.status = 500
+    assert requests.losses[-1].step == "outer"
+
+
+def test_a_sound_service_passes(cluster: Cluster, port: int) -> None:
+    with traffic(cluster, f"http://127.0.0.1:{port}", **HOW) as requests:
+        requests.await_requests(3)
+    requests.require_no_loss()
+    assert (requests.sent >= 3, requests.lost, requests.unmeasured) == (True, 0, 0)
+
+
+def test_a_service_that_never_responds_fails_before_the_block(cluster: Cluster, port: int) -> None:
+    Service.status = 502
+    with pytest.raises(CheckFailed, match=r"never responded"), traffic(cluster, f"http://127.0.0.1:{port}", within=0):
+        pytest.fail("the block ran")
+
+
+@pytest.mark.parametrize(
+    ("send", "said"), [(lambda *_: 1 / 0, "its sender died"), (lambda *_: Outcome("unmeasured"), "proves nothing")]
+)
+def test_traffic_that_measured_nothing_fails(
+    cluster: Cluster, port: int, monkeypatch: pytest.MonkeyPatch, send: Any, said: str
+) -> None:
+    monkeypatch.setattr(Routes, "send", send)
+    with pytest.raises(CheckFailed, match=said), traffic(cluster, f"http://127.0.0.1:{port}", **HOW):
+        pass
+
+
+def test_a_failed_lookup_is_no_loss_and_an_empty_one_is(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    row = {"Node": {"Node": "one", "Address": "192.0.2.1"}, "Service": {"ID": "web", "Address": "", "Port": 80}}
+    answers: list[Any] = [[row]]
+    errors: list[AgentApiError] = []
+
+    def health(*_: object, **__: object) -> Any:
+        if answers[-1] is None:
+            errors.append(AgentApiError("consul", "url", 500, "No cluster leader"))
+            raise errors[-1]
+        return answers[-1]
+
+    monkeypatch.setattr(Cluster, "consul", SimpleNamespace(health=health))
+    monkeypatch.setattr(Routes, "_from_here", lambda *_: Outcome("ok"))
+    with traffic(cluster, "web", **HOW) as requests:
+        answers.append(None)
+        eventually("a failed lookup", lambda: errors)
+        requests.await_requests(3)
+        assert requests.lost == 0
+        answers.append([])
+        eventually("a loss", lambda: requests.lost)
+    assert {loss.cause for loss in requests.losses} == {"no instance"}
+
+
+def test_an_unknown_service_gets_a_suggestion(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Cluster, "consul", SimpleNamespace(health=lambda *_, **__: [], services=lambda: {"webapp": []}))
+    with pytest.raises(CheckFailed, match=r"not registered in Consul.*webapp"), traffic(cluster, "webap", within=0):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("service", "how", "said"),
+    [
+        (None, {}, "service=None: expected the name of a service"),
+        ("127.0.0.1:8080", {}, "expected the name of a service, such as job.name, or a URL"),
+        ("http://127.0.0.1:port", {}, "an invalid address or port"),
+        ("http://me:secret@127.0.0.1", {}, "found a URL with a login"),
+        ("http://127.0.0.1/a", {"path": "/b"}, "a path in both"),
+        ("web", {"path": "health"}, "expected a path that begins with /"),
+        ("web", {"headers": {"Host": "a\r\nb"}}, r"headers\['Host'\]"),
+        ("web", {"rate": 0}, "rate: expected a number: at least 0.1"),
+    ],
+)
+def test_bad_arguments_are_refused(cluster: Cluster, service: Any, how: dict[str, Any], said: str) -> None:
+    with pytest.raises(UsageError, match=said), traffic(cluster, service, within=0, **how):
+        pass
