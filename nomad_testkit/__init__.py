@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.cluster.jobs import Job
+    from nomad_testkit.deployment.ami_diff import diff_amis
     from nomad_testkit.deployment.lifecycle import deployed
     from nomad_testkit.deployment.terraform.second_plan import pending_changes
     from nomad_testkit.examples.example import Example
@@ -31,6 +32,7 @@ __all__ = [
     "Settings",
     "__version__",
     "deployed",
+    "diff_amis",
     "pending_changes",
     "wait_until",
 ]
@@ -44,6 +46,7 @@ _HOMES = {
     "Job": "nomad_testkit.cluster.jobs",
     "Settings": "nomad_testkit.settings",
     "deployed": "nomad_testkit.deployment.lifecycle",
+    "diff_amis": "nomad_testkit.deployment.ami_diff",
     "pending_changes": "nomad_testkit.deployment.terraform.second_plan",
     "wait_until": "nomad_testkit.wait",
 }

@@ -1,4 +1,4 @@
-"""Build AMIs with Packer, import images, and list and delete both."""
+"""Build AMIs with Packer, import images, and compare, list and delete both."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
+from nomad_testkit.settings import values
 from nomad_testkit.targets.embedded.built_amis import built_amis
 
 
 @main.group()
 def ami() -> None:
-    """Build, import, list and delete AMIs."""
+    """Build, import, compare, list and delete AMIs."""
 
 
 def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -138,6 +139,36 @@ def _every_ami() -> list[str]:
     from nomad_testkit.targets.embedded.imported import imported_images
 
     return [*built_amis(), *(image.ami_id for image in imported_images())]
+
+
+def _ami_id(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    try:
+        return str(values.AMI(value))
+    except ValueError as expected:
+        raise click.BadParameter(f"found {values.shown(value)}, expected {expected}", ctx, param) from None
+
+
+@ami.command(short_help="Show what differs between two AMIs.")
+@click.argument("old", callback=_ami_id, shell_complete=completing(_every_ami))
+@click.argument("new", callback=_ami_id, shell_complete=completing(_every_ami))
+@click.option("--all", "whole", is_flag=True, help="Show every difference, not only what fits on one screen.")
+@click.option("--user", default="admin", show_default=True, help="The login, unless an AMI was imported with its own.")
+@click.option("--old-user", metavar="TEXT", help="The login to OLD, if it is another.")
+@settings_options("target", "region", "timeout")
+@json_option
+def diff(old: str, new: str, whole: bool, user: str, old_user: str | None, as_json: bool, **given: Any) -> None:
+    """Show the agents' versions, packages, enabled units and configuration files that differ between OLD and NEW.
+
+    One instance of each is launched without user data, and terminated. Secrets are masked, and what a boot writes is
+    left out. The exit code is 0 whether or not they differ.
+    """
+    from nomad_testkit.deployment.ami_diff import diff_amis
+    from nomad_testkit.targets import open_target
+
+    settings = replace(settings_of(given), ami=new)
+    with progress() as shown, open_target(settings, progress=shown) as target:
+        found = diff_amis(settings, old, new, target=target, progress=shown, ssh_user=user, old_ssh_user=old_user)
+    answer(found.describe(), found.text(whole=whole), as_json=as_json)
 
 
 @ami.command(short_help="Delete an AMI.")

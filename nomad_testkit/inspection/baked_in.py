@@ -15,7 +15,7 @@ from nomad_testkit.errors import HostError
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.inspection.configuration import config_files
 
-_SECONDS = 300.0
+SEARCH_SECONDS = 300.0
 """For a search of the whole disk: a new EBS volume fetches each block from its snapshot."""
 _DISKS = "$({ echo /; df --local --output=target -x tmpfs -x devtmpfs -x squashfs | grep ^/; } | sort -u)"
 _CONTROL = "/etc/passwd"
@@ -52,7 +52,7 @@ _SECRETS = {
 _SAMPLE = "EXAMPLE|0{8}-0{4}-0{4}"
 """AWS's documentation has this word in its keys, and Consul's anonymous token has such an id."""
 _SEARCHED = ("/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/var/lib/cloud", "/var/log", "/var/tmp")  # noqa: S108
-_LIBRARIES = ("site-packages", "dist-packages", "node_modules", "gems", "awscli", "testdata", "*_test.go")
+LIBRARIES = ("site-packages", "dist-packages", "node_modules", "gems", "awscli", "testdata", "*_test.go")
 """Other people's code, whose tests and manuals have keys."""
 _HARMLESS = ("/etc/ssh/ssh_host_*_key", "*/ssl-cert-snakeoil.key", "*/go/src/crypto/*")
 """Host keys have their own test. Nothing trusts the key of Debian's package ssl-cert, or those in Go's source."""
@@ -84,7 +84,7 @@ def secrets(host: Host, launched: float) -> list[str]:
     if units := [agent.unit for agent in agents if agent.unit]:
         shown = host.run(f"systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {shlex.join(units)}").stdout
         own += re.findall(r"(?<=[= ])/\S+", shown)
-    skipped = " -o ".join(f"-name {shlex.quote(name)}" for name in _LIBRARIES)
+    skipped = " -o ".join(f"-name {shlex.quote(name)}" for name in LIBRARIES)
     grep = f"env LC_ALL=C grep -IlE {shlex.quote('|'.join(_SECRETS.values()))}"
     search = f"\\( {skipped} \\) -prune -o -type f -size -4096k -exec {grep} {{}} +"
     files = from_image(host, launched, _find(host, shlex.join([*_SEARCHED, *own]), search, prints=True))
@@ -125,7 +125,7 @@ def _find(host: Host, roots: str, expression: str, *, prints: bool = False) -> l
     """List the regular files below some roots that match an expression of find(1), or those that it `prints`."""
     action = "" if prints else "-type f -print"
     command = f"find -H {roots} -xdev -path {_CONTROL} -print -o {expression} {action}"
-    result = host.run(command, sudo=True, check=False, timeout=_SECONDS)
+    result = host.run(command, sudo=True, check=False, timeout=SEARCH_SECONDS)
     paths = set(result.stdout.splitlines())
     # A root may be absent, and a file may vanish meanwhile.
     errors = [line for line in result.stderr.splitlines() if re.match("(find|grep|env): ", line)]
@@ -139,7 +139,7 @@ def _filter(host: Host, paths: Sequence[str], test: str) -> list[str]:
     if not paths:
         return []
     script = f'for file in {shlex.join(paths)}; do if {test}; then printf "%s\\n" "$file"; fi; done'
-    return host.run(script, sudo=True, timeout=_SECONDS).stdout.splitlines()
+    return host.run(script, sudo=True, timeout=SEARCH_SECONDS).stdout.splitlines()
 
 
 def _in_settings(host: Host, launched: float, what: str) -> list[str]:
