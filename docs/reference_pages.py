@@ -137,13 +137,13 @@ def _settings() -> str:
     others = [[f"`{name}`", _cell(what)] for name, what in other_variables().items()]
     return _page(
         "Settings",
-        "Each setting is an option of pytest, an ini key and an environment variable. An option overrides the "
-        "environment variable, which overrides the ini key. pytest's header shows the values in force and their "
-        "sources.",
+        "Each setting is a pytest option, an ini key and an environment variable. An option overrides the "
+        "environment variable, which overrides the ini key. `nomad-testkit config show` prints the effective values "
+        "and their sources.",
         "Write the values of a repeatable setting on separate lines of the ini file, or separated by `;` in the "
-        "environment variable. Relative paths in the ini file are relative to its folder. Commands of "
-        "`nomad-testkit` that deploy have the same options without the prefix, such as `--clients`, and read the "
-        "same environment variables.",
+        "environment variable. Relative paths in the ini file are relative to its directory. The "
+        "`nomad-testkit` commands that deploy take the same options without the prefix, such as `--clients`, and read "
+        "the same environment variables.",
         _table(["option, ini key, environment variable", "default", "description"], rows),
         "## Other environment variables",
         _table(["variable", "description"], others),
@@ -157,8 +157,8 @@ def _checks() -> str:
     )
     return _page(
         "Checks",
-        "A check asks every server, so it holds only if they all agree. `nomad_cluster.require(CHECK, ..., "
-        "within=SECONDS)` waits until all checks hold at the same time. It fails early if one can no longer hold.",
+        "A check queries every server, and passes only if they all agree. `nomad_cluster.require(CHECK, ..., "
+        "within=SECONDS)` waits until all checks pass at the same time. It fails early if one can no longer pass.",
         _autodoc("autofunction:: nomad_testkit.checks.require"),
         "## Clusters and jobs",
         *[
@@ -195,8 +195,8 @@ def _audit() -> str:
         topics.setdefault(one.topic, []).append([f"`{one.id}`<br>{kind}", _prose(one.reason), _prose(one.remedy)])
     return _page(
         "Audit rules",
-        "An error is never intended; a warning can be. [The guide](../how-to/audit.md) shows how to run the audit, "
-        "and how to waive a finding with the ini key `nomad_audit_waivers`.",
+        "An error is always a defect; a warning may be intentional. [The guide](../how-to/audit.md) shows how to run "
+        "the audit, and how to waive a finding with the ini key `nomad_audit_waivers`.",
         *[f"## {topic}\n\n{_table(['rule', 'reason', 'remedy'], rows)}" for topic, rows in topics.items()],
         "## Your own rules",
         _autodoc("autofunction:: nomad_testkit.audit.rule"),
@@ -219,7 +219,7 @@ def _prose(text: str) -> str:
 def _faults() -> str:
     return _page(
         "Faults",
-        "The fixture `nomad_faults` is a `Faults` object. Each method returns a `Fault`, which lasts for a `with` "
+        "The `nomad_faults` fixture is a `Faults` object. Each method returns a `Fault`, which lasts for a `with` "
         "block.",
         _autodoc(f"autoclass:: {faults.__name__}.Faults", ":members:"),
         _autodoc(f"autoclass:: {faults.__name__}.Fault", ":members:"),
@@ -243,8 +243,8 @@ def _command_line() -> str:
         _rst("click:: nomad_testkit.cli:main", ":prog: nomad-testkit", ":nested: full"),
         "## Exit codes",
         _table(["exit code", "meaning"], [[f"`{code}`", _cell(what)] for code, what in exit_codes().items()]),
-        "`nomad-testkit ssh` and `exec` end with the exit code of their command, or with 255 if the connection "
-        "fails. pytest has its usual exit codes: 0 passed, 1 failed, 2 interrupted, 3 internal error, 4 wrong usage, "
+        "`nomad-testkit ssh` and `exec` return their command's exit code, or with 255 if the connection "
+        "fails. pytest has its usual exit codes: 0 passed, 1 failed, 2 interrupted, 3 internal error, 4 usage error, "
         "5 no tests.",
     )
 
@@ -281,11 +281,13 @@ def _example_files() -> str:
 def _aws_services() -> str:
     rows = [(one.title, one.acts or "nothing", one.records or "nothing") for one in SERVICES.values()]
     return _page(
-        "AWS services of the embedded cloud",
-        "What a service only records is stored and described, but has no effect. "
+        "AWS services in the embedded EC2",
+        "Resources that are only recorded can be created and described, but have no effect. "
         "[AWS services](../explanation/aws-services.md) explains what this means for a test.",
-        _table(["service", "acts", "only recorded"], [*rows, ("other services of moto", "nothing", "everything")]),
-        f"These services of moto are refused: {', '.join(REFUSED.values())}.",
+        _table(
+            ["service", "takes effect", "only recorded"], [*rows, ("other services of moto", "nothing", "everything")]
+        ),
+        f"These moto services are refused: {', '.join(REFUSED.values())}.",
     )
 
 

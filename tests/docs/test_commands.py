@@ -18,7 +18,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from documents import ROOT, Block, blocks, has_account, pages
+from documents import ROOT, Block, blocks, has_note, pages
+from opentofu import cli_configuration, get_opentofu, get_provider_mirror
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
@@ -112,6 +113,13 @@ def go(name: str) -> str:
         return ""
 
 
+def add_opentofu(shell: Shell) -> None:
+    """Put OpenTofu in PATH, and let it install the AWS provider from the cache."""
+    tofu, provider = get_opentofu(Cache(), log.info), get_provider_mirror(Cache(), log.info)
+    shell.environment["PATH"] = f"{tofu.parent}{os.pathsep}{shell.environment['PATH']}"
+    shell.environment["TF_CLI_CONFIG_FILE"] = str(cli_configuration(provider, shell.folder.parent))
+
+
 @contextmanager
 def account(shell: Shell, images: tuple[LocalImage, LocalImage]) -> Iterator[None]:
     """Put an embedded EC2 with an AMI of its own in the place of an AWS account."""
@@ -127,7 +135,9 @@ def account(shell: Shell, images: tuple[LocalImage, LocalImage]) -> Iterator[Non
 
 @pytest.mark.parametrize("page", RUN, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_commands_of_a_page(page: Path, shell: Shell, images: tuple[LocalImage, LocalImage]) -> None:
-    if has_account(page):
+    if has_note(page, "terraform"):
+        add_opentofu(shell)
+    if has_note(page, "account"):
         with account(shell, images):
             follow(blocks(page), shell)
     else:

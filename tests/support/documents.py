@@ -9,6 +9,7 @@ An HTML comment before a block tells tests what a reader learns from the text ar
 ``<!-- not run: WHY -->``    the commands are parsed, but not run
 
 With ``<!-- account -->`` at its top, a page's commands use an embedded EC2 instead of an AWS account.
+With ``<!-- terraform -->``, they find OpenTofu and the AWS provider.
 """
 
 import re
@@ -25,7 +26,7 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 COMMANDS = "bash"
 LANGUAGES = (COMMANDS, "python", "toml", "hcl", "text", "json", "yaml", "ini")
-NOTES = ("file", "prints", "exit", "part", "not run", "account")
+NOTES = ("file", "prints", "exit", "part", "not run", "account", "terraform")
 _NOTE = re.compile(r"<!--\s*([a-z ]+?)\s*(?::\s*(.*?))?\s*-->", re.DOTALL)
 _MARKDOWN = MarkdownIt("commonmark", {"html": True}).enable("table")
 
@@ -75,8 +76,8 @@ def blocks(page: Path) -> list[Block]:
     return found
 
 
-def has_account(page: Path) -> bool:
-    return any("account" in dict(_NOTE.findall(token.content)) for token in tokens(page) if token.type == "html_block")
+def has_note(page: Path, name: str) -> bool:
+    return any(name in dict(_NOTE.findall(token.content)) for token in tokens(page) if token.type == "html_block")
 
 
 def links(page: Path) -> Iterator[str]:

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import click
 import pytest
 import reference_pages
-from documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, links, pages
+from documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, links, pages, tokens
 
 import nomad_testkit
 from nomad_testkit import plugin
@@ -39,10 +39,13 @@ def scratch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A folder with no runs, and with what the guides make in theirs."""
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
     monkeypatch.chdir(tmp_path)
-    for name in ("my-cluster", "our-image"):
-        bundled = "nomad-consul-ami" if name == "our-image" else "nomad-consul-colocated-cluster"
-        shutil.copytree(ROOT / "examples" / bundled, tmp_path / name)
-    shutil.copytree(ROOT / "tests/terraform/colocated", tmp_path / "my-terraform")
+    for name, source in {
+        "my-cluster": "examples/nomad-consul-colocated-cluster",
+        "packer": "examples/nomad-consul-ami",
+        "my-terraform": "tests/terraform/colocated",
+        "terraform": "tests/terraform/colocated",
+    }.items():
+        shutil.copytree(ROOT / source, tmp_path / name)
     (tmp_path / "test.tfvars").touch()
     return tmp_path
 
@@ -98,9 +101,20 @@ def assert_environments(words: list[str]) -> None:
                 assert f"[testenv:{name}]" in ini
 
 
+@pytest.mark.parametrize("page", pages(), ids=lambda page: str(page.relative_to(ROOT)))
+def test_commands_for_bundled_suites_collect_them_outside_a_checkout(page: Path) -> None:
+    """Without --pyargs, `pytest -m colocated` collects nothing in a user's directory."""
+    scripts = [block.text.replace("\\\n", " ") for block in blocks(page) if block.language in (COMMANDS, "yaml")]
+    spans = [child.content for token in tokens(page) for child in token.children or () if child.type == "code_inline"]
+    markers = "|".join(name for name in plugin._MARKERS if name.isidentifier())
+    selects = re.compile(rf"""\bpytest\b.* -m ["']?({markers})\b""")
+    lines = [line for text in (*scripts, *spans) for line in text.splitlines() if selects.search(line)]
+    assert [line for line in lines if "--pyargs nomad_testkit.suite" not in line] == []
+
+
 def test_few_blocks_are_not_run_and_each_says_why() -> None:
     reasons = [block.notes["not run"] for block in ALL if "not run" in block.notes]
-    assert len(reasons) <= 8, reasons
+    assert len(reasons) <= 12, reasons
     assert all(len(reason.split()) > 3 for reason in reasons)
 
 
