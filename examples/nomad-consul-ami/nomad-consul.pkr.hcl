@@ -48,10 +48,16 @@ variable "tags" {
   description = "More tags for the AMI, its snapshot, and the instance that it is made on."
 }
 
+variable "docker" {
+  type        = bool
+  default     = false
+  description = "Whether to install the distribution's Docker and CNI plugins, as nomad-consul-docker-cluster needs."
+}
+
 variable "packages" {
   type        = list(string)
   default     = []
-  description = "More packages of the distribution to install, such as docker.io for Nomad's docker driver."
+  description = "More packages of the distribution to install, such as jq."
 }
 
 variable "dns_forwarding" {
@@ -185,6 +191,7 @@ build {
         "sudo python3 ${local.uploaded}/install_consul.py ${local.consul}",
         "sudo python3 ${local.uploaded}/install_nomad.py ${local.nomad}",
       ],
+      var.docker ? ["sudo python3 ${local.uploaded}/install_docker.py"] : [],
       length(var.packages) == 0 ? [] : [
         "if command -v apt-get; then sudo apt-get update -q; fi",
         "sudo $(command -v apt-get || command -v dnf) install -y -q ${join(" ", var.packages)}",

@@ -4,6 +4,8 @@
 
 set -euo pipefail # with pipefail, the script ends with the status of the commands in braces
 
+datacenter="${datacenter}" # from example.toml; if it is empty, the option is left out
+
 {
   trap 'echo "user data ended with status $?"' EXIT
 
@@ -56,7 +58,7 @@ set -euo pipefail # with pipefail, the script ends with the status of the comman
   [[ -e /opt/nomad/bin/drain_at_scale_in.py ]] || drain= # the image of an earlier release lacks this option
 
   # raw_exec lets a job run as root without isolation: fit for tests, seldom for production.
-  /opt/nomad/bin/run-nomad --client --enable-raw-exec $drain \
+  /opt/nomad/bin/run-nomad --client --enable-raw-exec $drain ${datacenter:+--datacenter "$datacenter"} \
     --enable-rpc-encryption \
     --ca-file-path /opt/nomad/tls/ca/ca.pem \
     --cert-file-path /opt/nomad/tls/agent.pem \

@@ -4,6 +4,8 @@
 
 set -euo pipefail # with pipefail, the script ends with the status of the commands in braces
 
+datacenter="${datacenter}" # from example.toml; if it is empty, the option is left out
+
 {
   trap 'echo "user data ended with status $?"' EXIT
 
@@ -55,7 +57,7 @@ set -euo pipefail # with pipefail, the script ends with the status of the comman
     server+=(--consul-management-token-file "$secrets/consul-management.token")
   fi
 
-  /opt/nomad/bin/run-nomad "${server[@]}" \
+  /opt/nomad/bin/run-nomad "${server[@]}" ${datacenter:+--datacenter "$datacenter"} \
     --enable-gossip-encryption \
     --gossip-encryption-key-file "$secrets/nomad-gossip.key" \
     --enable-rpc-encryption \

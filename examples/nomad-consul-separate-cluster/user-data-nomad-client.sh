@@ -4,6 +4,8 @@
 
 set -euo pipefail # with pipefail, the script ends with the status of the commands in braces
 
+datacenter="${datacenter}" # from example.toml; if it is empty, the option is left out
+
 {
   trap 'echo "user data ended with status $?"' EXIT
 
@@ -20,5 +22,6 @@ set -euo pipefail # with pipefail, the script ends with the status of the comman
   [[ -e /opt/nomad/bin/drain_at_scale_in.py ]] || drain= # the image of an earlier release lacks this option
 
   # raw_exec lets a job run as root without isolation: fit for tests, seldom for production.
-  /opt/nomad/bin/run-nomad --client --enable-raw-exec $drain --environment CHECKPOINT_DISABLE=1
+  /opt/nomad/bin/run-nomad --client --enable-raw-exec $drain ${datacenter:+--datacenter "$datacenter"} \
+    --environment CHECKPOINT_DISABLE=1
 } 2>&1 | tee -a /var/log/user-data.log # and to cloud-init, which shows it on the console

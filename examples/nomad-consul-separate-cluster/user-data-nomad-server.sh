@@ -4,6 +4,8 @@
 
 set -euo pipefail # with pipefail, the script ends with the status of the commands in braces
 
+datacenter="${datacenter}" # from example.toml; if it is empty, the option is left out
+
 {
   trap 'echo "user data ended with status $?"' EXIT
 
@@ -14,5 +16,6 @@ set -euo pipefail # with pipefail, the script ends with the status of the comman
     --cluster-tag-value "${cluster_tag_value}" \
     --environment GOGC=40 --environment CHECKPOINT_DISABLE=1
 
-  /opt/nomad/bin/run-nomad --server --num-servers "${num_nomad_servers}" --environment GOGC=40 --environment CHECKPOINT_DISABLE=1
+  /opt/nomad/bin/run-nomad --server --num-servers "${num_nomad_servers}" ${datacenter:+--datacenter "$datacenter"} \
+    --environment GOGC=40 --environment CHECKPOINT_DISABLE=1
 } 2>&1 | tee -a /var/log/user-data.log # and to cloud-init, which shows it on the console

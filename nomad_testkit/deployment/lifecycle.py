@@ -39,6 +39,7 @@ from nomad_testkit.modules.steps import EXPIRES_TAG
 from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets import prepare_image
 from nomad_testkit.targets.base import Target
 from nomad_testkit.targets.key_pair import write_key_pair
 from nomad_testkit.wait import Deadline
@@ -62,6 +63,8 @@ def deployed(
     >>> with deployed(settings, example, target=target, progress=print) as cluster:  # doctest: +SKIP
     ...     cluster.require(RaftPeers(3))
     """
+    if example.docker:
+        prepare_image(target, example)  # its first build does not count for the time limit
     deadline = Deadline.after(seconds_for(example, settings))
     hosts: list[Host] = []
     with new_run(settings, hosts, target=target, progress=progress, name=name) as run:

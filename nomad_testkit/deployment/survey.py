@@ -8,13 +8,13 @@ from functools import cache, cached_property, partial
 from typing import Any
 
 from nomad_testkit.deployment.inventory import unless_missing
-from nomad_testkit.errors import DeployError, ExampleError, did_you_mean
+from nomad_testkit.errors import DeployError, ExampleError, UsageError, did_you_mean
 from nomad_testkit.examples.example import Example, Group
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.tables import example_error
 from nomad_testkit.modules.auto_scaling_group import Placement
 from nomad_testkit.modules.network import Network
-from nomad_testkit.targets import remedy_for_ami
+from nomad_testkit.targets import is_own_image, remedy_for_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.base import Target, find_image, find_zones, one_subnet_per_zone, subnet_of
 
@@ -32,12 +32,24 @@ def survey(example: Example, target: Target) -> dict[str, Placement]:
         ) from error
 
 
+def _chosen_image(example: Example, target: Target) -> str:
+    try:
+        return target.image(example)
+    except UsageError as error:
+        if not example.docker:
+            raise
+        raise UsageError(
+            f"{error}. This example also needs Docker and the CNI plugins in the AMI: `nomad-testkit ami build "
+            f"--target {target.name} --var docker=true` builds one, and so does nomad_ami with PKR_VAR_docker=true"
+        ) from error
+
+
 class _Survey:
     def __init__(self, example: Example, target: Target) -> None:
         self.example, self.target = example, target
         self.ec2: Any = target.client("ec2")
         self.groups = example.rendered
-        self.chosen_image = target.image(example)
+        self.chosen_image = _chosen_image(example, target)
         # Most groups have the same image and instance type.
         self.find_image = cache(partial(find_image, self.ec2))
         self.architectures = cache(partial(_architectures, self.ec2))
@@ -91,7 +103,7 @@ class _Survey:
         known = self.architectures(name)
         if not known:
             raise self.absent(group, "instance_type", name, "an instance type of this region")
-        if wanted not in known and image["ImageId"] != self.target.own_image:
+        if wanted not in known and not is_own_image(self.target, image["ImageId"]):
             such = {"arm64": ", such as t4g.micro,", "x86_64": ", such as t3.micro,"}.get(wanted, "")
             raise self.refused(
                 group,

@@ -17,6 +17,7 @@ from nomad_testkit.examples.folders import FILE, files_in, find_folder
 from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts as AgentCounts
 from nomad_testkit.examples.roles import Roles as Roles
+from nomad_testkit.examples.roles import check_roles
 from nomad_testkit.examples.security import Security
 from nomad_testkit.examples.tables import example_error, read_table, toml_type
 from nomad_testkit.examples.variables import RESERVED, Variable, expand_input, expand_user_data, referred
@@ -61,6 +62,7 @@ class _File:
     roles: Roles
     description: str = ""
     security: Security = field(default_factory=Security)
+    docker: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,8 @@ class Example:
     _scripts: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     given: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     """The variables that `replace` was called with."""
+    docker: bool = field(default=False, kw_only=True)
+    """Whether its hosts need Docker and the CNI plugins, which the target's own image then has."""
 
     @property
     def name(self) -> str:
@@ -159,7 +163,7 @@ class Example:
         groups = {name: _group(file, name, table) for name, table in tables.groups.items()}
         if not groups:
             raise example_error(file, "groups", "none", "at least one table such as [groups.servers]")
-        _check_roles(file, tables.roles, groups)
+        check_roles(file, tables.roles, groups)
         scripts = {name: _script(file, name, group.user_data) for name, group in groups.items() if group.user_data}
         tables.security.check(file, scripts)
         return cls(
@@ -169,6 +173,7 @@ class Example:
             roles=tables.roles,
             description=tables.description,
             security=tables.security,
+            docker=tables.docker,
             _groups=groups,
             _scripts=scripts,
         )._checked()
@@ -376,16 +381,6 @@ def _group(file: Path, name: str, table: object) -> _GroupTable:
             file, f"{key}.inputs.user_data", "an input", f"the key user_data of [{key}], a script's name"
         )
     return group
-
-
-def _check_roles(file: Path, roles: Roles, groups: Mapping[str, object]) -> None:
-    for role, names in dataclasses.asdict(roles).items():
-        if not names and (role == "consul_servers") != bool(roles.nomad_servers or roles.nomad_clients):
-            expected = 'a list of groups such as ["servers"]; an example has Consul, both roles of Nomad, or all three'
-            raise example_error(file, f"roles.{role}", "no groups", expected)
-        for name in names:
-            if name not in groups:
-                raise example_error(file, f"roles.{role}", toml_type(name), near_miss(name, groups))
 
 
 def _script(file: Path, group: str, name: str) -> bytes:

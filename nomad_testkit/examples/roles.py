@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
+from pathlib import Path
 from typing import Literal
+
+from nomad_testkit.errors import near_miss
+from nomad_testkit.examples.tables import example_error, toml_type
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,3 +48,14 @@ class AgentCounts:
     consul_servers: int
     nomad_servers: int
     nomad_clients: int
+
+
+def check_roles(file: Path, roles: Roles, groups: Mapping[str, object]) -> None:
+    """Raise ExampleError unless the roles name groups, and form a cluster."""
+    for role, names in asdict(roles).items():
+        if not names and (role == "consul_servers") != bool(roles.nomad_servers or roles.nomad_clients):
+            expected = 'a list of groups such as ["servers"]; an example has Consul, both roles of Nomad, or all three'
+            raise example_error(file, f"roles.{role}", "no groups", expected)
+        for name in names:
+            if name not in groups:
+                raise example_error(file, f"roles.{role}", toml_type(name), near_miss(name, groups))

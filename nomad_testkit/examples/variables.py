@@ -53,6 +53,11 @@ def _server_count(value: int) -> str | None:
     return None
 
 
+def _names(values: Iterable[str]) -> str | None:
+    valid = all(re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]*", value) for value in values)
+    return None if valid else "a list of names of letters, digits, -, _ and ."
+
+
 TYPES: Mapping[str, _Type] = {
     "string": _Type(str, "a string"),
     "integer": _Type(int, "an integer"),
@@ -77,6 +82,10 @@ TYPES: Mapping[str, _Type] = {
         r"[\w .:/=+@-]{1,235}",
         "a tag value: 1 to 235 letters, digits, spaces and _.:/=+-@ (256 with the run's id, which is added)",
     ),
+    "datacenter": _text(
+        r"|[A-Za-z0-9][A-Za-z0-9_-]{0,63}", 'a name such as dc1: at most 64 letters, digits, - and _, or ""'
+    ),
+    "names": _Type(list, "a list of strings", _names),
     "server-count": _Type(int, "an integer", _server_count),
     "count": _Type(int, "an integer", lambda value: None if value >= 0 else "0 or more"),
     "user-name": _text(r"[a-z_][a-z0-9_-]{0,31}", "a user's name: small letters, digits, _ and -, at most 32"),
@@ -123,6 +132,8 @@ class Variable:
         if type_.python is list:
             if not isinstance(value, list | tuple) or not _all(value, type_.items):
                 raise example_error(file, key, toml_type(value), type_.described)
+            if expected := type_.refused(value):
+                raise example_error(file, key, repr(list(value)), expected)
             return tuple(value)
         if type_.python is float and type(value) is int:
             value = float(value)

@@ -15,6 +15,7 @@ from nomad_testkit.targets.source import CONNECTED, Source, has_ec2
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
+    from nomad_testkit.examples.example import Example
     from nomad_testkit.settings import Settings
 
 __all__ = [
@@ -81,6 +82,21 @@ def remedy_for_ami(target: Target, image_id: str) -> str:
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     return f"; {target.remedy_for(image_id)}" if isinstance(target, EmbeddedTarget) else ""
+
+
+def prepare_image(target: Target, example: Example) -> None:
+    """Let a target build its own image for an example, if it has one. Raise as `Target.image`."""
+    if target.own_image:
+        target.image(example)
+
+
+def is_own_image(target: Target, image_id: str) -> bool:
+    """Whether the target has built this AMI for itself, with or without Docker."""
+    if not target.own_image:
+        return False
+    from nomad_testkit.targets.embedded.docker_image import docker_image_id
+
+    return image_id in (target.own_image, docker_image_id(target.own_image))
 
 
 def without_stored_ami(target: Target, image_id: str) -> AbstractContextManager[bool]:

@@ -78,6 +78,11 @@ class ImageRoot:
                 if kind is None:
                     os.fchown(opened.fileno(), self._owner, self._owner)
 
+    def make_folder(self, name: str) -> None:
+        """Make a folder and those above it, unless they exist."""
+        with self._opened() as root:
+            os.close(self._made(root, Path(name)))
+
     def remove(self, name: str) -> None:
         """Remove a file or link, if there is one."""
         with contextlib.suppress(FileNotFoundError, NotADirectoryError), self._parent(name) as folder:

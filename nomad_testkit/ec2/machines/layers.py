@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.ec2.machines import trust
+from nomad_testkit.ec2.machines import container_storage, trust
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import seen_by_host
 from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS
@@ -83,6 +83,20 @@ ExecStart=-/bin/sh -c 'for one in /sys/fs/cgroup/*; do \
 
 systemd-nspawn mounts /sys, which is the host's own tmpfs, and the cgroup controllers read-only.
 """
+_BRIDGE = {
+    "etc/systemd/system/nomad-testkit-bridge.service": """\
+[Unit]
+Description=Show that the kernel has bridges
+DefaultDependencies=no
+Before=sysinit.target
+
+[Service]
+Type=oneshot
+ExecStart=-/usr/bin/unshare --mount sh -c 'mount -o remount,bind,rw /sys && mkdir -p /sys/module/bridge'
+""",
+    "etc/systemd/system/sysinit.target.d/50-nomad-testkit-bridge.conf": "[Unit]\nWants=nomad-testkit-bridge.service\n",
+}
+"""Nomad offers bridge networks only if it finds the module. The machine's kernel loads it for the first bridge."""
 _APT = "etc/apt/apt.conf.d/50-nomad-testkit-cloud"
 _OFFLINE = f"""\
 // Without this, apt tries each repository again, for 8 seconds.
@@ -107,6 +121,7 @@ INJECTED = (
     *trust.INJECTED,
     *_CLOUD_INIT,
     *_SETUP,
+    *_BRIDGE,
     _RESOLVED,
     _LINK_DNS,
 )
@@ -135,9 +150,8 @@ def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: s
         root.write(_APT, _OFFLINE)
     root.write(_MODPROBE, _NO_MODULES, mode=0o755)
     root.write("etc/hostname", hostname.split(".")[0] + "\n")
-    if foreign:
-        for name, text in (_CLOUD_INIT | _SETUP).items():
-            root.write(name, text)
+    for name, text in (_BRIDGE | _CLOUD_INIT | _SETUP if foreign else _BRIDGE).items():
+        root.write(name, text)
     trust.trust(root, certificate)
 
 
@@ -208,6 +222,9 @@ class ImageStore:
         layer = self._folder / image_id
         with seen_by_host(disk, base) if base else contextlib.nullcontext(disk) as source:
             copy_layer(source, layer)
+        if (storage := disk.with_name(container_storage.STORAGE)).exists():
+            with seen_by_host(storage, base) if base else contextlib.nullcontext(storage) as source:
+                container_storage.save(source, layer)
         root = ImageRoot(layer)
         for injected in INJECTED:
             if not root.is_link(injected):  # systemd-resolved makes /etc/resolv.conf a link

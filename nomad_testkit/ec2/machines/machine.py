@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.attachments import Attachments, unless_ended
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.greeting import Greeting
@@ -257,7 +258,9 @@ class Machine:
         with self._mounted_layers(lower):
             name = self.spec.instance_id
             run("mount", "-t", "overlay", "-o", options, name, "root", error=MachineError, cwd=self._folder)
-        root = ImageRoot(self.root, owner=self.base)
+            root = ImageRoot(self.root, owner=self.base)
+            layers = [self._folder / layer for layer in lower]
+            container_storage.create(self.disk.parent, layers, root, owner=self.base)
         cloud = self._cloud
         certificate, domain = cloud.ca_pem, cloud.search_domain
         inject(root, self.spec.hostname, certificate=certificate, search_domain=domain, egress=cloud.egress)

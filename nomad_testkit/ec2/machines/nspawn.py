@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
+from nomad_testkit.ec2.machines.container_storage import STORAGE
 from nomad_testkit.ec2.machines.isolation import IDS
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -61,11 +62,13 @@ class Container:
 
     def command(self) -> list[str]:
         """Return the command line of systemd-nspawn."""
-        # Allowed on EC2 too: runc gives each task a session keyring, and Nomad sandboxes its downloads.
-        calls = "@keyring landlock_add_rule landlock_create_ruleset landlock_restrict_self"
+        # Allowed on EC2 too: runc gives each task a session keyring, Nomad sandboxes its downloads, and Vault locks
+        # its memory.
+        calls = "@keyring @memlock landlock_add_rule landlock_create_ruleset landlock_restrict_self"
         if self.only_v2 and not self.base:
             # Programs in the kernel then deny devices. Outside of user namespaces, runc loads one for each task.
             calls += " bpf"
+        storage = self.folder / "disk" / STORAGE
         return [
             "systemd-nspawn",
             "--quiet",
@@ -73,6 +76,7 @@ class Container:
             "--keep-unit",
             "--boot",
             f"--directory={self.folder / 'root'}",
+            *([f"--bind={storage}:/{STORAGE}"] if storage.exists() else []),
             f"--machine={self.name}",
             f"--hostname={self.hostname}",
             # Made by nspawn, so that it belongs to the user namespace: else the host could not bind ports below 1024.
@@ -85,6 +89,8 @@ class Container:
             *([f"--private-users={self.base}:{IDS}", "--private-users-ownership=off"] if self.base else []),
             # By default a container has no capability to set the clock, load modules or use hardware.
             *([] if self.isolated else ["--capability=all"]),
+            # Units and containers of Vault ask for it. In a user namespace it lifts no limit.
+            *(["--capability=CAP_IPC_LOCK"] if self.base else []),
             # systemd's default on a real host (HIGH_RLIMIT_NOFILE); otherwise this machine's own limit applies.
             "--rlimit=RLIMIT_NOFILE=1024:524288",
             # On EC2 the host's root can exceed any limit; here units can at least raise this one.

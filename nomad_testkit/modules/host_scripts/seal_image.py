@@ -43,6 +43,9 @@ GONE = (
     "etc/netplan/50-cloud-init.yaml",
     "etc/network/interfaces.d/50-cloud-init*",
     "etc/udev/rules.d/70-persistent-net.rules",
+    # Docker's id: in key.json up to version 20.10, then in engine-id.
+    "etc/docker/key.json",
+    "var/lib/docker/engine-id",
     # Hosts with the same seed could generate the same keys.
     "var/lib/systemd/random-seed",
     "var/log/journal/*",

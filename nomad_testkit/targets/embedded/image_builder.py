@@ -18,7 +18,7 @@ from nomad_testkit.images.agents.binary import sha256_of
 from nomad_testkit.images.agents.mirror import pack
 from nomad_testkit.images.architecture import ON_EC2, machine_architecture
 from nomad_testkit.modules.bundle import host_scripts
-from nomad_testkit.targets.embedded.single_host import await_state, single_host
+from nomad_testkit.targets.embedded.single_host import SingleHost, await_state, single_host
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 KIND = "nomad-consul-image"
 SECONDS = 20.0
 """About as long as it takes to build on an idle machine."""
-_FOLDER = "/tmp/nomad-testkit"  # noqa: S108 - on the instance, which exists for the image only
+FOLDER = "/tmp/nomad-testkit"  # noqa: S108 - on the instance, which exists for the image only
 _INSTALL_SECONDS = 180.0
 
 
@@ -76,27 +76,37 @@ def _build(layer: Path, below: LocalImage, agents: Sequence[Agent], region: str,
         tempfile.TemporaryDirectory(prefix="nomad-testkit-image-") as folder,
     ):
         _install(host.ssh, agents, Path(folder), progress)
-        host.ssh.run(f"python3 {_FOLDER}/seal_image.py", sudo=True)
-        host.ssh.close()
-        ec2 = host.cloud.client("ec2")
-        ec2.stop_instances(InstanceIds=[host.instance_id])
-        await_state(ec2, host.instance_id, "stopped")
-        image = ec2.create_image(InstanceId=host.instance_id, Name="nomad-consul")["ImageId"]
-        await_state(ec2, image, "available")
-        host.cloud.save_image(image, layer)
+        save(host, layer)
+
+
+def upload_scripts(ssh: SshConnection) -> None:
+    """Copy the host scripts to `FOLDER` on a host."""
+    ssh.run(f"mkdir -m 0700 {FOLDER}")
+    for script in host_scripts():
+        ssh.put(script, f"{FOLDER}/{script.name}")
+
+
+def save(host: SingleHost, layer: Path) -> None:
+    """Seal and stop a host that has the scripts, and save its changes as a layer."""
+    host.ssh.run(f"python3 {FOLDER}/seal_image.py", sudo=True)
+    host.ssh.close()
+    ec2 = host.cloud.client("ec2")
+    ec2.stop_instances(InstanceIds=[host.instance_id])
+    await_state(ec2, host.instance_id, "stopped")
+    image = ec2.create_image(InstanceId=host.instance_id, Name="nomad-consul")["ImageId"]
+    await_state(ec2, image, "available")
+    host.cloud.save_image(image, layer)
 
 
 def _install(ssh: SshConnection, agents: Sequence[Agent], folder: Path, progress: Progress) -> None:
-    ssh.run(f"mkdir -m 0700 {_FOLDER}")
-    for script in host_scripts():
-        ssh.put(script, f"{_FOLDER}/{script.name}")
+    upload_scripts(ssh)
     for agent in agents:
         progress(f"installing {agent.name} {agent.version} on the image")
         archive = pack(agent, folder / f"{agent.name}.zip")
         sha256 = sha256_of(archive)
-        ssh.put(archive, f"{_FOLDER}/{archive.name}")
+        ssh.put(archive, f"{FOLDER}/{archive.name}")
         archive.unlink()
-        script_name = f"{_FOLDER}/install_{agent.name}.py"
-        url = f"file://{_FOLDER}/{archive.name}"
+        script_name = f"{FOLDER}/install_{agent.name}.py"
+        url = f"file://{FOLDER}/{archive.name}"
         command = f"python3 {script_name} --download-url {url} --sha256 {sha256}"
         ssh.run(command, sudo=True, timeout=_INSTALL_SECONDS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets.base import Capacity, LaunchRequest
 
+log = logging.getLogger(__name__)
+
 
 def unprotected(images: Sequence[LocalImage]) -> list[str]:
     """Say what the kernel of this machine cannot protect it from."""
@@ -52,9 +55,18 @@ class EmbeddedTarget(OnEc2):
     teardown_seconds: ClassVar[float] = 120.0
     """Hosts end at once; only a machine under load needs this long."""
 
-    def __init__(self, ec2: EmbeddedEc2, *, own_image: str, ami: str | None = None) -> None:
+    def __init__(
+        self,
+        ec2: EmbeddedEc2,
+        *,
+        own_image: str,
+        ami: str | None = None,
+        own_layers: Sequence[Path] = (),
+        progress: Progress = log.info,
+    ) -> None:
         self.ec2 = ec2
         self.own_image, self._ami = own_image, ami
+        self._own_layers, self._progress = tuple(own_layers), progress
         self._kept = False
         self.region = ec2.region
         # This machine's address, as the hosts see it.
@@ -100,6 +112,8 @@ class EmbeddedTarget(OnEc2):
             ),
             own_image=own.image_id,
             ami=settings.ami,
+            own_layers=own.layers,
+            progress=progress,
         )
         try:
             _catch_up(target.ec2, stored)
@@ -121,7 +135,8 @@ class EmbeddedTarget(OnEc2):
         try:
             if ec2.warden_pid != description["warden_pid"]:
                 raise Ec2Error(f"the embedded cloud of {ec2.state_dir} has ended, and another has taken its place")
-            yield cls(ec2, own_image=description.get("own_image", ""), ami=description.get("ami"))
+            layers = [Path(layer) for layer in description.get("own_layers", ())]
+            yield cls(ec2, own_image=description.get("own_image", ""), ami=description.get("ami"), own_layers=layers)
         finally:
             ec2.close()
 
@@ -155,12 +170,24 @@ class EmbeddedTarget(OnEc2):
     def image(self, example: Example) -> str:
         """Return the AMI of the settings, of the example, or the cloud's own with Consul and Nomad, in this order.
 
-        Raise DeployError if the cloud does not have it.
+        For an example with Docker, the cloud's own has that too, and is built at first use. Raise DeployError if the
+        cloud does not have the AMI, and the errors of building an image.
         """
-        chosen = self._ami or example.ami_id or self.own_image
+        chosen = self._ami or example.ami_id or (self._with_docker() if example.docker else self.own_image)
         if find_image(self.client("ec2"), chosen) is None:
             raise DeployError(f"there is no image {chosen} in the embedded EC2; {self.remedy_for(chosen)}")
         return chosen
+
+    def _with_docker(self) -> str:
+        from nomad_testkit.targets.embedded.docker_image import docker_image
+
+        if not self._own_layers:
+            raise DeployError(
+                "an earlier release started this embedded EC2, which has no image with Docker; take its clusters down"
+            )
+        image = docker_image(Cache(), self.own_image, self._own_layers, region=self.region, progress=self._progress)
+        self.ec2.add_image(image)
+        return image.image_id
 
     def remedy_for(self, image_id: str) -> str:
         """Say what to do about an AMI that this cloud does not have."""
@@ -262,6 +289,7 @@ class EmbeddedTarget(OnEc2):
             "state_dir": str(self.ec2.state_dir),
             "warden_pid": self.ec2.warden_pid,
             "own_image": self.own_image,
+            "own_layers": list(map(str, self._own_layers)),
             "ami": self._ami,
         }
 

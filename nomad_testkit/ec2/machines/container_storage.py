@@ -1,0 +1,129 @@
+"""Storage for the container runtimes of a host, on which overlayfs can be mounted.
+
+A host's root is an overlay, which cannot hold the upper directory of another. Docker would fall back to its driver vfs,
+which copies the whole image for each layer and container; containerd and Podman would fail. So a directory of the same
+disk is mounted beside the overlay, and the runtimes' directories become links into it. Unlike a mount point, a link can
+be removed or moved, as scripts do that reset Docker or move it to a volume.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.errors import ImageError
+from nomad_testkit.programs import run
+
+STORAGE = ".container-storage"
+"""The name of the directory: in the root of a host, of its disk, and of each layer that is made of the host."""
+_DEFAULTS = ("var/lib/docker", "var/lib/containerd", "var/lib/containers")
+_SCRIPT = "usr/local/lib/nomad-testkit-storage"
+_TEXT = f"""\
+#!/bin/sh
+# Moves the directories of container runtimes off the root's overlay, on which they could not mount overlays.
+mountpoint -q /{STORAGE} || exit 0
+
+move() {{
+    path=$(realpath -m "$1")
+    new=/{STORAGE}$path
+    above=$path
+    until [ -e "$above" ]; do above=$(dirname "$above"); done
+    # A directory on a volume is fine. One with mounts in it is in use.
+    [ "$(stat -f -c %T "$above")" = overlayfs ] && ! grep -qF -e " $path/" -e " $path " /proc/self/mounts || return 0
+    # The link to an earlier directory was removed, or has moved.
+    [ ! -e "$new" ] || new=$(mktemp -u "$new.XXXXXX")
+    mkdir -p "${{new%/*}}" "${{path%/*}}/" || return
+    if [ -d "$path" ]; then mv "$path" "$new"; else mkdir -m 711 "$new"; fi && ln -s "$new" "$path"
+}}
+
+# Prints the last match of a pattern in a unit and in configuration files.
+configured() {{
+    pattern=$1 unit=$2
+    shift 2
+    {{ systemctl cat "$unit"; cat "$@"; }} 2> /dev/null | sed -En "/^[[:space:]]*#/d; s,$pattern,\\\\2,p" | tail -n 1
+}}
+
+case $1 in
+docker)
+    root=$(configured '.*(--data-root|"data-root")[ =:"]+(/[^" ]+).*' docker.service \\
+        /etc/default/docker /etc/sysconfig/docker /etc/sysconfig/docker-storage /etc/docker/daemon.json)
+    move "${{root:-/var/lib/docker}}" ;;
+containerd)
+    root=$(configured '(^root|.*--root)[^/]+(/[^"'\\'' ]+).*' containerd.service /etc/containerd/config.toml)
+    move "${{root:-/var/lib/containerd}}" ;;
+*)
+    for path in {" ".join(_DEFAULTS)}; do move "/$path"; done ;;
+esac
+"""
+_UNITS = "usr/local/lib/systemd/system"
+"""Not in /etc, where scripts replace and remove the drop-in directories of these units."""
+_FILES = {
+    f"{_UNITS}/nomad-testkit-storage.service": f"""\
+[Unit]
+Description=Let container runtimes use overlayfs
+DefaultDependencies=no
+Before=cloud-init-local.service cloud-init-main.service sysinit.target
+
+[Service]
+Type=oneshot
+ExecStart=-/{_SCRIPT}
+""",
+    f"{_UNITS}/sysinit.target.d/50-nomad-testkit-storage.conf": "[Unit]\nWants=nomad-testkit-storage.service\n",
+    **{
+        f"{_UNITS}/{name}.service.d/50-nomad-testkit-storage.conf": f"[Service]\nExecStartPre=-+/{_SCRIPT} {name}\n"
+        for name in ("docker", "containerd")
+    },
+}
+
+
+def create(disk: Path, layers: Iterable[Path], root: ImageRoot, *, owner: int) -> None:
+    """Create the storage on a new disk, with the content that the image has. Raises ImageError and OSError.
+
+    `layers` are those of the image, top layer first, with the owners that the host's files have on this machine.
+    """
+    storage = disk / STORAGE
+    storage.mkdir()
+    storage.chmod(0o755)
+    os.chown(storage, owner, owner)
+    if owner and not _has_user_attributes(storage):
+        storage.rmdir()
+        return
+    # From the layer itself: the root's overlay hides the whiteouts of the runtimes' own layers.
+    if saved := next((layer / STORAGE for layer in layers if _is_directory(layer / STORAGE)), None):
+        _copy(saved, storage)
+    root.make_folder(STORAGE)
+    root.write(_SCRIPT, _TEXT, mode=0o755)
+    for name, text in _FILES.items():
+        root.write(name, text)
+
+
+def save(storage: Path | str, layer: Path) -> None:
+    """Add the storage of a host to the layer that was made of its disk. Raises ImageError and OSError."""
+    root, saved = ImageRoot(layer), layer / STORAGE
+    for name in (_SCRIPT, *_FILES):
+        root.remove(name)
+    if not _is_directory(saved):
+        root.remove(STORAGE)
+    _copy(storage, saved)
+    # It replaces the storage of the layers below.
+    os.setxattr(saved, "trusted.overlay.opaque", b"y")
+
+
+def _copy(source: Path | str, target: Path) -> None:
+    run("cp", "--archive", "--no-target-directory", source, target, error=ImageError)
+
+
+def _is_directory(path: Path) -> bool:
+    return path.is_dir() and not path.is_symlink()
+
+
+def _has_user_attributes(folder: Path) -> bool:
+    """Whether a tmpfs stores the attributes that overlayfs needs in a user namespace; Linux 6.6 added them."""
+    try:
+        os.setxattr(folder, "user.probe", b"")
+    except OSError:
+        return False
+    os.removexattr(folder, "user.probe")
+    return True
