@@ -19,7 +19,7 @@ from nomad_testkit.programs import run
 STORAGE = ".container-storage"
 """The name of the directory: in the root of a host, of its disk, and of each layer that is made of the host."""
 _DEFAULTS = ("var/lib/docker", "var/lib/containerd", "var/lib/containers")
-_SCRIPT = "usr/local/lib/nomad-testkit-storage"
+_SCRIPT = "usr/local/lib/embedded-ec2-storage"
 _TEXT = f"""\
 #!/bin/sh
 # Moves the directories of container runtimes off the root's overlay, on which they could not mount overlays.
@@ -60,7 +60,7 @@ esac
 _UNITS = "usr/local/lib/systemd/system"
 """Not in /etc, where scripts replace and remove the drop-in directories of these units."""
 _FILES = {
-    f"{_UNITS}/nomad-testkit-storage.service": f"""\
+    f"{_UNITS}/embedded-ec2-storage.service": f"""\
 [Unit]
 Description=Let container runtimes use overlayfs
 DefaultDependencies=no
@@ -70,9 +70,9 @@ Before=cloud-init-local.service cloud-init-main.service sysinit.target
 Type=oneshot
 ExecStart=-/{_SCRIPT}
 """,
-    f"{_UNITS}/sysinit.target.d/50-nomad-testkit-storage.conf": "[Unit]\nWants=nomad-testkit-storage.service\n",
+    f"{_UNITS}/sysinit.target.d/50-embedded-ec2-storage.conf": "[Unit]\nWants=embedded-ec2-storage.service\n",
     **{
-        f"{_UNITS}/{name}.service.d/50-nomad-testkit-storage.conf": f"[Service]\nExecStartPre=-+/{_SCRIPT} {name}\n"
+        f"{_UNITS}/{name}.service.d/50-embedded-ec2-storage.conf": f"[Service]\nExecStartPre=-+/{_SCRIPT} {name}\n"
         for name in ("docker", "containerd")
     },
 }

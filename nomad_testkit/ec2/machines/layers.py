@@ -84,7 +84,7 @@ ExecStart=-/bin/sh -c 'for one in /sys/fs/cgroup/*; do \
 systemd-nspawn mounts /sys, which is the host's own tmpfs, and the cgroup controllers read-only.
 """
 _BRIDGE = {
-    "etc/systemd/system/nomad-testkit-bridge.service": """\
+    "etc/systemd/system/embedded-ec2-bridge.service": """\
 [Unit]
 Description=Show that the kernel has bridges
 DefaultDependencies=no
@@ -94,7 +94,7 @@ Before=sysinit.target
 Type=oneshot
 ExecStart=-/usr/bin/unshare --mount sh -c 'mount -o remount,bind,rw /sys && mkdir -p /sys/module/bridge'
 """,
-    "etc/systemd/system/sysinit.target.d/50-nomad-testkit-bridge.conf": "[Unit]\nWants=nomad-testkit-bridge.service\n",
+    "etc/systemd/system/sysinit.target.d/50-embedded-ec2-bridge.conf": "[Unit]\nWants=embedded-ec2-bridge.service\n",
 }
 """Nomad offers bridge networks only if it finds the module. The machine's kernel loads it for the first bridge."""
 _APT = "etc/apt/apt.conf.d/50-nomad-testkit-cloud"
