@@ -51,10 +51,10 @@ def advertised_by_consul(
     for member in members:
         if serf_status(member) == "alive":
             tags = member["Tags"]
-            version = str(tags["build"]).partition(":")[0]
+            version = tags.get("build", "").partition(":")[0]
             gossip = (("gossip", str(member["Addr"])),)
             yield AdvertisedAgent(
-                "consul", "its members", str(member["Name"]), gossip, str(tags["dc"]), version=version
+                "consul", "its members", str(member["Name"]), gossip, tags.get("dc", ""), version=version
             )
     for entry in services:
         node, service = entry["Node"], entry["Service"]
@@ -71,12 +71,17 @@ def advertised_by_nomad(
         if serf_status(member) == "alive":
             tags = member["Tags"]
             addresses = (("Serf", str(member["Addr"])), ("RPC", str(tags.get("rpc_addr") or member["Addr"])))
-            facts = {"datacenter": str(tags["dc"]), "region": str(tags["region"]), "version": str(tags["build"])}
+            facts = {
+                "datacenter": tags.get("dc", ""),
+                "region": tags.get("region", ""),
+                "version": tags.get("build", ""),
+            }
             yield AdvertisedAgent("nomad", "its members", node_name(member), addresses, **facts)
     for node in nodes:
         if node["Status"] == "ready":
             # The first address of the client's network_interface, which its allocations' services advertise.
-            networks = [str(net["IP"]) for net in node["NodeResources"]["Networks"] or () if net["Mode"] == "host"]
+            listed = (node["NodeResources"] or {}).get("Networks", ())
+            networks = [str(net["IP"]) for net in listed if net["Mode"] == "host"]
             own = (("HTTP", str(node["Address"])), *(("allocations", address) for address in networks[:1]))
             facts = {"datacenter": str(node["Datacenter"]), "version": str(node["Version"])}
             yield AdvertisedAgent("nomad", "its nodes", str(node["Name"]), own, **facts)

@@ -39,7 +39,7 @@ def _left_behind(cluster: ClusterView) -> tuple[HostRef, ...]:
 def _roles(host: Host, hosts: HostIndex) -> dict[str, str]:
     # A member that leaves still runs; NoFailedMembers names it.
     running = (member for member in host.consul.members() if serf_status(member) in ("alive", "leaving"))
-    return {instance_id: str(member["Tags"]["role"]) for instance_id, member in hosts.current(running).items()}
+    return {instance_id: member["Tags"].get("role", "") for instance_id, member in hosts.current(running).items()}
 
 
 @dataclass(frozen=True)

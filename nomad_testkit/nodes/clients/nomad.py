@@ -126,7 +126,7 @@ class NomadClient(AgentClient, OldNomadClient):
         """
         members = self._ask("/v1/agent/members", lambda answer: list(answer["Members"]))
         region = self._session.always.get("region")
-        return [member for member in members if region in (None, member["Tags"]["region"])]
+        return [member for member in members if region in (None, member["Tags"].get("region"))]
 
     def agent(self) -> Json:
         """Return this agent's own configuration, member and statistics (GET /v1/agent/self)."""
@@ -167,10 +167,14 @@ class NomadClient(AgentClient, OldNomadClient):
         body = {"JobHCL": hcl, "Variables": variables, "Canonicalize": True} | ({"hclv1": True} if hcl1 else {})
         return self._send("POST", "/v1/jobs/parse", json=body)
 
-    def register(self, job: Mapping[str, Any]) -> Json:
-        """Submit a job in its JSON form (POST /v1/jobs); the answer contains the evaluation's id."""
+    def register(self, job: Mapping[str, Any], *, only_new: bool = False) -> Json:
+        """Submit a job in its JSON form (POST /v1/jobs); the answer contains the evaluation's id.
+
+        With `only_new`, Nomad refuses to replace a job with the same id.
+        """
+        condition = {"EnforceIndex": True, "JobModifyIndex": 0} if only_new else {}
         try:
-            return self._send("POST", "/v1/jobs", json={"Job": dict(job)})
+            return self._send("POST", "/v1/jobs", json={"Job": dict(job), **condition})
         except AgentApiError as error:
             if hint := meant_attributes(error.message):  # refused since 1.11.2; older ones never place such a job
                 message = f"{error.message.strip()}{hint}"

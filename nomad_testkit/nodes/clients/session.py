@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, ClassVar, Protocol, TypeVar
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import requests
 import urllib3
 
 from nomad_testkit.errors import AgentApiError, root_cause
 from nomad_testkit.nodes.clients.snapshots import check_snapshot
+from nomad_testkit.nodes.clients.structs import with_zero_values
 from nomad_testkit.nodes.clients.transport import UNIX, Dial, Transport
 from nomad_testkit.wait import Deadline
 
@@ -146,12 +147,15 @@ class AgentSession(requests.Session):
         return self.decode(response)
 
     def decode(self, response: requests.Response) -> Any:
-        """Decode a JSON body. Raises AgentApiError for anything else, such as an error page."""
+        """Decode a JSON body by its struct. Raises AgentApiError for anything else, such as an error page."""
         try:
-            return response.json()
+            body = response.json()
         except ValueError as error:
             message = f"expected JSON, found {response.text[:200]!r}"
             raise AgentApiError(self.agent, response.url, response.status_code, message) from error
+        if response.request.method != "GET":
+            return body
+        return with_zero_values(self.agent, urlsplit(response.url).path, body)
 
 
 class AgentClient:
@@ -193,6 +197,10 @@ class AgentClient:
     def put(self, path: str, body: Any) -> None:
         """Send JSON to any path, such as put("/v1/operator/autopilot/configuration", {...})."""
         self._session.fetch("PUT", path, json=body)
+
+    def delete(self, path: str, **params: Any) -> None:
+        """Delete what any path names, such as delete("/v1/operator/raft/peer", id=...)."""
+        self._session.fetch("DELETE", path, params=params)
 
     def _read(
         self, path: str, params: Mapping[str, Any] | None = None, *, stale: bool = False, optional: bool = False

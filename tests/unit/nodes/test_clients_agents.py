@@ -105,7 +105,7 @@ def test_the_environment_redirects_nothing(
     }
     assert nomad.leader() == consul.leader() == "172.31.16.5:4647"
     assert nomad.peers() == []
-    assert nomad.autopilot_health() == consul.autopilot_health() == {"Healthy": False}
+    assert nomad.autopilot_health()["Healthy"] is consul.autopilot_health()["Healthy"] is False
     nomad.job_allocations("x")
     nomad.node("n")
     nomad.deregister("x", purge=True)
@@ -178,7 +178,7 @@ def test_names_reach_the_agents_whatever_their_characters(
         f"GET /v1/health/service/{there}": (200, []),
         f"GET /v1/catalog/node/{there}": (200, None),
     }
-    assert nomad.job(name) == {"ID": name}
+    assert nomad.job(name)["ID"] == name
     assert nomad.job_deployments(name) == []
     assert nomad.deregister(name) == {}
     assert consul.health(name) == []
@@ -189,7 +189,7 @@ def test_a_client_for_a_namespace_asks_only_for_its_jobs(agent: Agent, nomad: No
     agent.answers |= {"GET /v1/job/x?stale=true&namespace=prod": (200, {"ID": "x"})}
     agent.answers |= {"DELETE /v1/job/x?purge=true&namespace=prod": (200, {"EvalID": "e"})}
     prod = nomad.in_namespace("prod")
-    assert prod.job("x", stale=True) == {"ID": "x"}
+    assert prod.job("x", stale=True)["ID"] == "x"
     assert prod.deregister("x", purge=True) == {"EvalID": "e"}
     agent.answers |= {"GET /v1/allocations?namespace=%2A": (200, [])}
     assert prod.get("/v1/allocations", namespace="*") == []
