@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
 from nomad_testkit.checks.per_agent import own_hosts
-from nomad_testkit.checks.registration import ServiceInstance
+from nomad_testkit.checks.registration import ServiceInstance, unresolved
 from nomad_testkit.checks.services import ServiceHealthy
 from nomad_testkit.cluster.check import Check, ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
@@ -81,7 +81,7 @@ class ServiceReachable(Check[tuple[Call, ...]]):
 
     def judge(self, observed: tuple[Call, ...]) -> Verdict:
         if not observed:
-            return Pending(f"service {self.service} has no instances")
+            return unresolved(self.service) or Pending(f"service {self.service} has no instances")
         failed = [
             f"{call.caller} cannot reach {call.instance.node} at {call.instance.address}, tcp {call.instance.port}: "
             + ", ".join(filter(None, (call.error, call.missing_rule)))

@@ -27,7 +27,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, NeedsAccess
 from nomad_testkit.nodes.agents import AgentName
-from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending
 
 _NOMAD_SERVICES = {"nomad": "_nomad-server-", "nomad-client": "_nomad-client-"}
 """The default names of Nomad's own services, and how their ids begin whatever they are named."""
@@ -124,6 +124,16 @@ def _registers_itself(host: Host) -> bool:
     return True
 
 
+def unresolved(service: str) -> Broken | None:
+    """Return the verdict on a name with a reference, which no catalog has even while the service runs."""
+    if "${" not in service:
+        return None
+    return Broken(
+        f"expected the name of a service, found {service!r}, which Nomad completes on the client; "
+        "read `job.services` while the job runs, or write the name out"
+    )
+
+
 def _on_wrong_nodes(wanted: Sequence[HostRef], instances: Sequence[ServiceInstance]) -> list[str]:
     hosts = HostIndex(wanted)
     # A node may have several instances: Nomad registers its servers' HTTP, RPC and Serf ports as "nomad".
@@ -187,7 +197,9 @@ class Registered(Check[ServiceView]):
         if nodes is not None and self.count not in (None, len(nodes)):
             wrong.append(f"the cluster has {len(nodes)} hosts for service {self.service}")
         if wrong:
-            return Pending("; ".join(wrong))
+            return unresolved(self.service) or Pending("; ".join(wrong))
+        if self.count == 0 and (refused := unresolved(self.service)):
+            return refused
         if nodes:
             return Ok(f"service {service} passes on {len(nodes)} nodes")
         return Ok(f"{max((len(answer.value) for answer in observed.answers), default=0)} instances of {service} pass")

@@ -16,6 +16,7 @@ from nomad_testkit.checks.registration import (
     ServiceView,
     observe_service,
     service_instances,
+    unresolved,
 )
 from nomad_testkit.cluster.check import (
     Answer,
@@ -192,7 +193,7 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
     def judge(self, observed: tuple[Answer[DnsView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
         if wrong:
-            return Pending("; ".join(wrong))
+            return unresolved(self.service) or Pending("; ".join(wrong))
         name = next((answer.value.name for answer in observed if answer.value.name), f"service {self.service}")
         return Ok(f"{name} resolves on {len(observed)} {observed[0].value.role if observed else 'servers'}")
 
@@ -252,7 +253,7 @@ class ServiceGone(Check[tuple[Answer[GoneView], ...]]):
 
     def judge(self, observed: tuple[Answer[GoneView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
-        return Pending("; ".join(wrong)) if wrong else Ok(f"service {self.service} is gone")
+        return Pending("; ".join(wrong)) if wrong else unresolved(self.service) or Ok(f"service {self.service} is gone")
 
     def _faults(self, view: GoneView) -> list[str]:
         if view.instances:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -305,11 +305,15 @@ class Cluster(OldCluster):
             unused=unused_ports(agent for host in self.hosts for agent in host.known_agents.values()),
         )
 
-    def submitted(self, job: str | Path, **overrides: Any) -> AbstractContextManager[Job]:
+    @contextmanager
+    def submitted(self, job: str | Path, **overrides: Any) -> Iterator[Job]:
         """Run a job for the duration of a `with` block; see `jobs.submitted` for the options."""
         from nomad_testkit.cluster.jobs import submitted
 
-        return submitted(self.nomad, job, **overrides)
+        server = self._leading("nomad")
+        with submitted(server.nomad, job, **overrides) as made:
+            made.follow(lambda: server.nomad if server in self.nomad_servers else self.nomad)
+            yield made
 
     def describe(self) -> dict[str, Any]:
         """Return what another process needs to use or destroy this cluster, as JSON types and without secrets."""

@@ -2,31 +2,34 @@
 
 from __future__ import annotations
 
-import os
+import logging
 import secrets
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.cluster import local_nomad
 from nomad_testkit.cluster.job_copies import isolate
-from nomad_testkit.cluster.job_files import explain_files, inline_files, needs_program, read_source, variables_of
+from nomad_testkit.cluster.job_parsing import parse as parse
 from nomad_testkit.cluster.left_jobs import OWNER, Owner
 from nomad_testkit.errors import AgentApiError, UsageError
-from nomad_testkit.nodes.job_services import services_of
+from nomad_testkit.nodes.job_services import allocation_variables, group_services, interpolated, services_of
 from nomad_testkit.old_names import OldJob
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.nodes.clients.nomad import NomadClient
 
+logger = logging.getLogger(__name__)
+
 Json = dict[str, Any]
 
 STOP_WITHIN = 180.0
 _ENDED = ("complete", "failed", "lost", "unknown")
 """Nomad cannot stop what is on a client that it has lost; it does so if that client comes back."""
+_SUBMISSION = "nomad_testkit_submission"
+"""The key in the meta block of a job that keeps its id; a random value tells it from another job with that id."""
 
 
 class Job(OldJob):
@@ -37,10 +40,26 @@ class Job(OldJob):
     'web-3f9a1c'
     """
 
-    def __init__(self, nomad: NomadClient, spec: Mapping[str, Any]) -> None:
+    def __init__(self, nomad: NomadClient, spec: Mapping[str, Any], *, original_id: str = "") -> None:
         self.spec = dict(spec)
         self.id = str(spec["ID"])
-        self.nomad = nomad.in_namespace(self.namespace)
+        self.original_id = original_id or self.id
+        """The id in its file, before `submitted` renamed it."""
+        self._placements: list[tuple[str, Mapping[str, str]]] = []
+        self.nomad = nomad
+
+    @property
+    def nomad(self) -> NomadClient:
+        """The API of a server, in the job's namespace."""
+        return self._server().in_namespace(self.namespace)
+
+    @nomad.setter
+    def nomad(self, nomad: NomadClient) -> None:
+        self.follow(lambda: nomad)
+
+    def follow(self, server: Callable[[], NomadClient]) -> None:
+        """Call `server` for the API from now on, since a job may outlive the server that it was submitted to."""
+        self._server = server
 
     @property
     def name(self) -> str:
@@ -84,8 +103,28 @@ class Job(OldJob):
 
     @property
     def services(self) -> tuple[str, ...]:
-        """The names of its services in Consul, with ``${JOB}`` and similar references filled in."""
-        return tuple(name for name, _ in services_of(self.spec))
+        """The names of its services, with references such as ``${JOB}`` or ``${NOMAD_META_tier}`` filled in.
+
+        A name that depends on the allocation or its client, as with ``${node.datacenter}``, is listed with each value
+        that it has. Until the job is placed it keeps the reference, and checks of that name fail.
+        """
+        if any("${" in name for name, _ in services_of(self.spec)):
+            with suppress(AgentApiError):
+                # Nomad forgets them with the job, and a test then still checks that its services are gone.
+                self._placements = self._placed() or self._placements
+        names: list[str] = []
+        for group in self.spec["TaskGroups"]:
+            placed = [variables for name, variables in self._placements if name == group["Name"]]
+            for name, _ in group_services(self.spec, group):
+                names += sorted({interpolated(name, variables) for variables in placed}) or [name]
+        return tuple(names)
+
+    def _placed(self) -> list[tuple[str, Mapping[str, str]]]:
+        """List the group and the variables of each allocation that has not ended."""
+        live = [alloc for alloc in self.allocations() if alloc["ClientStatus"] not in _ENDED]
+        nodes = {node: self.nomad.node(node) for node in {alloc["NodeID"] for alloc in live}}
+        region = str(self.nomad.job(self.id).get("Region")) if live else ""
+        return [(alloc["TaskGroup"], allocation_variables(alloc, nodes[alloc["NodeID"]], region)) for alloc in live]
 
     def evaluations(self) -> list[Json]:
         """List its evaluations. Raises AgentApiError."""
@@ -123,14 +162,30 @@ class Job(OldJob):
         """Stop the job and its children, and wait until none of their allocations runs; `within` is in seconds.
 
         The job itself is stopped first, so that it starts no more children. Raises AgentApiError, and WaitTimeout that
-        names the allocations that still run.
+        names the allocations that still run. A job that kept its id is left alone once somebody else has replaced it.
         """
         deadline = within if isinstance(within, Deadline) else Deadline.after(within)
+        if not wait_until(f"the owner of {self.id}", self._is_own, deadline=deadline):
+            return
         wait_until(f"deregistration of {self.id}", lambda: self._deregister(self.id), deadline=deadline)
         children = wait_until(f"the end of {self.id}", self._ended, deadline=deadline, where=self.nomad.address)
         # Only now: since 1.8, Nomad forgets a purged job's allocations at once, while their tasks still run.
         for job_id in (*children, self.id) if purge else ():
             wait_until(f"purge of {job_id}", partial(self._deregister, job_id, purge=True), deadline=deadline)
+
+    def _is_own(self) -> Ok[bool] | Pending:
+        """Return whether the job in Nomad is this submission; a job with a unique id always is."""
+        if (submission := _submission(self.spec)) is None:
+            return Ok(True)
+        try:
+            current = self.nomad.find_job(self.id)
+        except AgentApiError as error:
+            if not error.is_transient:
+                raise
+            return Pending(str(error))
+        if current is not None and _submission(current) != submission:
+            logger.warning("the job %s is not stopped: somebody else has submitted its current version", self.id)
+        return Ok(current is not None and _submission(current) == submission)
 
     def _deregister(self, job_id: str, *, purge: bool = False) -> Ok[None] | Pending:
         try:
@@ -182,6 +237,10 @@ class Job(OldJob):
         return Pending("; ".join(names))
 
 
+def _submission(spec: Mapping[str, Any]) -> str | None:
+    return (spec.get("Meta") or {}).get(_SUBMISSION)
+
+
 @contextmanager
 def submitted(
     nomad: NomadClient,
@@ -192,6 +251,7 @@ def submitted(
     datacenters: Sequence[str] | None = None,
     var_files: Sequence[str | Path] = (),
     stop_within: float | Deadline = STOP_WITHIN,
+    keep_id: bool = False,
     **variables: Any,
 ) -> Iterator[Job]:
     """Run a job for the duration of a `with` block, then purge it and wait until none of its allocations runs.
@@ -204,14 +264,26 @@ def submitted(
     with Nomad's own command line. `stop_within` is in seconds. The children of a periodic or parameterized job are
     stopped too. On a connected cluster the job is kept apart from those of others; see `job_copies.isolate`.
 
-    Raises UsageError for a job that Nomad cannot parse or a variable that it does not declare, AgentApiError if Nomad
-    rejects the job, and WaitTimeout if it does not stop. An error while stopping never hides one from the block.
+    With `keep_id` the id has no suffix, so the job can read its own variables (``nomad/jobs/ID``) and Vault secrets.
+    It never replaces or purges another job with that id, even a stopped one.
+
+    Raises UsageError for a job that Nomad cannot parse, a variable that it does not declare or an id that is taken,
+    AgentApiError if Nomad rejects the job, and WaitTimeout if it does not stop. An error while stopping never hides
+    one from the block.
     """
-    spec = prepare(nomad, source, name=name, count=count, datacenters=datacenters, var_files=var_files, **variables)
-    job = Job(nomad, spec)
+    if not isinstance(keep_id, bool):
+        raise UsageError(f"keep_id={keep_id!r}: expected True or False; name= sets the id")
+    spec = _with_options(nomad, source, count, datacenters, var_files, variables)
+    original = str(spec["ID"])
+    job = Job(nomad, _as_copy(nomad, spec, name, keep_id=keep_id), original_id=original)
+    if keep_id and job._family():
+        raise _taken(job)
     try:
         # Inside the try: a request that timed out may still have registered the job.
-        job.nomad.register(job.spec)
+        if keep_id:
+            _register_new(job)
+        else:
+            job.nomad.register(job.spec)
         yield job
     except BaseException as error:
         try:
@@ -221,6 +293,22 @@ def submitted(
         raise
     else:
         job.stop(within=stop_within)
+
+
+def _register_new(job: Job) -> None:
+    try:
+        job.nomad.register(job.spec, only_new=True)
+    except AgentApiError as error:
+        if "job already exists" in error.message:
+            raise _taken(job) from error
+        raise
+
+
+def _taken(job: Job) -> UsageError:
+    return UsageError(
+        f"keep_id=True: expected no job {job.id!r} in the namespace {job.namespace}, found one (a stopped job or "
+        "a child job counts too); purge it if it is yours, or omit keep_id"
+    )
 
 
 def prepare(
@@ -234,6 +322,17 @@ def prepare(
     **variables: Any,
 ) -> Json:
     """Parse a job as `submitted` does, without submitting it. Raises UsageError and AgentApiError."""
+    return _as_copy(nomad, _with_options(nomad, source, count, datacenters, var_files, variables), name)
+
+
+def _with_options(
+    nomad: NomadClient,
+    source: str | Path,
+    count: int | None,
+    datacenters: Sequence[str] | None,
+    var_files: Sequence[str | Path],
+    variables: Mapping[str, Any],
+) -> Json:
     for option, given in (("datacenters", datacenters), ("var_files", var_files)):
         if isinstance(given, str | Path):
             raise UsageError(f"{option}={given!r}: expected a list, such as [{str(given)!r}]")
@@ -245,37 +344,18 @@ def prepare(
     if count is not None:
         for group in spec["TaskGroups"]:
             group["Count"] = count
-    original = str(spec["ID"])
-    spec["ID"] = spec["Name"] = f"{nomad.job_prefix}{name or original}-{secrets.token_hex(3)}"
-    if nomad.job_prefix:  # others use this cluster too
-        spec["Meta"] = {**(spec.get("Meta") or {}), OWNER: str(Owner.this())}
-        isolate(spec, original, nomad)
     return spec
 
 
-def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str | Path] = (), **variables: Any) -> Json:
-    """Let Nomad convert a job to JSON, with its own id. Raises UsageError and AgentApiError, as `submitted`."""
-    job_source = read_source(source)
-    if (job := job_source.json()) is not None:
-        if given := [*variables, *map(str, var_files)]:
-            raise UsageError(f"{job_source.label}: a job in JSON takes no variables, found {', '.join(given)}")
-        return job
-    if needs_program(job_source, variables, var_files, os.environ) and (program := local_nomad.find_program(nomad)):
-        return local_nomad.convert(program, job_source, variables, var_files)
-    text = variables_of(job_source, variables, var_files, os.environ)
-    try:
-        return nomad.parse(inline_files(job_source), variables=text)
-    except AgentApiError as error:
-        if error.status != 400:
-            raise
-        message = explain_files(error.message.strip()) + _hcl1_hint(nomad, job_source.text)
-        raise UsageError(f"{job_source.label}: Nomad cannot parse this job: {message}") from error
-
-
-def _hcl1_hint(nomad: NomadClient, text: str) -> str:
-    """Say what to do with a job in HCL1, as Nomad's command line does; empty if it is none."""
-    try:
-        nomad.parse(text, hcl1=True)
-    except AgentApiError:
-        return ""
-    return " (it is written in HCL1: convert it with `nomad job run -hcl1 -output`, and use the JSON)"
+def _as_copy(nomad: NomadClient, spec: Json, name: str | None, *, keep_id: bool = False) -> Json:
+    """Make a parsed job the test's own, by its id or by its meta block."""
+    original, suffix = str(spec["ID"]), secrets.token_hex(3)
+    if not keep_id:
+        spec["ID"] = spec["Name"] = f"{nomad.job_prefix}{name or original}-{suffix}"
+    else:
+        spec |= {"ID": name, "Name": name} if name else {}
+        spec["Meta"] = {**(spec.get("Meta") or {}), _SUBMISSION: secrets.token_hex(8)}
+    if nomad.job_prefix:  # others use this cluster too
+        spec["Meta"] = {**(spec.get("Meta") or {}), OWNER: str(Owner.this())}
+        isolate(spec, original, nomad, suffix)
+    return spec

@@ -81,8 +81,12 @@ def left_jobs(cluster: Cluster) -> list[str]:
     if not unmet(cluster, "dedicated") or unmet(cluster, "nomad"):
         return []
     try:
-        listed = cluster.nomad.get("/v1/jobs", prefix=cluster.nomad.job_prefix, namespace="*")
-        jobs = [job for job in listed if not job.get("ParentID")]  # these end with their parent
+        listed = cluster.nomad.get("/v1/jobs", meta="true", namespace="*")
+        # A job that kept its id has no prefix.
+        own = [
+            job for job in listed if job["ID"].startswith(cluster.nomad.job_prefix) or OWNER in (job.get("Meta") or {})
+        ]
+        jobs = [job for job in own if not job.get("ParentID")]  # these end with their parent
         return [line for job in jobs if (line := _described(cluster, job))]
     except AgentApiError:  # whoever shows the cluster says that it does not answer
         return []

@@ -6,18 +6,68 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+_REFERENCE = re.compile(r"\$\{([\w.-]+)\}")
+
 
 def services_of(spec: Mapping[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield each service block of a job, after its name with ``${JOB}`` and similar references filled in."""
+    """Yield each service block of a job, after its name with the references filled in that the job alone decides."""
     for group in spec.get("TaskGroups") or ():
-        for owner, task in [(group, ""), *((task, str(task["Name"])) for task in group.get("Tasks") or ())]:
-            parts = {"JOB": str(spec.get("Name") or spec["ID"]), "TASKGROUP": str(group["Name"]), "TASK": task}
-            parts["BASE"] = "-".join(filter(None, parts.values()))
-            for service in owner.get("Services") or ():
-                name = str(service.get("Name") or "${BASE}")
-                for key, value in parts.items():
-                    name = name.replace(f"${{{key}}}", value)
-                yield name, service
+        yield from group_services(spec, group)
+
+
+def group_services(spec: Mapping[str, Any], group: Mapping[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the services of one group and of its tasks, as `services_of` does."""
+    job = str(spec.get("Name") or spec["ID"])
+    for task in (None, *(group.get("Tasks") or ())):
+        # Nomad's servers replace these, and call the task of a group's service "group".
+        parts = {"JOB": job, "TASKGROUP": str(group["Name"]), "TASK": str(task["Name"]) if task else "group"}
+        parts["BASE"] = "-".join(parts.values())
+        for service in (task or group).get("Services") or ():
+            name = str(service.get("Name") or ("${BASE}" if task else "${JOB}-${TASKGROUP}"))
+            yield interpolated(interpolated(name, parts), _environment(spec, group, task or {})), service
+
+
+def _environment(spec: Mapping[str, Any], group: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, str]:
+    """Return the variables that all allocations of a group have in common (client/taskenv)."""
+    known = {"NOMAD_GROUP_NAME": group["Name"], "NOMAD_NAMESPACE": spec.get("Namespace") or "default"}
+    dispatched = {} if spec.get("Dispatched") else spec.get("ParameterizedJob") or {}
+    if not (dispatched or spec.get("Periodic")):  # else its children run, with ids of their own
+        known |= {"NOMAD_JOB_ID": spec["ID"], "NOMAD_JOB_NAME": spec.get("Name") or spec["ID"]}
+    if task:
+        known["NOMAD_TASK_NAME"] = task["Name"]
+    open_keys = {*(dispatched.get("MetaOptional") or ()), *(dispatched.get("MetaRequired") or ())}
+    meta = {key: value for owner in (spec, group, task) for key, value in (owner.get("Meta") or {}).items()}
+    for key in meta.keys() - open_keys:
+        for spelling in (key, key.upper(), re.sub(r"[^\w.]", "_", key)):
+            known[f"NOMAD_META_{spelling}"] = meta[key]
+    return {key: interpolated(str(value), known) for key, value in ((task.get("Env") or {}) | known).items()}
+
+
+def allocation_variables(alloc: Mapping[str, Any], node: Mapping[str, Any], region: str) -> dict[str, str]:
+    """Return the variables that depend on an allocation, or on its client as GET /v1/node/:id describes it."""
+    of_node = {"unique.id": "ID", "unique.name": "Name", "datacenter": "Datacenter", "class": "NodeClass"}
+    return {
+        "NOMAD_ALLOC_ID": alloc["ID"],
+        "NOMAD_SHORT_ALLOC_ID": alloc["ID"][:8],
+        "NOMAD_ALLOC_NAME": alloc["Name"],
+        "NOMAD_ALLOC_INDEX": alloc["Name"].rpartition("[")[2].rstrip("]"),
+        "NOMAD_DC": node["Datacenter"],
+        "NOMAD_REGION": region,
+        "node.region": region,
+        "node.pool": node["NodePool"],
+        **{f"node.{name}": node[key] for name, key in of_node.items()},
+        **{f"attr.{name}": value for name, value in node["Attributes"].items()},
+        **{f"meta.{name}": value for name, value in node["Meta"].items()},
+    }
+
+
+def interpolated(text: str, variables: Mapping[str, Any]) -> str:
+    """Replace the known references in a text, and keep the others, as Nomad does.
+
+    >>> interpolated("${NOMAD_DC}-${meta.rack}", {"NOMAD_DC": "dc1"})
+    'dc1-${meta.rack}'
+    """
+    return _REFERENCE.sub(lambda found: str(variables.get(found[1], found[0])), text)
 
 
 def provider_of(service: Mapping[str, Any]) -> str:

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from nomad_testkit.cluster.jobs import Job, prepare
+from nomad_testkit.cluster.jobs import Job, prepare, submitted
 from nomad_testkit.errors import WriteRefused
 from nomad_testkit.targets.connected.source import ConnectedSource, Connection
 
@@ -25,6 +25,7 @@ def copy_of(
     sharing: Any = ConnectedSource(Connection("prod", "", None, "eu", "dev", allows_faults=allows_faults)).writes
     sharing.services, sharing.is_foreign = lambda *_: registered, lambda *_: has_original
     nomad = Mock(job_prefix="nomad-testkit-", namespace="dev", sharing=sharing)
+    nomad.in_namespace.return_value.job_allocations.return_value = []
     groups = [{"Name": "front", "Tasks": [{"Name": "server", **(task or {})}], **(group or {})}]
     return Job(nomad, prepare(nomad, json.dumps({"ID": "shop", "TaskGroups": groups, **(job or {})})))
 
@@ -57,6 +58,16 @@ def test_a_service_that_others_may_use_is_renamed(name: str, how: Json, renamed:
     assert (service["Name"] != name, not service["Tags"], not service["Meta"]) == (renamed,) * 3
     assert job.services[0].startswith("test-") is renamed
     assert len(service["Name"]) <= 63
+
+
+@pytest.mark.parametrize("name", ["shop", "${JOB}", "${NOMAD_JOB_NAME}", "${NOMAD_ALLOC_NAME}"])
+def test_a_job_that_keeps_its_id_stays_out_of_the_live_service(name: str) -> None:
+    sharing = Mock(region="eu", services=lambda *_: {"shop"})
+    nomad = Mock(job_prefix="nomad-testkit-", namespace="dev", sharing=sharing)
+    nomad.in_namespace.return_value, nomad.find_job.return_value = nomad, None
+    source = json.dumps({"ID": "shop", "TaskGroups": [{"Name": "front", "Services": [{"Name": name}]}]})
+    with submitted(nomad, source, keep_id=True) as job:
+        assert (job.id, job.spec["TaskGroups"][0]["Services"][0]["Name"][:5]) == ("shop", "test-")
 
 
 def test_routing_tags_are_dropped_and_their_values_are_not_logged(caplog: pytest.LogCaptureFixture) -> None:

@@ -20,7 +20,8 @@ BATCH = '{"ID": "batch", "Datacenters": ["dc1"], "TaskGroups": [], "Meta": {"own
 def nomad_with(**jobs: Owner | None) -> Any:
     """Stand in for a Nomad with jobs of some owners."""
     nomad = Mock(job_prefix="nomad-testkit-", namespace="apps")
-    nomad.get.return_value = [{"ID": name, "Namespace": "apps"} for name in jobs]
+    nomad.get.return_value = [{"ID": name, "Namespace": "apps", "Meta": {OWNER: ""}} for name in jobs]
+    nomad.get.return_value += [{"ID": "production", "Namespace": "apps"}]
     nomad.in_namespace.return_value = nomad
     nomad.job.side_effect = lambda name: {"Meta": {OWNER: str(jobs[name])} if jobs[name] else None}
     return nomad
@@ -54,7 +55,7 @@ def test_a_job_whose_process_was_killed_is_named_with_its_remedy() -> None:
         f"job reused of a killed process {remedy.format('reused')}",
         f"job far of process 7 on other.example {remedy.format('far')}",
     ]
-    nomad.get.assert_called_with("/v1/jobs", prefix="nomad-testkit-", namespace="*")
+    nomad.get.assert_called_with("/v1/jobs", meta="true", namespace="*")
 
 
 @pytest.mark.parametrize("facts", [{"is_connected": False}, {"agents": ("consul",)}])
