@@ -15,6 +15,8 @@ from pathlib import Path
 from nomad_testkit.errors import MISSING, Requirement, TestkitError
 
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
+BUSYBOX_STATIC = "/usr/share/doc/busybox-static/copyright"
+"""A file of that package alone: the package busybox has a binary of the same name, which needs libraries."""
 
 NEEDED = {
     "systemd-nspawn": "systemd-container",
@@ -34,7 +36,9 @@ NEEDED_WITH_GO = {"gcc": "gcc", "/usr/include/stdlib.h": "libc6-dev"}
 """Only a build of Nomad needs these, so only a machine that has Go does."""
 OPTIONAL = {
     "bsdtar": "libarchive-tools",
+    BUSYBOX_STATIC: "busybox-static",
     "chromium": "chromium",
+    "docker-registry": "docker-registry",  # for container images, with skopeo
     "fuse2fs": "fuse2fs",
     "go": "golang-go",
     "gpg-agent": "gpg-agent",  # makes keys and signatures
@@ -44,6 +48,7 @@ OPTIONAL = {
     "qemu-img": "qemu-utils",
     "qemu-system-x86_64": "qemu-system-x86",
     "sfdisk": "fdisk",
+    "skopeo": "skopeo",
     "slirp4netns": "slirp4netns",
     "ssh": "openssh-client",
     "zstd": "zstd",
