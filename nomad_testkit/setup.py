@@ -39,6 +39,8 @@ Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in P
 It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slow (default: ~/.cache/nomad-testkit)."""
 
 _WITHOUT_CLUSTERS = frozenset({"lint", "unit", "newest", "mutants", "report"})
+_SERVICES = ("docker-registry", "haproxy")
+"""Debian enables and starts these, and the registry would listen on every address. Clouds run their own."""
 _APT_LOCK_SECONDS = 600
 """For another apt, such as unattended-upgrades on a machine that has just booted."""
 _SECONDS = 1800
@@ -85,10 +87,9 @@ def install(packages: Iterable[str]) -> None:
     apt = ("apt-get", "-q", "-o", f"DPkg::Lock::Timeout={_APT_LOCK_SECONDS}")
     run(*apt, "update", seconds=_SECONDS, env=environment)
     run(*apt, "install", "--yes", "--no-install-recommends", *packages, seconds=_SECONDS, env=environment)
-    if "haproxy" in packages:
-        # Debian enables and starts its service, whose default configuration opens no port. Clouds run their own.
-        run(find("update-rc.d") or "update-rc.d", "haproxy", "disable", seconds=_SECONDS)
-        run(find("service") or "service", "haproxy", "stop", seconds=_SECONDS)
+    for service in (package for package in _SERVICES if package in packages):
+        run(find("update-rc.d") or "update-rc.d", service, "disable", seconds=_SECONDS)
+        run(find("service") or "service", service, "stop", seconds=_SECONDS)
 
 
 def prepare_machine() -> None:

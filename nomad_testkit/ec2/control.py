@@ -26,7 +26,11 @@ FIRST_OPERATIONS = ("lease", "keep", "shutdown", "stats", "save_image")
 """What connections can ask of a cloud that release 0.1 started."""
 SECOND_OPERATIONS = (*FIRST_OPERATIONS, "certificate", "given_images", "interrupt_spot", "machine_side")
 """What they can ask of any other whose description lists no operations."""
-OPERATIONS = (*SECOND_OPERATIONS, "add_images", "export_image", "export_snapshot", "lowest_layer", "remove_image")
+OPERATIONS = (
+    *SECOND_OPERATIONS,
+    *("add_images", "export_image", "export_snapshot", "lowest_layer", "remove_image"),
+    *("container_images", "publish_image", "start_registry"),
+)
 """What they can ask of a cloud of this release, which lists them in its description."""
 
 
@@ -56,6 +60,10 @@ class CloudConfig:
     """Whether hosts may use the whole machine, whatever their instance types."""
     image_store: str = ""
     """The folder of stored images whose changes the cloud gets while it runs; empty for none."""
+    pull_variables: dict[str, str] = field(default_factory=dict, repr=False)
+    """The variables, such as HTTPS_PROXY, with which container images are pulled for hosts with egress."""
+    machine_namespaces: Sequence[int] = ()
+    """With egress, the descriptors of this machine's network and mount namespace, in which images are pulled."""
 
     def to_json(self) -> str:
         """Serialize the settings, secret key included: send them only through a pipe to the cloud's own process."""

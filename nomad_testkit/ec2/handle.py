@@ -25,6 +25,7 @@ from nomad_testkit.ec2.cut_off import ends
 from nomad_testkit.ec2.indices import claimed, lock_indices
 from nomad_testkit.ec2.machines.isolation import Isolation, missing_isolation
 from nomad_testkit.ec2.machines.layers import LocalImage
+from nomad_testkit.ec2.registry.store import pull_variables
 from nomad_testkit.ec2.vpc.callers import callers, missing_filter
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
 from nomad_testkit.errors import Ec2Error, Requirement
@@ -83,6 +84,8 @@ class EmbeddedEc2:
         except (OSError, ValueError, KeyError) as error:
             raise Ec2Error(f"no embedded cloud is at {state_dir}: {error}") from error
         self._operations = facts.get("operations", SECOND_OPERATIONS if "access_key_id" in facts else FIRST_OPERATIONS)
+        self.network_namespace: str = facts.get("network_namespace", "")
+        """The path of the cloud's network namespace; empty for a cloud of an earlier release."""
         self._clients: dict[str, Any] = {}
         self._making = threading.Lock()
         self._lease = Connection(state_dir, timeout=START_TIMEOUT)
@@ -130,6 +133,7 @@ class EmbeddedEc2:
             sites={name: str(folder) for name, folder in (sites or {}).items()},
             unlimited=unlimited,
             image_store=image_store,
+            pull_variables=pull_variables(os.environ),
         )
         with _life_sign() as life:
             done = subprocess.run(
@@ -264,6 +268,10 @@ class EmbeddedEc2:
     def lowest_layer(self, image_id: str) -> Path:
         """Return the folder of the first image in the line from which an image descends. Raises Ec2Error."""
         return Path(self._ask_apart("lowest_layer", image_id=image_id)["layer"])
+
+    def registry(self, operation: str, **arguments: object) -> Mapping[str, Any]:
+        """Send a request to the cloud's container registry. Raises Ec2Error."""
+        return self._ask_apart(operation, **arguments)
 
     def _ask(self, operation: str, **arguments: object) -> Mapping[str, Any]:
         """Send a request on the connection that holds the lease."""

@@ -18,7 +18,7 @@ import sys
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.ec2.api_failures import LOG_FORMAT
 from nomad_testkit.ec2.control import CloudConfig
@@ -26,6 +26,7 @@ from nomad_testkit.ec2.cpu import cpu_by_owner
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.spec import NO_EGRESS
+from nomad_testkit.ec2.registry.store import Store, machine_skopeo
 from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER, egress_rules
 from nomad_testkit.ec2.vpc.network import (
     API_ADDRESS,
@@ -37,6 +38,10 @@ from nomad_testkit.ec2.vpc.network import (
 )
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import this_release
+
+if TYPE_CHECKING:
+    from nomad_testkit.ec2.registry.front import RegistryFront
+    from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 
 log = logging.getLogger(__name__)
 
@@ -157,16 +162,19 @@ class Supervisor:
             egress=config.egress,
             balancer_folder=_RUN / "balancers",
         )
-        api.serve(API_ADDRESS, ca=ca, sites=config.sites)
-        MetadataService(api.instance).serve(METADATA_ADDRESS)
-        upstream = EGRESS_RESOLVER if config.egress else None
 
-        def explain(address: str, name: str) -> None:
+        def explain(address: str, text: str) -> None:
             if view := api.instance(address):
-                machines.explain(view.instance_id, f"{name} does not resolve: {NO_EGRESS}")
+                machines.explain(view.instance_id, text)
 
+        registry = self._registry(ca, explain)
+        api.serve(API_ADDRESS, ca=ca, sites=config.sites, registry=registry)
+        MetadataService(api.instance).serve(METADATA_ADDRESS)
         resolver = Resolver(
-            config.region, api.instance, upstream, config.sites, unresolved=explain, records=api.records
+            *(config.region, api.instance, EGRESS_RESOLVER if config.egress else None, config.sites),
+            unresolved=lambda address, name: explain(address, f"{name} does not resolve: {NO_EGRESS}"),
+            records=api.records,
+            is_registry=registry.serves,
         )
         resolver.serve(RESOLVER_ADDRESSES)
         self._operations["certificate"] = lambda: {"pem": ca.cert_pem}
@@ -179,6 +187,26 @@ class Supervisor:
         self._operations["lowest_layer"] = lambda image_id: {"layer": str(images.layers(image_id)[-1])}
         self._operations["add_images"] = api.add_images
         self._operations["remove_image"] = api.remove_image
+
+    def _registry(self, ca: CertificateAuthority, explain: Callable[[str, str], None]) -> RegistryFront:
+        """Return the container registry as hosts see it, and add its operations; no process starts yet."""
+        from nomad_testkit.ec2.api.server import ApiServer
+        from nomad_testkit.ec2.registry.front import RegistryFront
+
+        config, skopeo = self._config, None
+        if config.egress:
+            address = self._addresses.public(API_ADDRESS)
+            skopeo = machine_skopeo(address, config.state_dir, config.machine_namespaces, config.pull_variables)
+        store = Store(_RUN / "registry", skopeo)
+
+        def listen(port: int) -> None:
+            ApiServer(API_ADDRESS, port, front, ca.server_context(["registry.invalid"], front.serves))
+
+        front = RegistryFront(store, listen, explain)
+        self._operations["start_registry"] = store.start
+        self._operations["publish_image"] = front.publish
+        self._operations["container_images"] = lambda: {"names": list(map(str, front.loaded)), "pulls": store.can_pull}
+        return front
 
     def _accept(self, control: socket.socket) -> None:
         while True:

@@ -99,12 +99,16 @@ class Warden:
         try:
             self._cgroups.create()
             own = tuple(machine_addresses()) if self._config.egress else ()
-            config = replace(self._config, cgroups=self._cgroups.describe(), machine_addresses=own)
-            cloud = self._start(control)
+            kinds = ("net", "mnt") if self._config.egress else ()
+            namespaces = [os.open(f"/proc/self/ns/{kind}", os.O_RDONLY) for kind in kinds]
+            config = replace(
+                self._config, cgroups=self._cgroups.describe(), machine_addresses=own, machine_namespaces=namespaces
+            )
+            cloud = self._start(control, namespaces)
             control.close()  # else connections would outlive the cloud
             for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
                 signal.signal(number, lambda *_: cloud.kill())
-            self._describe()
+            self._describe(cloud.pid)
             assert cloud.stdin is not None
             self._join(cloud)
             cloud.stdin.write(config.to_json())
@@ -127,7 +131,7 @@ class Warden:
             with lock_indices():
                 shutil.rmtree(self._state_dir, ignore_errors=True)
 
-    def _start(self, control: socket.socket) -> subprocess.Popen[str]:
+    def _start(self, control: socket.socket, namespaces: list[int]) -> subprocess.Popen[str]:
         return subprocess.Popen(
             [
                 # The cloud must die with its warden, since nobody else cleans up after it.
@@ -136,7 +140,7 @@ class Warden:
                 *(sys.executable, "-m", "nomad_testkit.ec2.supervisor", str(control.fileno()), str(self._maker)),
             ],
             stdin=subprocess.PIPE,
-            pass_fds=(control.fileno(), self._maker),
+            pass_fds=(control.fileno(), self._maker, *namespaces),
             text=True,
         )
 
@@ -170,7 +174,7 @@ class Warden:
             cloud.kill()
         cloud.wait()
 
-    def _describe(self) -> None:
+    def _describe(self, cloud_pid: int) -> None:
         facts = {
             "warden_pid": os.getpid(),
             "region": self._config.region,
@@ -178,6 +182,7 @@ class Warden:
             "access_key_id": self._config.credentials.access_key_id,
             "operations": OPERATIONS,
             "image_store": self._config.image_store,
+            "network_namespace": f"/proc/{cloud_pid}/ns/net",
         }
         self._config.credentials.write(self._state_dir / SECRET_KEY)
         replace_private(self._state_dir / DESCRIPTION, json.dumps(numbered(facts)))

@@ -44,8 +44,8 @@ def busybox_archive(
 
 
 def _layer(files: Mapping[str, str | Path]) -> bytes:
-    busybox = find("busybox")
-    assert busybox and find(BUSYBOX_STATIC), f"run `python -m nomad_testkit.setup --install {BUSYBOX_STATIC}`"
+    busybox = find(BUSYBOX_STATIC) and find("busybox")
+    assert busybox, f"run `python -m nomad_testkit.setup --install {BUSYBOX_STATIC}`"
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as layer:
         for name, mode in {"bin": 0o755, "etc": 0o755, "tmp": 0o1777}.items():

@@ -57,9 +57,10 @@ def test_packages_are_named_before_they_are_installed(
         setup.prepare_machine()
 
 
-def test_haproxy_is_installed_without_its_service(commands: list[list[str]]) -> None:
-    setup.install(["haproxy"])
-    assert commands[2:] == [["/bin/update-rc.d", "haproxy", "disable"], ["/bin/service", "haproxy", "stop"]]
+@pytest.mark.parametrize("server", ["haproxy", "docker-registry"])
+def test_a_server_is_installed_without_its_service(commands: list[list[str]], server: str) -> None:
+    setup.install([server])
+    assert commands[2:] == [["/bin/update-rc.d", server, "disable"], ["/bin/service", server, "stop"]]
 
 
 def test_a_file_is_found_by_its_path_and_a_program_beyond_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

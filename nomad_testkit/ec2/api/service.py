@@ -16,6 +16,7 @@ from nomad_testkit.ec2.api.hardware import Alarm, Hardware
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.registry import NspawnMachines
 from nomad_testkit.ec2.machines.spec import InstanceView
+from nomad_testkit.ec2.registry.front import RegistryFront
 from nomad_testkit.ec2.vpc.names import API_SERVICES, is_api_name
 from nomad_testkit.ec2.vpc.network import CloudAddresses
 from nomad_testkit.ec2.vpc.subnets import Subnets
@@ -165,20 +166,24 @@ class CloudApi:
         https_port: int = 443,
         ca: CertificateAuthority | None = None,
         sites: Mapping[str, str] | None = None,
+        registry: RegistryFront | None = None,
     ) -> None:
         """Serve HTTP and, with a CA, HTTPS; port 0 means any free port. Raises Ec2Error.
 
-        `sites` are folders that are served too, under these names.
+        `sites` are folders that are served too, under these names. So is `registry`, under its own.
         """
         from nomad_testkit.ec2.api.server import ApiServer
         from nomad_testkit.ec2.api.sites import with_sites
 
-        application = with_sites(self._application, sites or {})
+        application = with_sites(self._application, sites or {}, registry)
         self._hardware.reserved.add(address)
         self._ca = ca
         self._servers.append(ApiServer(address, http_port, application))
         if ca is not None:
-            context = ca.server_context((f"ec2.{self._region}.amazonaws.com", *(sites or {})), is_api_name)
+            names = (f"ec2.{self._region}.amazonaws.com", *(sites or {}))
+            context = ca.server_context(
+                names, lambda name: is_api_name(name) or bool(registry and registry.serves(name))
+            )
             self._servers.append(ApiServer(address, https_port, application, context))
 
     def close(self) -> None:

@@ -9,13 +9,19 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from werkzeug.exceptions import NotFound
 from werkzeug.middleware.shared_data import SharedDataMiddleware
 
+from nomad_testkit.ec2.registry.front import RegistryFront
 
-def with_sites(application: WSGIApplication, sites: Mapping[str, str]) -> WSGIApplication:
-    """Return an application that serves a site's folder under its name, and `application` under all other names."""
+
+def with_sites(
+    application: WSGIApplication, sites: Mapping[str, str], registry: RegistryFront | None = None
+) -> WSGIApplication:
+    """Return an application that serves sites and container registries by name, and `application` under all others."""
     folders = {name: SharedDataMiddleware(_missing(name, folder), {"/": folder}) for name, folder in sites.items()}
 
     def answer(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         name = environ.get("HTTP_HOST", "").partition(":")[0].lower()
+        if registry is not None and registry.serves(name):
+            return registry(environ, start_response)
         return folders.get(name, application)(environ, start_response)
 
     return answer

@@ -48,7 +48,8 @@ class Resolver:
     answers for names outside the cloud, but never for those of AWS. `sites` are names that the API's address serves
     too. `unresolved` gets the address of each host that looks up a name which only the internet has, and the name.
     `records` returns the records of load balancers and Route 53 for a name and the address of a client: none for a name
-    that must not exist, and None for one that they do not decide.
+    that must not exist, and None for one that they do not decide. `is_registry` accepts the names of container
+    registries, which are sites too.
     """
 
     def __init__(
@@ -59,9 +60,11 @@ class Resolver:
         sites: Collection[str] = (),
         unresolved: Callable[[str, str], None] = lambda address, name: None,
         records: Callable[[str, str], list[Record] | None] = lambda name, address: None,
+        is_registry: Callable[[str], bool] = lambda name: False,
     ) -> None:
         self._lookup, self._records = lookup, records
-        self._upstream, self._sites, self._unresolved = upstream, sites, unresolved
+        self._upstream, self._unresolved = upstream, unresolved
+        self._is_site: Callable[[str], bool] = lambda name: name in sites or is_registry(name)
         self._private = private_domain(region)
         self._public = public_domain(region)
         self._metadata = f"instance-data.{self._private}"
@@ -94,7 +97,7 @@ class Resolver:
         reply = request.reply()
         try:
             name = str(request.q.qname).rstrip(".").lower()
-            outside = name not in self._sites and not f".{name}".endswith((*_OWN, *api_domains()))
+            outside = not self._is_site(name) and not f".{name}".endswith((*_OWN, *api_domains()))
             records = self._records(name, handler.client_address[0] if handler else "")
             # A private zone such as `internal` must not hide the names of hosts.
             if records or (records is not None and not name.endswith((self._private, _REVERSE))):
@@ -143,7 +146,7 @@ class Resolver:
         if name == self._metadata:
             return METADATA_ADDRESS
         # Also for services that this cloud lacks: no request of a host may go to AWS.
-        if is_api_name(name) or name in self._sites:
+        if is_api_name(name) or self._is_site(name):
             return API_ADDRESS
         label, _, domain = name.partition(".")
         if domain == self._private and label.startswith("ip-"):

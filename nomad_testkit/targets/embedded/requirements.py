@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from nomad_testkit import programs
 from nomad_testkit.ec2 import handle
 from nomad_testkit.ec2.machines.isolation import missing_isolation
+from nomad_testkit.ec2.registry import store
 from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import LATER, MISSING, PreflightError, Requirement
 from nomad_testkit.files.disk_space import free_bytes, nearest_existing, writable_folder
@@ -37,15 +38,24 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
     if not programs.missing_machine():
         where = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}, root"
         needs.insert(0, Requirement.met("machine", where))
-    return [*dict.fromkeys(needs), haproxy(), *_limits(), *_prepared(settings, progress)]
+    return [*dict.fromkeys(needs), haproxy(), *container_tools(), *_limits(), *_prepared(settings, progress)]
 
 
 def haproxy() -> Requirement:
     """Look for HAProxy: only load balancers need it, so a machine without it is ready, but --fix installs it."""
-    what = "haproxy (load balancers)"
-    if place := programs.find("haproxy"):
+    return _on_demand("haproxy", "load balancers")
+
+
+def container_tools() -> list[Requirement]:
+    """Look for what only container images need, which --fix installs too."""
+    return [_on_demand(name, "container images") for name in store.PROGRAMS]
+
+
+def _on_demand(name: str, purpose: str) -> Requirement:
+    what = f"{name} ({purpose})"
+    if place := programs.find(name):
         return Requirement.met(what, place)
-    return Requirement(what, "installed by --fix", LATER, package=programs.PACKAGES["haproxy"])
+    return Requirement(what, "installed by --fix", LATER, package=programs.PACKAGES[name])
 
 
 def _limits() -> list[Requirement]:

@@ -1,0 +1,1 @@
+"""The cloud's container registry, which hosts reach under the names of the real ones."""
