@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from moto.autoscaling.exceptions import AutoscalingClientError
@@ -14,6 +15,7 @@ from moto.autoscaling.models import ASG_NAME_TAG, FakeAutoScalingGroup, FakeLaun
 from moto.core.utils import utcnow
 from moto.ec2.exceptions import EC2ClientError
 
+from nomad_testkit.ec2.api.hook_notifications import announce
 from nomad_testkit.ec2.api.instance_refresh import InstanceRefresh
 from nomad_testkit.ec2.api.lifecycle_hooks import LAUNCHING, TERMINATING, CloudLifecycleHook, LifecycleActions
 from nomad_testkit.ec2.api.mixed_instances import Purchase, purchases
@@ -56,6 +58,19 @@ class GroupMember(InstanceState):
         """Whether failed health checks of users and load balancers do not count yet."""
         lasts = self.auto_scaling_group.health_check_grace_period
         return self.lifecycle_state == "InService" and time.monotonic() - self.in_service_at < lasts
+
+    @property
+    def unchecked(self) -> bool:
+        """Whether its group goes by the health checks of load balancers, and it has not passed one of them."""
+        group = self.auto_scaling_group
+        if "ELB" not in group.health_check_type or not group.attachments:
+            return False
+        balancers = group.autoscaling_backend.balancers()
+        found = (
+            one for name in group.attachments if name in balancers.targets for one in balancers.health(name).items()
+        )
+        states = [health.state for target, health in found if target.id == self.instance.id]
+        return not states or not {"healthy", "unused", "unavailable"}.issuperset(states)
 
     def enter_service(self) -> None:
         """Change the state to InService."""
@@ -111,6 +126,16 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         return [state for state in members if not (self.capacity_rebalance and state.instance.interruption)]
 
     @property
+    def terminating(self) -> list[str]:
+        """The instances that it has taken out of service, and that are not terminated yet."""
+        return list(self._terminations)
+
+    @property
+    def _source(self) -> Any:
+        """The group whose settings new members get; an instance refresh may have others than this one."""
+        return (self.refreshes and self.refreshes[-1].launches_from) or self
+
+    @property
     def attachments(self) -> list[str]:
         """The names of its classic load balancers, and the ARNs of its target groups."""
         return [*self.load_balancer_names, *self.target_group_arns]
@@ -135,6 +160,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             for state in (state for state in failed if not state.in_grace_period):
                 state.health_status = "Unhealthy"
                 self.check_health(_ELB_CHECK)
+        self.advance_refresh()
 
     def hooks(self, transition: str) -> list[CloudLifecycleHook]:
         """List the group's hooks for a transition."""
@@ -147,7 +173,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             return
         if hooks := self.hooks(LAUNCHING):
             state.lifecycle_state = "Pending:Wait"
-            self.actions.begin(state.instance.id, hooks)
+            self.actions.begin(state.instance.id, hooks, partial(announce, self))
         else:
             state.enter_service()
             self.advance_refresh()
@@ -157,6 +183,9 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         self.actions.cancel(instance_id)
         if activity := self._terminations.pop(instance_id, None):
             activity.end()
+            self.instance_states = [state for state in self.instance_states if state.instance.id != instance_id]
+        if self._exists:
+            self.advance_refresh()
 
     def terminate(self, states: Sequence[GroupMember], why: str) -> None:
         """Terminate members in response to `why`, after load balancers have drained them."""
@@ -178,7 +207,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         for state in states:
             if hooks and state.instance.state not in ("shutting-down", "terminated"):
                 state.lifecycle_state = "Terminating:Wait"
-                self.actions.begin(state.instance.id, hooks)
+                self.actions.begin(state.instance.id, hooks, partial(announce, self))
             else:
                 without_hooks.append(state)
         self._end(without_hooks)
@@ -254,7 +283,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         extra = sum(member.purchase.weight for member in active) - wanted
         if extra < 0 and "Launch" not in self._suspended_processes:
             try:
-                self._launch(purchases(self.mixed_instances_policy, wanted, [member.purchase for member in active]))
+                self._launch(purchases(self._source.mixed_instances_policy, wanted, [one.purchase for one in active]))
             except (EC2ClientError, AutoscalingClientError) as error:
                 if not self._exists:
                     raise
@@ -308,12 +337,13 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         self.autoscaling_backend.activities.append(member.activity)
         self.instance_states.append(member)
 
-    def origin(self, purchase: Purchase) -> Any:
+    def origin(self, purchase: Purchase, source: Any = None) -> Any:
         """Return what a new member is launched from: the version of a launch template, or a launch configuration."""
         if purchase.template:
             return self.ec2_backend._get_template_from_args({"Version": "$Default", **dict(purchase.template)})
-        template: Any = self.ec2_launch_template
-        return self.launch_config if template is None else template.get_version(self.launch_template_version)
+        source = source or self._source
+        template = source.ec2_launch_template
+        return source.launch_config if template is None else template.get_version(source.launch_template_version)
 
     def _parameters(self, purchase: Purchase) -> dict[str, Any]:
         """Return the parameters of RunInstances for a purchase."""

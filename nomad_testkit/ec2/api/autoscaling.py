@@ -166,14 +166,29 @@ class CloudAutoScalingResponse(AttachmentRequests, PolicyRequests):
 
     def cancel_instance_refresh(self) -> ActionResult:
         """Answer CancelInstanceRefresh."""
-        group = self._group
-        if not group.refreshes or not group.refreshes[-1].active:
+        refresh = self._active_refresh("InProgress", "Baking", "RollbackInProgress", "Cancelling")
+        refresh.cancel(wait=self._get_bool_param("WaitForTransitioningInstances", True))
+        return ActionResult({"InstanceRefreshId": refresh.instance_refresh_id})
+
+    def rollback_instance_refresh(self) -> ActionResult:
+        """Answer RollbackInstanceRefresh."""
+        refresh = self._active_refresh("InProgress", "Baking")
+        refresh.roll_back("The rollback was requested by a user.")
+        return ActionResult({"InstanceRefreshId": refresh.instance_refresh_id})
+
+    def _active_refresh(self, *statuses: str) -> InstanceRefresh:
+        group: CloudAutoScalingGroup = self._group
+        if not group.refreshes or group.refreshes[-1].status not in statuses:
             raise AutoscalingClientError(
                 "ActiveInstanceRefreshNotFound",
                 f"No in progress or pending Instance Refresh found for Auto Scaling group {group.name}",
             )
-        group.refreshes[-1].cancel()
-        return ActionResult({"InstanceRefreshId": group.refreshes[-1].instance_refresh_id})
+        return group.refreshes[-1]
+
+    def set_instance_protection(self) -> ActionResult:
+        answer = super().set_instance_protection()
+        self._group.advance_refresh()
+        return answer
 
     def describe_instance_refreshes(self) -> ActionResult:
         """Answer DescribeInstanceRefreshes."""
@@ -221,14 +236,22 @@ class CloudAutoScalingResponse(AttachmentRequests, PolicyRequests):
         return EmptyResult()
 
     def put_lifecycle_hook(self) -> ActionResult:
-        group = self._group
-        hook = CloudLifecycleHook.from_request(group.name, self._get_params())
-        self.autoscaling_backend.lifecycle_hooks[f"{group.name}_{hook.name}"] = hook
+        hooks, group = self.autoscaling_backend.lifecycle_hooks, self._group
+        key = f"{group.name}_{self._get_param('LifecycleHookName')}"
+        hooks[key] = CloudLifecycleHook.from_request(group.name, self._get_params(), hooks.get(key))
+        return EmptyResult()
+
+    def delete_lifecycle_hook(self) -> ActionResult:
+        hooks, group = self.autoscaling_backend.lifecycle_hooks, self._group
+        if hook := hooks.pop(f"{group.name}_{self._get_param('LifecycleHookName')}", None):
+            group.actions.complete_all(hook)
         return EmptyResult()
 
     def complete_lifecycle_action(self) -> ActionResult:
         """Answer CompleteLifecycleAction."""
-        return self._act(LifecycleActions.complete, str(self._get_param("LifecycleActionResult")))
+        if (result := self._get_param("LifecycleActionResult")) not in ("CONTINUE", "ABANDON"):
+            raise ValidationError(f"LifecycleActionResult must be CONTINUE or ABANDON; found {result!r}")
+        return self._act(LifecycleActions.complete, result)
 
     def record_lifecycle_action_heartbeat(self) -> ActionResult:
         """Answer RecordLifecycleActionHeartbeat."""

@@ -1,10 +1,12 @@
 """Instance refresh: replace the members of an Auto Scaling group a few at a time.
 
-See "Use an instance refresh to update instances in an Auto Scaling group" in the User Guide.
+See "Use an instance refresh to update instances in an Auto Scaling group" in the User Guide, and RefreshPreferences in
+the API Reference.
 """
 
 from __future__ import annotations
 
+import copy
 import math
 import time
 import uuid
@@ -12,18 +14,14 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+from moto.autoscaling.exceptions import AutoscalingClientError, ValidationError
+
 from nomad_testkit.ec2.api.hardware import Alarm
 from nomad_testkit.ec2.api.scaling_activities import REFRESH
 
-_PREFERENCES = {
-    "MinHealthyPercentage",
-    "MaxHealthyPercentage",
-    "InstanceWarmup",
-    "SkipMatching",
-    "ScaleInProtectedInstances",
-    "StandbyInstances",
-}
-_SETTINGS = ("mixed_instances_policy", "ec2_launch_template", "launch_template_version", "launch_config")
+PATIENCE = 3600.0
+"""Seconds that a refresh waits for protected members, for those in standby and for new ones, before it fails."""
+_CHECKPOINT_DELAY = 3600
 
 
 class InstanceRefresh:
@@ -33,9 +31,7 @@ class InstanceRefresh:
     """
 
     def __init__(self, group: Any, preferences: Mapping[str, Any], desired: Mapping[str, Any]) -> None:
-        # Terraform also sends the others, with values that ask for nothing.
-        if unknown := sorted({name for name, value in preferences.items() if value} - _PREFERENCES):
-            raise NotImplementedError(f"StartInstanceRefresh with {', '.join(unknown)}")
+        _check(preferences)
         self.instance_refresh_id = str(uuid.uuid4())
         self.auto_scaling_group_name = group.name
         self.status = "InProgress"
@@ -43,100 +39,243 @@ class InstanceRefresh:
         self.strategy = "Rolling"
         self.start_time = datetime.now(UTC)
         self.end_time: datetime | None = None
+        self.rollback_details: dict[str, Any] | None = None
         warmup = group.default_instance_warmup
         self.preferences = {
             "MinHealthyPercentage": 90,
             "InstanceWarmup": group.health_check_grace_period if warmup is None else warmup,
             "SkipMatching": False,
+            "AutoRollback": False,
+            "ScaleInProtectedInstances": "Wait",
+            "StandbyInstances": "Wait",
+            **(getattr(group, "instance_maintenance_policy", None) or {}),
             **preferences,
         }
         self.desired_configuration = dict(desired) or None
         self._group = group
-        self._settings = {name: getattr(group, name, None) for name in _SETTINGS}
+        self.launches_from: Any = None
+        """A group with the desired configuration; the real one gets it only if the refresh succeeds."""
         if desired:
-            group.mixed_instances_policy = desired.get("MixedInstancesPolicy")
-            group._set_launch_configuration(None, desired.get("LaunchTemplate"), group.mixed_instances_policy)
-        self._before_start = {state.instance.id for state in group.active_instances()}
-        self._outdated = {state.instance.id for state in group.active_instances() if self._replaces(state)}
-        self._total = len(self._outdated)
+            self.launches_from = self._configure(copy.copy(group))
+        if self.preferences["AutoRollback"] and (why := self._irreversible()):
+            raise ValidationError(f"The request isn't valid. The AutoRollback parameter cannot be set: {why}")
         self.alarm = Alarm(group.ec2_backend.hardware.lock, self.advance)
+        self._original = {state.instance.id for state in group.instance_states}
+        self._plan([state for state in self._members() if not self._matches(state)])
+        self._checkpoints = list(self.preferences.get("CheckpointPercentages") or [100])
 
-    def _replaces(self, state: Any) -> bool:
-        if state.protected_from_scale_in and self.preferences.get("ScaleInProtectedInstances") != "Refresh":
-            return False
-        return not (self.preferences["SkipMatching"] and state.origin is self._group.origin(state.purchase))
+    def _plan(self, outdated: list[Any]) -> None:
+        self._earlier = {state.instance.id for state in self._group.instance_states}
+        self._outdated = {state.instance.id for state in outdated if self._choice(state) != "Ignore"}
+        self._total, self._checkpoints = len(self._outdated), [100]
+        self._resume_at, self._progress_at = 0.0, time.monotonic()
+
+    def _configure(self, group: Any) -> Any:
+        desired = self.desired_configuration or {}
+        group.mixed_instances_policy = desired.get("MixedInstancesPolicy")
+        group._set_launch_configuration(None, desired.get("LaunchTemplate"), group.mixed_instances_policy)
+        return group
+
+    def _matches(self, state: Any) -> bool:
+        wanted = self._group.origin(state.purchase, self.launches_from)
+        return bool(self.preferences["SkipMatching"] and state.origin is wanted)
+
+    def _choice(self, state: Any) -> str:
+        """Return what the preferences say about a member: Wait, Ignore, or another word if it may be replaced."""
+        if state.lifecycle_state == "Standby":
+            return str(self.preferences["StandbyInstances"])
+        return str(self.preferences["ScaleInProtectedInstances"]) if state.protected_from_scale_in else "Refresh"
+
+    def _irreversible(self) -> str:
+        if not self.desired_configuration:
+            return "the instance refresh has no desired configuration."
+        version = (self._group.launch_template or {}).get("Version")
+        return f"the group uses the launch template version {version}." if version in ("$Latest", "$Default") else ""
 
     @property
     def active(self) -> bool:
-        """Whether the refresh still replaces instances."""
+        """Whether the refresh has not ended."""
         return self.end_time is None
 
     @property
     def surplus(self) -> int:
         """How many members more than the desired capacity the group has while this lasts."""
-        if not self.active:
+        if self.status not in ("InProgress", "RollbackInProgress") or time.monotonic() < self._resume_at:
             return 0
         highest: int | None = self.preferences.get("MaxHealthyPercentage")
-        if highest is None:  # with nothing to spare, a replacement is launched first
-            highest = 110 if self.preferences["MinHealthyPercentage"] == 100 else 100
-        more: int = math.floor(self._group.desired_capacity * (highest - 100) / 100)
-        return min(max(more, int(highest > 100)), len(self._left()))
+        more: int = math.floor(self._group.desired_capacity * ((highest or 100) - 100) / 100)
+        # With nothing to spare, a replacement is launched first, unless the request has left the choice to AWS.
+        first = highest is not None or self.preferences["MinHealthyPercentage"] == 100
+        return min(max(more, int(first and self._least() >= self._group.desired_capacity)), len(self._due()))
 
     @property
     def instances_to_update(self) -> int:
         """The number of instances that are not replaced yet, or whose replacement still warms up."""
-        if self.status == "Successful":
-            return 0
-        return min(self._total, len(self._left()) + len(self._warming()))
+        if self.rollback_details:
+            return int(self.rollback_details["InstancesToUpdateOnRollback"])
+        return self._unfinished()
 
     @property
     def percentage_complete(self) -> int:
-        """The part of the instances that is replaced."""
-        return 100 - math.ceil(100 * self.instances_to_update / self._total) if self._total else 100
+        """The part of the instances that is replaced; a rollback takes it back to 0."""
+        undone = math.ceil(100 * self._unfinished() / self._total) if self._total else 0
+        if self.rollback_details:
+            return int(self.rollback_details["PercentageCompleteOnRollback"] * undone / 100)
+        return 100 - undone
+
+    def _unfinished(self) -> int:
+        if self.status in ("Successful", "RollbackSuccessful"):
+            return 0
+        return min(self._total, len(self._left()) + len(self._warming()))
 
     def advance(self) -> None:
-        """Replace as many members as the group can spare now."""
-        if not self.active or {"Launch", "Terminate", "InstanceRefresh"} & set(self._group._suspended_processes):
+        """Replace as many members as the group can spare now, or end."""
+        self.alarm.stop()
+        if self.status == "Cancelling":
+            launching = [one for one in self._group.active_instances() if one.lifecycle_state != "InService"]
+            if not launching and not self._group.terminating:
+                self._end("Cancelled", "Cancelled due to user request.")
+        elif not self.active or {"Launch", "Terminate", "InstanceRefresh"} & set(self._group._suspended_processes):
             return
-        left, warming = self._left(), self._warming()
-        ready = [state for state in self._group.active_instances() if state.lifecycle_state == "InService"]
-        healthy = len([state for state in ready if state not in warming])
-        spare = healthy - math.ceil(self._group.desired_capacity * self.preferences["MinHealthyPercentage"] / 100)
-        if not warming and not self.surplus:
-            spare = max(spare, 1)  # or a small group would never be refreshed
-        if left and spare > 0:
-            self._group.terminate(left[:spare], REFRESH)
-        self._group.balance()
-        complete = len(self._group.active_instances()) >= self._group.desired_capacity
-        if complete and not self._left() and not self._warming():
-            self._end("Successful")
+        elif (pause := self._resume_at - time.monotonic()) > 0:
+            self.alarm.set(pause + 0.01)
+        elif self.status == "Baking":
+            self._succeed()
         else:
-            self._await_warmup()
+            self._replace()
+            self.status_reason = self._waits_for()
+            if self.status_reason:
+                self._wait()
+            else:
+                self._reach_checkpoint()
 
-    def cancel(self) -> None:
-        """End the refresh; members that are replaced already stay."""
-        for name, value in self._settings.items() if self.desired_configuration else ():
-            setattr(self._group, name, value)
-        self._end("Cancelled", "Cancelled due to user request.")
+    def _replace(self) -> None:
+        due, warming = self._due(), self._warming()
+        serving = [state for state in self._group.active_instances() if state.lifecycle_state == "InService"]
+        spare = len([state for state in serving if state not in warming]) - self._least()
+        if not warming and not self.surplus and len(serving) >= self._group.desired_capacity:
+            spare = max(spare, 1)  # or a small group would never be refreshed
+        if due and spare > 0 and not self._group.terminating:
+            self._progress_at = time.monotonic()
+            self._group.terminate(due[:spare], REFRESH)
         self._group.balance()
+
+    def _waits_for(self) -> str | None:
+        """Say why the next checkpoint is not reached yet; None if it is."""
+        warming, left = self._warming(), self._left()
+        if leaving := self._group.terminating:
+            return f"Waiting for terminating instances before continuing. For example: {leaving[0]} is terminating."
+        if warming:
+            example = warming[0].instance.id
+            return f"Waiting for instances to warm up before continuing. For example: {example} is warming up."
+        if self._due() or sum(one.purchase.weight for one in self._group.active_instances()) < self._capacity():
+            return "Waiting for remaining instances to be available."
+        if len(left) > self._beyond_checkpoint():
+            state = "in standby" if left[0].lifecycle_state == "Standby" else "protected from scale in"
+            return f"Waiting for remaining instances to be available. For example: {left[0].instance.id} is {state}."
+        return None
+
+    def _wait(self) -> None:
+        """Advance again once the next member has warmed up; fail if nothing has come of an hour."""
+        now, warmup = time.monotonic(), self.preferences["InstanceWarmup"]
+        ends = [state.in_service_at + warmup for state in self._warming() if state.lifecycle_state == "InService"]
+        hooked = self._group.terminating or any(one.lifecycle_state == "Pending:Wait" for one in self._warming())
+        if ends := [end for end in ends if end > now]:
+            self._progress_at = min(ends)
+            self.alarm.set(min(ends) - now + 0.01)
+        elif hooked:  # a hook has its own time-out
+            self._progress_at = now
+        elif now < self._progress_at + PATIENCE:
+            self.alarm.set(self._progress_at + PATIENCE - now + 0.01)
+        elif self.preferences["AutoRollback"] and not self.rollback_details:
+            self.roll_back(f"The instance refresh failed: {self.status_reason}")
+        else:
+            self._end("RollbackFailed" if self.rollback_details else "Failed", f"Timed out. {self.status_reason}")
+
+    def _reach_checkpoint(self) -> None:
+        bake = self.preferences.get("BakeTime")
+        if len(self._checkpoints) > 1:
+            self._checkpoints.pop(0)
+            pause = self.preferences.get("CheckpointDelay", _CHECKPOINT_DELAY)
+            self.status_reason = "Waiting for the checkpoint delay before continuing."
+        elif self.rollback_details:
+            return self._end("RollbackSuccessful")
+        elif bake:
+            self.status, pause = "Baking", bake
+        else:
+            return self._succeed()
+        self._progress_at = self._resume_at = time.monotonic() + pause
+        return self.advance()
+
+    def _succeed(self) -> None:
+        if self.desired_configuration and self._checkpoints[-1] == 100:
+            self._configure(self._group)
+        self._end("Successful")
+
+    def cancel(self, *, wait: bool = True) -> None:
+        """Replace no more members; with `wait`, end only once those that are launching or terminating have done so."""
+        self.status, self.status_reason, self.launches_from = "Cancelling", None, None
+        self._group.balance()
+        if wait:
+            self.advance()
+        else:
+            self._end("Cancelled", "Cancelled due to user request.")
+
+    def roll_back(self, reason: str) -> None:
+        """Replace the members that this refresh has launched with ones of the group's own configuration."""
+        if why := self._irreversible():
+            raise AutoscalingClientError("IrreversibleInstanceRefresh", f"It cannot be rolled back: {why}")
+        self.rollback_details = {
+            "RollbackReason": reason,
+            "RollbackStartTime": datetime.now(UTC),
+            "PercentageCompleteOnRollback": self.percentage_complete,
+            "InstancesToUpdateOnRollback": self.instances_to_update,
+        }
+        self.status, self.launches_from = "RollbackInProgress", None
+        self._plan([state for state in self._members() if state.instance.id not in self._original])
+        self.advance()
 
     def _end(self, status: str, reason: str | None = None) -> None:
         self.alarm.stop()
-        self.status, self.status_reason, self.end_time = status, reason, datetime.now(UTC)
+        self.status, self.status_reason, self.end_time, self.launches_from = status, reason, datetime.now(UTC), None
+        self._group.balance()
+
+    def _capacity(self) -> int:
+        return int(self._group.desired_capacity)
+
+    def _least(self) -> int:
+        return math.ceil(self._capacity() * int(self.preferences["MinHealthyPercentage"]) / 100)
+
+    def _members(self) -> list[Any]:
+        standby = [state for state in self._group.instance_states if state.lifecycle_state == "Standby"]
+        return [*self._group.active_instances(), *standby]
 
     def _left(self) -> list[Any]:
-        return [state for state in self._group.active_instances() if state.instance.id in self._outdated]
+        return [one for one in self._members() if one.instance.id in self._outdated and self._choice(one) != "Ignore"]
+
+    def _beyond_checkpoint(self) -> int:
+        return self._total - math.ceil(self._total * int(self._checkpoints[0]) / 100)
+
+    def _due(self) -> list[Any]:
+        """List the members that may be replaced before the next checkpoint."""
+        left = self._left()
+        return [one for one in left if self._choice(one) != "Wait"][: max(len(left) - self._beyond_checkpoint(), 0)]
 
     def _warming(self) -> list[Any]:
-        """List the new members that are not in service, or not for long enough."""
+        """List the new members that are not in service for long enough, or not healthy for their load balancers."""
         since = time.monotonic() - self.preferences["InstanceWarmup"]
-        new = [state for state in self._group.active_instances() if state.instance.id not in self._before_start]
-        return [state for state in new if state.lifecycle_state != "InService" or state.in_service_at > since]
+        new = [state for state in self._group.active_instances() if state.instance.id not in self._earlier]
+        return [one for one in new if one.lifecycle_state != "InService" or one.in_service_at > since or one.unchecked]
 
-    def _await_warmup(self) -> None:
-        """Advance again once the next member has warmed up."""
-        self.alarm.stop()
-        times = [state.in_service_at for state in self._warming() if state.lifecycle_state == "InService"]
-        if times:
-            wait = min(times) + self.preferences["InstanceWarmup"] - time.monotonic()
-            self.alarm.set(max(wait, 0) + 0.01)
+
+def _check(preferences: Mapping[str, Any]) -> None:
+    if (preferences.get("AlarmSpecification") or {}).get("Alarms"):
+        raise NotImplementedError("StartInstanceRefresh with AlarmSpecification")
+    least, most = preferences.get("MinHealthyPercentage"), preferences.get("MaxHealthyPercentage")
+    if most is not None and (least is None or most - least > 100):
+        raise ValidationError(
+            "MaxHealthyPercentage needs a MinHealthyPercentage, and the difference cannot be greater than 100."
+        )
+    checkpoints = list(preferences.get("CheckpointPercentages") or ())
+    if checkpoints != sorted(set(checkpoints)):
+        raise ValidationError("CheckpointPercentages must be unique and in ascending order.")

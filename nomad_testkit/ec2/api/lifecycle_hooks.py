@@ -1,11 +1,11 @@
 """Lifecycle hooks: they delay the launch or termination of a member of an Auto Scaling group.
 
-See "Amazon EC2 Auto Scaling lifecycle hooks" in its User Guide. There are no notifications: to learn the state, poll
-DescribeAutoScalingInstances or the instance's metadata.
+See "Amazon EC2 Auto Scaling lifecycle hooks" in its User Guide.
 """
 
 from __future__ import annotations
 
+import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -13,19 +13,26 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from moto.autoscaling.exceptions import ValidationError
 from moto.autoscaling.models import LifecycleHook
 
 from nomad_testkit.ec2.api.hardware import Alarm
 
 LAUNCHING, TERMINATING = "autoscaling:EC2_INSTANCE_LAUNCHING", "autoscaling:EC2_INSTANCE_TERMINATING"
+_LONGEST_WAIT = 48 * 3600  # seconds
 
 
 class CloudLifecycleHook(LifecycleHook):
     """A hook with its own role and notification target; moto invents them."""
 
+    given: Mapping[str, Any]
+
     @classmethod
-    def from_request(cls, group: str, given: Mapping[str, Any]) -> CloudLifecycleHook:
-        """Create a hook from the parameters of a request."""
+    def from_request(cls, group: str, given: Mapping[str, Any], earlier: Any = None) -> CloudLifecycleHook:
+        """Create a hook from the parameters of a request; what they leave out stays as in the `earlier` one."""
+        given = {**(earlier.given if earlier else {}), **given}
+        if given.get("LifecycleTransition") not in (LAUNCHING, TERMINATING):
+            raise ValidationError(f"LifecycleTransition must be {LAUNCHING} or {TERMINATING}")
         hook = cls(
             given["LifecycleHookName"],
             group,
@@ -33,6 +40,7 @@ class CloudLifecycleHook(LifecycleHook):
             int(given.get("HeartbeatTimeout") or 0) or None,
             given.get("DefaultResult"),
         )
+        hook.given = given
         hook.role_arn = given.get("RoleARN")
         hook.notification_target_arn = given.get("NotificationTargetARN")
         hook.notification_metadata = given.get("NotificationMetadata")
@@ -46,6 +54,7 @@ class _Action:
     hook: Any
     expiry: Alarm
     token: str = field(default_factory=lambda: str(uuid.uuid4()))
+    began: float = field(default_factory=time.monotonic)
 
 
 class LifecycleActions:
@@ -58,13 +67,14 @@ class LifecycleActions:
         self._lock, self._proceed = lock, proceed
         self._waiting: dict[tuple[str, str], _Action] = {}
 
-    def begin(self, member: str, hooks: Sequence[Any]) -> None:
-        """Start an action for each hook."""
+    def begin(self, member: str, hooks: Sequence[Any], announce: Callable[..., None] = lambda *_: None) -> None:
+        """Start an action for each hook; `announce` gets the hook, the member and the action's token."""
         self.cancel(member)
         for hook in hooks:
             expiry = Alarm(self._lock, partial(self.complete, member, hook.name, hook.default_result))
             self._waiting[member, hook.name] = _Action(hook, expiry)
             expiry.set(hook.heartbeat_timeout)
+            announce(hook, member, self._waiting[member, hook.name].token)
 
     def complete(self, member: str, hook: str, result: str) -> bool:
         """Complete an action; False if it is unknown. ABANDON ends all actions of the member."""
@@ -82,8 +92,15 @@ class LifecycleActions:
         """Restart the timer of an action; False if it is unknown."""
         action = self._waiting.get((member, hook))
         if action is not None:
-            action.expiry.set(action.hook.heartbeat_timeout)
+            seconds = action.hook.heartbeat_timeout
+            left = min(100 * seconds, _LONGEST_WAIT) - (time.monotonic() - action.began)  # its GlobalTimeout
+            action.expiry.set(min(seconds, left))
         return action is not None
+
+    def complete_all(self, hook: Any) -> None:
+        """Complete the actions of a hook that has been deleted: launches are abandoned, terminations continue."""
+        for member in [member for member, name in self._waiting if name == hook.name]:
+            self.complete(member, hook.name, "ABANDON" if hook.lifecycle_transition == LAUNCHING else "CONTINUE")
 
     def member_with_token(self, token: str) -> str | None:
         """Return the member whose action has a token."""
