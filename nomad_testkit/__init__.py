@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.jobs import Job
     from nomad_testkit.deployment.ami_diff import diff_amis
     from nomad_testkit.deployment.lifecycle import deployed
+    from nomad_testkit.deployment.terraform.reapply import reapply
     from nomad_testkit.deployment.terraform.second_plan import pending_changes
     from nomad_testkit.examples.example import Example
     from nomad_testkit.nodes.agents import Agent
@@ -34,6 +35,7 @@ __all__ = [
     "deployed",
     "diff_amis",
     "pending_changes",
+    "reapply",
     "wait_until",
 ]
 
@@ -48,6 +50,7 @@ _HOMES = {
     "deployed": "nomad_testkit.deployment.lifecycle",
     "diff_amis": "nomad_testkit.deployment.ami_diff",
     "pending_changes": "nomad_testkit.deployment.terraform.second_plan",
+    "reapply": "nomad_testkit.deployment.terraform.reapply",
     "wait_until": "nomad_testkit.wait",
 }
 

@@ -6,6 +6,7 @@
     ├── UsageError                bad input: names the file, key or option, what was found, what was expected
     │   ├── SettingsError         an option, environment variable or ini value
     │   ├── ExampleError          an example folder
+    │   ├── QuorumAtRisk          a plan that would take down a quorum of servers at once; nothing was applied
     │   ├── WriteRefused          a change to a connected cluster that its user has not allowed
     │   └── Lacking               a cluster cannot do what was asked, such as one that nomad_testkit did not deploy
     ├── PreflightError            what this machine or the AWS account lacks, all at once, with the remedy for each
@@ -53,6 +54,10 @@ class UsageError(TestkitError):
 
 class SettingsError(UsageError):
     """An option, environment variable or ini value that cannot be used."""
+
+
+class QuorumAtRisk(UsageError):
+    """A plan of Terraform would take down so many servers at once that the others have no quorum."""
 
 
 class ExampleError(UsageError):

@@ -118,6 +118,7 @@ def attached_cluster(settings: Settings, target: Target) -> Iterator[Cluster]:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.left_jobs import left_jobs
     from nomad_testkit.deployment.lifecycle_events import attachment_events
+    from nomad_testkit.deployment.terraform.regrouping import regroup_after_kill
     from nomad_testkit.faults.recovery import require_recovered
 
     example = None if finds_connected(settings) else attached_example(settings)
@@ -132,6 +133,7 @@ def attached_cluster(settings: Settings, target: Target) -> Iterator[Cluster]:
                 logger.warning("%s: %s", cluster.run_id, fault)
         except FaultError as error:
             raise SettingsError(f"{settings.source('attach')}: {error}") from error
+        regroup_after_kill(run, cluster)
         cluster.refresh()
         for job in left_jobs(cluster):
             logger.warning("%s: %s", cluster.run_id, job)

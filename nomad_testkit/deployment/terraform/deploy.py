@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -57,8 +57,6 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
     if the apply fails, and DeployError if it has no hosts. What was created so far is in the state:
     `destroy_terraform` destroys it.
     """
-    from nomad_testkit.deployment.terraform.preparation import prepare
-
     run, target, tags = context.run, context.target, context.tags
     started = datetime.now(UTC)
     tool = find_tool(context.settings.terraform, example.folder)
@@ -66,18 +64,8 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
     for name in ignored_values(os.environ):
         context.progress(f"{name} is ignored, with its -var and -var-file; use a *.auto.tfvars file or --nomad-var")
 
-    def init(workspace: Workspace) -> None:
-        # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
-        workspace.prepare(_runner(workspace, tool, run.run_id, target, tags), deadline=deadline, progress=progress)
-
-    workspace, needs_key_pair = prepare(example, tool, context, init)
-    choose_stand_in(workspace, example, target, run.run_id)
+    workspace, needs_key_pair = guarded_copy(example, tool, context, deadline=deadline, progress=progress)
     with _running(workspace, tool, run.run_id, target, tags) as runner:
-        if target.time_limit is not None:  # an account of the user, and maybe one of several
-            guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
-        else:
-            guard_proxy(workspace.directory)
-        ignore_run_tags(workspace.directory)
         if needs_key_pair:
             key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, tags),))
             apply(key_pair, target.client, run.journal, deadline=deadline)
@@ -92,7 +80,7 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
         state = workspace.state(runner)
     report_recorded(state, target, context.progress)
     outputs = state.public_outputs
-    _refuse_region(example, outputs, target)
+    refuse_region(example, outputs, target)
     groups = find_groups(example, state)
     refuse_older(groups, state, target, started)
     others = _others([group.name for group in groups], context)
@@ -110,6 +98,39 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
         others=others,
         state=state,
     )
+
+
+def guarded_copy(
+    example: TerraformExample,
+    tool: Tool,
+    context: Context,
+    *,
+    deadline: Deadline,
+    progress: Progress,
+    stand_in: str = "",
+    before_init: Callable[[Workspace], None] = lambda workspace: None,
+) -> tuple[Workspace, bool]:
+    """Return a copy that is ready to apply, with all guards, and whether it needs the run's key pair.
+
+    Raise ExampleError or SettingsError for what the user has to set, and DeployError for an unknown AMI.
+    """
+    from nomad_testkit.deployment.terraform.preparation import prepare
+
+    run_id, target = context.run.run_id, context.target
+
+    def init(workspace: Workspace) -> None:
+        before_init(workspace)
+        # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
+        workspace.prepare(_runner(workspace, tool, run_id, target, context.tags), deadline=deadline, progress=progress)
+
+    workspace, needs_key_pair = prepare(example, tool, context, init)
+    choose_stand_in(workspace, example, target, run_id, stand_in)
+    if target.time_limit is not None:  # an account of the user, and maybe one of several
+        guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
+    else:
+        guard_proxy(workspace.directory)
+    ignore_run_tags(workspace.directory)
+    return workspace, needs_key_pair
 
 
 def destroy_terraform(run: Run, *, target: Target, progress: Progress) -> list[str]:
@@ -213,7 +234,8 @@ def _unrelated(example: TerraformExample, context: Context) -> list[str]:
     return [host.group for host in hosts if images and host.group and host.group not in related]
 
 
-def _refuse_region(example: TerraformExample, outputs: Mapping[str, Any], target: Target) -> None:
+def refuse_region(example: TerraformExample, outputs: Mapping[str, Any], target: Target) -> None:
+    """Raise DeployError if the outputs name another region than the target's."""
     if outputs.get("aws_region", target.region) != target.region:
         raise DeployError(
             f"{example.folder}: the output aws_region is {outputs['aws_region']!r}; expected {target.region!r}, the "

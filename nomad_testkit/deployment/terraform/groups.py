@@ -53,6 +53,15 @@ def groups_in(state: State, *, besides: Sequence[Group] = ()) -> list[Group]:
     ]
 
 
+def holders(state: State) -> dict[str, Group]:
+    """Return each instance and auto scaling group of a state by its address, as a group without a name."""
+    return {
+        one.address: Group("", instance_ids=(_id(one),)) if one.type in _IDS else Group("", asg_name=_id(one))
+        for one in reversed(state.of_type("aws_autoscaling_group", *_IDS))  # a deposed object follows its successor
+        if _id(one)
+    }
+
+
 def _id(resource: Resource) -> str:
     return str(resource.values.get(_IDS.get(resource.type, "name")) or "")
 

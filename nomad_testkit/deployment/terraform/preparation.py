@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from nomad_testkit.deployment.apply import Context
+from nomad_testkit.deployment.terraform.choices import choices_of
 from nomad_testkit.deployment.terraform.preflight import notices, refuse
 from nomad_testkit.deployment.terraform.values import Values, key_pair_name
 from nomad_testkit.deployment.terraform.workspace import Workspace
@@ -45,7 +46,13 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
     lists = {name: one for name, one in suggested.items() if isinstance(one, list) and not declared[name].type}
     given = {name: one for name, one in lists.items() if name not in example.assigned} | dict(example.given)
     workspace = Workspace.create(
-        context.run.folder, example.configuration, tool, suggested=suggested, given=given, environ=os.environ
+        context.run.folder,
+        example.configuration,
+        tool,
+        suggested=suggested,
+        given=given,
+        environ=os.environ,
+        choices=choices_of(example, settings),
     )
     _choose_versions(workspace.directory, values)
     init(workspace)

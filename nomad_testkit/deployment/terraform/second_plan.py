@@ -69,19 +69,25 @@ def plan(workspace: Workspace, runner: Runner, deadline: Deadline) -> list[Chang
     """List the changes that a workspace plans. Raise TerraformError if that fails."""
     # Several processes may plan at once: each has its own log, and none writes the state. The plan contains secrets.
     with tempfile.TemporaryDirectory(prefix="plan-", dir=workspace.folder) as scratch:
-        runner, file = replace(runner, log=Path(scratch, "log")), Path(scratch, "plan")
-        arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options()]
-        status, said = runner.work(arguments, deadline=deadline, progress=lambda line: None)
-        if status == 0:
-            return []
-        if status != _CHANGES:
-            raise TerraformError(
-                f"{runner.tool.product} could not plan {workspace.origin} again; its output:\n{said.own_words()}"
-            )
-        # OpenTofu needs variables that are part of the sources of modules, and older versions refuse the option.
-        needs_variables = runner.tool.product == "OpenTofu" and not runner.tool.version.startswith(("1.6.", "1.7."))
-        shown = runner.ask("show", "-json", *(workspace.var_files() if needs_variables else ()), str(file))
-    return changes_in(json.loads(shown), Output(workspace.secrets).hide) or [Change("the state", "update", {})]
+        document = saved_plan(workspace, replace(runner, log=Path(scratch, "log")), Path(scratch, "plan"), deadline)
+    if document is None:
+        return []
+    return changes_in(document, Output(workspace.secrets).hide) or [Change("the state", "update", {})]
+
+
+def saved_plan(workspace: Workspace, runner: Runner, file: Path, deadline: Deadline) -> dict[str, Any] | None:
+    """Write a plan to a file, and return it as JSON, with secrets; None if it is empty. Raise TerraformError."""
+    arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options()]
+    status, said = runner.work(arguments, deadline=deadline, progress=lambda line: None)
+    if status == 0:
+        return None
+    if status != _CHANGES:
+        raise TerraformError(
+            f"{runner.tool.product} could not plan {workspace.origin} again; its output:\n{said.own_words()}"
+        )
+    # OpenTofu needs variables that are part of the sources of modules, and older versions refuse the option.
+    needs_variables = runner.tool.product == "OpenTofu" and not runner.tool.version.startswith(("1.6.", "1.7."))
+    return dict(json.loads(runner.ask("show", "-json", *(workspace.var_files() if needs_variables else ()), str(file))))
 
 
 def changes_in(document: Mapping[str, Any], hide: Callable[[str], str]) -> list[Change]:

@@ -29,13 +29,13 @@ _VARIABLE = "TF_APPEND_USER_AGENT"
 _LOOKUPS = ("aws_ami", "aws_ami_ids")
 
 
-def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_id: str) -> None:
-    """Make the image under test the stand-in of a workspace whose modules are installed; on AWS, do nothing."""
+def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_id: str, image: str = "") -> None:
+    """Make the image under test, or `image`, the stand-in of a workspace whose modules are installed; not on AWS."""
     modules = [folder for folder, _, _ in aws_providers(workspace.directory)] if target.own_image else []
     if not modules or _replaced(target, run_id) is None:
         return
     try:
-        image_id = target.image(example)
+        image_id = image or target.image(example)
     except DeployError:  # the configuration's own choice
         image_id = str(target.own_image)
     write_private(workspace.folder / _IMAGE, image_id)
@@ -45,13 +45,19 @@ def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_
             write_private(folder / OVERRIDE, text)
 
 
+def stand_in_of(workspace: Workspace) -> str:
+    """Return the id of a workspace's stand-in; empty if it has none."""
+    try:
+        return (workspace.folder / _IMAGE).read_text()
+    except FileNotFoundError:
+        return ""
+
+
 def stand_in_variables(workspace: Workspace, run_id: str, environ: Mapping[str, str]) -> dict[str, str]:
     """Return the environment variables by which the AWS provider asks for the workspace's stand-in, if it has one."""
-    try:
-        stand_in = StandIn((workspace.folder / _IMAGE).read_text(), run_id)
-    except FileNotFoundError:
+    if not (image_id := stand_in_of(workspace)):
         return {}
-    return {_VARIABLE: f"{environ.get(_VARIABLE, '')} {stand_in.product}".strip()}
+    return {_VARIABLE: f"{environ.get(_VARIABLE, '')} {StandIn(image_id, run_id).product}".strip()}
 
 
 @contextmanager

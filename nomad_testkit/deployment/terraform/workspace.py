@@ -22,7 +22,7 @@ from nomad_testkit.examples.terraform_tool import Tool
 from nomad_testkit.examples.tfvars import in_environment, in_file, is_json, read_text
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.locks import FileLock
-from nomad_testkit.files.private import write_private
+from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.terraform_secrets import FOLDER, NOTE, remember_secrets
 from nomad_testkit.wait import Deadline
@@ -58,6 +58,8 @@ class Workspace:
     variables: Mapping[str, str] = field(repr=False)
     """Passed as TF_VAR_…; the configuration's own tfvars files win."""
     secrets: Sequence[str] = field(default=(), repr=False)
+    choices: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """What the user has chosen, which a later apply starts from; empty in a run of an earlier release."""
 
     def __post_init__(self) -> None:
         remember(*self.secrets)
@@ -72,6 +74,7 @@ class Workspace:
         suggested: Mapping[str, Any],
         given: Mapping[str, Any],
         environ: Mapping[str, str],
+        choices: Mapping[str, Any] | None = None,
     ) -> Workspace:
         """Copy a configuration with the modules beside it.
 
@@ -102,13 +105,15 @@ class Workspace:
         named = [one for file in configuration.var_files for one in in_file(file, declared)]
         without_tfvars = replace(configuration, tfvars=tuple(named))
         stored = list(dict.fromkeys([*without_tfvars.secrets(variables), *without_tfvars.secrets(values)]))
-        made = cls(folder, directory, configuration.folder, tool.path, variables, [*stored, *configuration.secrets({})])
+        secrets = [*stored, *configuration.secrets({})]
+        made = cls(folder, directory, configuration.folder, tool.path, variables, secrets, choices or {})
         note = {
             "directory": str(directory.relative_to(folder)),
             "origin": str(configuration.folder),
             "tool": str(tool.path),
             "variables": variables,
             "secrets": stored,
+            "choices": made.choices,
         }
         write_private(folder / NOTE, json.dumps(numbered(note), indent=1))
         return made
@@ -126,9 +131,29 @@ class Workspace:
             return None
         require_format(folder / NOTE, note)
         directory, origin = folder / note["directory"], Path(note["origin"])
-        return cls(
-            folder, directory, origin, Path(note["tool"]), note.get("variables", {}), remember_secrets(run_folder)
-        )
+        own, variables, choices = folder / note.get("folder", ""), note.get("variables", {}), note.get("choices", {})
+        return cls(own, directory, origin, Path(note["tool"]), variables, remember_secrets(run_folder), choices)
+
+    def succeed(self, earlier: Workspace, run_folder: Path) -> None:
+        """Become the run's workspace, in one step; this one is inside the run's first, and has a copy of the state."""
+        top, note = run_folder / FOLDER, json.loads((self.folder / NOTE).read_text())
+        note |= {
+            "folder": str(self.folder.relative_to(top)),
+            "directory": str(self.directory.relative_to(top)),
+            "secrets": list(dict.fromkeys([*note["secrets"], *earlier.secrets])),  # old hosts still have them
+        }
+        replace_private(top / NOTE, json.dumps(note, indent=1))
+        for stale in earlier.directory.glob(f"{STATE}*"):
+            stale.unlink()
+
+    def files_written(self) -> list[Path]:
+        """List what was written into the configuration since it was copied, such as the state, relative to it."""
+        copied, found = (self.directory / _OVERRIDE).stat().st_mtime, []
+        for place, folders, names in os.walk(self.directory):
+            folders[:] = [name for name in folders if name != ".terraform"]
+            paths = (Path(place, name) for name in names if not name.endswith((".tf", ".tfvars", ".tf.json")))
+            found += [path for path in paths if path.is_file() and path.stat().st_mtime >= copied]
+        return [path.relative_to(self.directory) for path in found]
 
     @property
     def log(self) -> Path:
@@ -249,7 +274,11 @@ class Workspace:
 
     def var_files(self) -> list[str]:
         """Return the options that name the files of variables; later ones win."""
-        return [f"-var-file={file}" for file in (*sorted(self.folder.glob(f"{_VAR_FILES}/*")), self.folder / _GIVEN)]
+        return [f"-var-file={file}" for file in (*self.users_var_files(), self.folder / _GIVEN)]
+
+    def users_var_files(self) -> list[Path]:
+        """List the copies of the user's var files, in their order."""
+        return sorted(self.folder.glob(f"{_VAR_FILES}/*"))
 
     def _is_a_file_here(self, resource: Mapping[str, Any]) -> bool:
         names = [one.get("attributes", {}).get("filename") for one in resource.get("instances") or [{}]]

@@ -65,6 +65,7 @@ module "servers" {
   name              = "${var.cluster_name}-servers"
   ami_id            = var.ami_id
   size              = var.num_servers
+  warmup            = var.server_warmup
   ssh_key_name      = var.ssh_key_name
   security_group_id = aws_security_group.agents.id
   tags              = { (var.cluster_tag_key) = var.cluster_tag_value }
@@ -93,6 +94,7 @@ module "clients" {
   name              = "${var.cluster_name}-clients"
   ami_id            = var.ami_id
   size              = var.num_clients
+  warmup            = 0
   ssh_key_name      = var.ssh_key_name
   security_group_id = aws_security_group.agents.id
 
@@ -100,6 +102,6 @@ module "clients" {
     #!/bin/bash
     set -e
     /opt/consul/bin/run-consul --client ${local.join}
-    /opt/nomad/bin/run-nomad --client --enable-raw-exec
+    /opt/nomad/bin/run-nomad --client --enable-raw-exec --node-class ${var.node_class}
   EOT
 }

@@ -53,3 +53,14 @@ variable "client_command" {
   default     = ":"
   description = "Run before the clients are made: how tests make a configuration fail, or take its time, half way."
 }
+
+variable "node_class" {
+  type    = string
+  default = "first"
+}
+
+variable "server_warmup" {
+  type        = number
+  default     = null
+  description = "With a number, an instance refresh replaces the servers."
+}

@@ -24,6 +24,11 @@ variable "user_data" {
   type = string
 }
 
+variable "warmup" {
+  type    = number
+  default = null
+}
+
 variable "tags" {
   type    = map(string)
   default = {}
@@ -96,6 +101,20 @@ resource "aws_autoscaling_group" "hosts" {
   launch_template {
     id      = aws_launch_template.hosts.id
     version = aws_launch_template.hosts.latest_version
+  }
+
+  dynamic "instance_refresh" {
+    for_each = var.warmup == null ? [] : [var.warmup]
+
+    content {
+      strategy = "Rolling"
+
+      preferences {
+        min_healthy_percentage = 100
+        max_healthy_percentage = 110
+        instance_warmup        = instance_refresh.value
+      }
+    }
   }
 
   dynamic "tag" {
