@@ -1,6 +1,8 @@
 """Deployments that cannot succeed end at once, or in time, and say which host got stuck where."""
 
 import re
+import time
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import pytest
@@ -9,10 +11,15 @@ from eventually import SECONDS, eventually
 
 from nomad_testkit import Example
 from nomad_testkit.checks import BootstrapExpectAgrees, RaftPeers
+from nomad_testkit.deployment.readiness import HOSTS_UP, Readiness
+from nomad_testkit.deployment.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import BrokenError, DeployError, TestkitError, UsageError, WaitTimeout
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets import Target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
+from nomad_testkit.wait import Deadline
+
+Stuck = Callable[..., str]
 
 RUN_CONSUL = "/opt/consul/bin/run-consul --server --cluster-tag-key ${cluster_tag_key} --cluster-tag-value "
 # A server's own configuration, as a user may bring it: `run-consul --skip-consul-config` leaves it alone.
@@ -107,6 +114,34 @@ def said_by(host: str, said: str) -> str:
     return dict(zip(named[::2], named[1::2], strict=True))[host]
 
 
+@pytest.fixture
+def stuck(deploy: Deploy, monkeypatch: pytest.MonkeyPatch) -> Stuck:
+    """Deploy what gets stuck, and return the error; the time is up as soon as the hosts' logs have all the words."""
+
+    def run(example: Example, words: Sequence[str], *, without: str = "\0") -> str:
+        phase = Readiness.phase
+
+        def hurried(self: Readiness, name: str, probe: Callable[[], Any], *more: Any) -> Any:
+            skipped, pause = 0.0, Deadline.after(2)
+            self.deadline = Deadline(self.deadline.at, lambda: time.monotonic() + skipped)
+
+            def watching() -> Any:
+                nonlocal skipped, pause
+                if pause.passed and name != HOSTS_UP:
+                    shown = stuck_hosts(self._stuck(self._names()), self.target)
+                    if all(word in shown for word in words) and without not in shown:
+                        skipped += self.deadline.remaining()
+                    pause = Deadline.after(2)
+                return probe()
+
+            return phase(self, name, watching, *more)
+
+        monkeypatch.setattr(Readiness, "phase", hurried)
+        return failure(deploy, example, WaitTimeout, timeout=2 * SECONDS)
+
+    return run
+
+
 @pytest.mark.parametrize("case", BROKEN)
 def test_what_can_never_work_ends_it_at_once(
     case: str, deploy: Deploy, variant: Variant, monkeypatch: pytest.MonkeyPatch
@@ -119,9 +154,9 @@ def test_what_can_never_work_ends_it_at_once(
 
 
 @pytest.mark.parametrize("case", STUCK)
-def test_each_host_says_where_it_is(case: str, deploy: Deploy, variant: Variant) -> None:
+def test_each_host_says_where_it_is(case: str, stuck: Stuck, variant: Variant) -> None:
     given, words = STUCK[case]
-    said = failure(deploy, variant(**given), WaitTimeout, timeout=60)
+    said = stuck(variant(**given), words)
     assert [word for word in words if word not in said] == [], said
     assert "connection refused" not in said.split("last seen")[0]
     assert len(said.splitlines()) <= 3 * 12 + 2, said
@@ -131,9 +166,11 @@ def test_an_image_that_does_not_exist(deploy: Deploy, variant: Variant) -> None:
     assert "ami-0123456789abcdef0" in failure(deploy, variant(ami_id="ami-0123456789abcdef0"), DeployError)
 
 
-def test_clients_whose_role_may_not_look_for_servers(deploy: Deploy, variant: Variant) -> None:
+def test_clients_whose_role_may_not_look_for_servers(stuck: Stuck, variant: Variant) -> None:
     example = variant(change=('"consul-iam-policies",', ""), num_clients=1)
-    said = failure(deploy, example, WaitTimeout, timeout=60)
+    said = stuck(
+        example, ["may not ec2:DescribeInstances", "UnauthorizedOperation: You are not"], without="servers-0 (i-"
+    )
     refused, *lines = said_by("clients-0", said).splitlines()
     role = r"nomad-example-client-nt-\w+-\w+"
     assert re.fullmatch(rf" +UnauthorizedOperation: role {role} may not ec2:DescribeInstances", refused), said
@@ -141,10 +178,11 @@ def test_clients_whose_role_may_not_look_for_servers(deploy: Deploy, variant: Va
     assert "servers-0 (i-" not in said.partition(" says:")[2]
 
 
-def test_a_client_with_an_unknown_token(deploy: Deploy, variant: Variant) -> None:
+def test_a_client_with_an_unknown_token(stuck: Stuck, variant: Variant) -> None:
     example = variant(of="nomad-consul-encrypted-cluster", group="client", first=ANOTHER_TOKEN, num_clients=1)
-    said = failure(deploy, example, WaitTimeout, timeout=90)
-    for word in ("consul.service warns:", "ACL not found"):
+    words = ["consul.service warns:", "ACL not found"]
+    said = stuck(example, ["clients-0 (i-", *words], without="servers-0 (i-")
+    for word in words:
         assert word in said_by("clients-0", said), said
 
 
