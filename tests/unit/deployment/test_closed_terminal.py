@@ -15,8 +15,7 @@ from pathlib import Path
 from nomad_testkit.deployment.interrupts import deferred, termination_raises
 
 done, how = Path(sys.argv[1]), sys.argv[2]
-if how == "nohup":
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+signal.signal(signal.SIGHUP, signal.SIG_IGN if how == "nohup" else signal.SIG_DFL)  # pytest may run under nohup
 other = os.fdopen(os.dup(1), "w")
 try:
     with termination_raises():
