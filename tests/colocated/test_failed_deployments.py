@@ -11,8 +11,8 @@ from eventually import SECONDS, eventually
 
 from nomad_testkit import Example
 from nomad_testkit.checks import BootstrapExpectAgrees, RaftPeers
+from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.deployment.readiness import HOSTS_UP, Readiness
-from nomad_testkit.deployment.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import BrokenError, DeployError, TestkitError, UsageError, WaitTimeout
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets import Target
