@@ -40,7 +40,7 @@ trap 'kill $!; exit 0' INT TERM
 wait $!
 """
 _RESPOND = r"""
-while read -r line && [ "$line" != "$(printf '\r')" ]; do :; done
+while read -r line; do case $line in ??*) ;; *) break ;; esac; done
 printf 'HTTP/1.0 200 OK\r\n\r\n%s\n' "$MESSAGE"
 """
 _SERVE = """
@@ -71,7 +71,7 @@ def probe_job(
     provider: str | None = None,
     message: str = MESSAGE,
     min_healthy_time: float = 1.0,
-    shutdown_delay: float = 0.0,
+    shutdown_delay: float | None = None,
     within: float = 30.0,
     stop_within: float | Deadline = STOP_WITHIN,
 ) -> Iterator[Job]:
@@ -100,8 +100,8 @@ def probe_job(
     spec = _job(kind, clients, count or len(clients), driver)
     for group in spec["TaskGroups"]:
         group |= _group(kind, group["Name"], provider, message, min_healthy_time)
-        if shutdown_delay:
-            _prepare_for_drains(group, shutdown_delay, min_healthy_time)
+        if shutdown_delay is not None:
+            _prepare_for_traffic(group, shutdown_delay, min_healthy_time)
     with cluster.submitted(json.dumps(spec), stop_within=stop_within) as job:
         yield job
 
@@ -216,9 +216,10 @@ def _group(kind: Kind, driver: str, provider: str, message: str, min_healthy_tim
     return group
 
 
-def _prepare_for_drains(group: Json, shutdown_delay: float, min_healthy_time: float) -> None:
-    """Let a group's allocations migrate one by one without losing a request, on a slow machine too."""
+def _prepare_for_traffic(group: Json, shutdown_delay: float, min_healthy_time: float) -> None:
+    """Let a group serve steady requests and migrate without losing one, on a slow machine too."""
     group["ShutdownDelay"] = int(shutdown_delay * _SECOND)
+    group["Tasks"][0]["Resources"] = {"CPU": 200, "MemoryMB": 64}  # CPU is its share of a busy host
     times = {"MinHealthyTime": int(min_healthy_time * _SECOND), "HealthyDeadline": 300 * _SECOND}
     group["Migrate"] = {"MaxParallel": 1, "HealthCheck": "checks", **times}
     for service in group.get("Services", ()):

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import count
+from typing import NamedTuple
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.steps import note_hosts
@@ -19,16 +20,23 @@ from nomad_testkit.operations.traffic_arguments import parse_target
 from nomad_testkit.operations.traffic_discovery import AllocationWatch, Discovery, Endpoint
 from nomad_testkit.operations.traffic_results import Attempt, Loss, Results, unexcused
 from nomad_testkit.operations.traffic_routes import Routes
-from nomad_testkit.operations.traffic_senders import NO_INSTANCE, UNMEASURED, Outcome, Request
+from nomad_testkit.operations.traffic_senders import NO_INSTANCE, Outcome, Request
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 LOOKUP_SECONDS = 0.5
 """Callers cache what discovery lists; one that looked up before each request would hide a missing shutdown_delay."""
 REFRESH_SECONDS = 3.0
-_MOST_IN_FLIGHT = 500
+_BACKLOG = 5
+"""An instance has fallen behind with so many open requests, or with those of half a second if they are more."""
 _PASSING = (TestkitError, *AWS_ERRORS)
 """Errors of the cluster's APIs, which are to be expected while it changes."""
+
+
+class _InFlight(NamedTuple):
+    endpoint: Endpoint
+    began: float
+    thread: threading.Thread
 
 
 class Traffic:
@@ -48,7 +56,7 @@ class Traffic:
         self._turns = count()
         self._began = time.time()
         self._threads: list[threading.Thread] = []
-        self._in_flight: list[threading.Thread] = []
+        self._in_flight: list[_InFlight] = []
         self._stopping, self._stopped = threading.Event(), threading.Event()
         self._failures: list[str] = []
         self._hearing = threading.Lock()
@@ -171,28 +179,30 @@ class Traffic:
                 work()
             end.wait(pause.remaining())
 
-    def _launch(self) -> None:
-        """Send a request without waiting for earlier ones, as independent callers do."""
-        self._hear(None)
-        self._in_flight = [thread for thread in self._in_flight if thread.is_alive()]
-        if len(self._in_flight) < _MOST_IN_FLIGHT:
-            self._in_flight.append(self._spawn(partial(self._request, next(self._turns))))
-        else:
-            outcome = Outcome(UNMEASURED, f"{_MOST_IN_FLIGHT} requests were waiting for their responses")
-            self._results.attempts.append(Attempt(time.time(), time.time(), None, outcome))
+    def _launch(self, *, always: bool = False) -> None:
+        """Send a request without waiting for earlier ones, as independent callers do.
 
-    def _request(self, turn: int) -> None:
-        began, endpoints = time.time(), self._endpoints
+        An instance that falls behind gets only one request a second, or the traffic itself would overload a slow host.
+        """
+        self._hear(None)
+        endpoints, now = self._endpoints, time.time()
         if not endpoints:
-            self._results.attempts.append(Attempt(began, began, None, Outcome(NO_INSTANCE)))
+            self._results.attempts.append(Attempt(now, now, None, Outcome(NO_INSTANCE)))
             return
-        rounds, index = divmod(turn, len(endpoints))
+        rounds, index = divmod(next(self._turns), len(endpoints))
         endpoint = endpoints[index]
+        self._in_flight = [one for one in self._in_flight if one.thread.is_alive()]
+        waiting = [one.began for one in self._in_flight if one.endpoint == endpoint]
+        if always or len(waiting) < max(_BACKLOG, 0.5 / self._interval) or now - waiting[-1] >= 1.0:
+            thread = self._spawn(partial(self._request, endpoint, rounds + index, now))
+            self._in_flight.append(_InFlight(endpoint, now, thread))
+
+    def _request(self, endpoint: Endpoint, turn: int, began: float) -> None:
         host = self._routes.host_of(endpoint)
         host = host or next(
             (old for old in list(self._cluster.former_hosts.values()) if endpoint.address in old.addresses), None
         )
-        outcome = self._routes.send(endpoint, rounds + index)
+        outcome = self._routes.send(endpoint, turn)
         names = (host.instance_id, host.name) if host else ()
         self._results.attempts.append(Attempt(began, time.time(), endpoint, outcome, *names))
 
@@ -246,9 +256,9 @@ class Traffic:
     def _finish(self) -> None:
         self._threads[0].join()
         for _ in self._endpoints or [None]:  # the state in which the block left each instance counts too
-            self._launch()
-        for thread in self._in_flight:
-            thread.join()
+            self._launch(always=True)
+        for request in self._in_flight:
+            request.thread.join()
         self._stopped.set()
         for thread in self._threads:
             thread.join()

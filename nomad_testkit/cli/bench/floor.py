@@ -12,13 +12,16 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from nomad_testkit.checks.needs import ready_clients
 from nomad_testkit.ec2.vpc.network import HostLink, route_hosts
 from nomad_testkit.errors import AgentApiError, TestkitError
 from nomad_testkit.modules.bundle import host_scripts
+from nomad_testkit.nodes.clients import NomadClient
 from nomad_testkit.nodes.clients.access import ApiAccess
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -90,11 +93,11 @@ def _run(hosts: Sequence[FloorHost], consul: Path, nomad: Path, folder: Path) ->
     deadline = Deadline.after(_TIMEOUT)
     phases = {}
     consuls, nomads = list(map(ApiAccess().consul, servers)), list(map(ApiAccess().nomad, servers))
-    clients = len(hosts) - len(servers)
+    clients = [ApiAccess().nomad(host.address) for host in hosts if not host.server]
     for phase, look in (
         (CONSUL_LEADER, lambda: all(consul.leader() for consul in consuls)),
         (NOMAD_LEADER, lambda: all(nomad.leader() for nomad in nomads)),
-        (CLIENTS_READY, lambda: all(len(ready_clients(nomad.nodes())) == clients for nomad in nomads)),
+        (CLIENTS_READY, lambda: _all_ready(nomads, clients)),
     ):
 
         def probe(look: Callable[[], bool] = look) -> Ok[None] | Pending:
@@ -106,6 +109,19 @@ def _run(hosts: Sequence[FloorHost], consul: Path, nomad: Path, folder: Path) ->
         wait_until(phase, probe, deadline=deadline, interval=0.05)
         phases[phase] = time.monotonic() - started
     return phases
+
+
+def _all_ready(servers: Sequence[NomadClient], clients: Sequence[NomadClient]) -> bool:
+    """Return whether every server has all clients ready, and prompt those that are not, as run-nomad does.
+
+    A client sends its first heartbeat at a random moment within ten seconds, or right after it has forwarded a request.
+    """
+    ready = [{node["Address"] for node in ready_clients(server.nodes())} for server in servers]
+    waiting = [client for client in clients if not all(urlsplit(client.address).hostname in seen for seen in ready)]
+    for client in waiting:
+        with suppress(AgentApiError):
+            client.nodes()
+    return not waiting
 
 
 def _start(host: FloorHost, servers: Sequence[str], consul: Path, nomad: Path, folder: Path) -> None:

@@ -1,6 +1,8 @@
 """Traffic to a server on this machine, by its URL and through a stand-in for Consul."""
 
+import threading
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,9 +16,9 @@ from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.faults.fault import Fault
-from nomad_testkit.operations import traffic
+from nomad_testkit.operations import Traffic, traffic, traffic_flow
 from nomad_testkit.operations.traffic_routes import Routes
-from nomad_testkit.operations.traffic_senders import Outcome
+from nomad_testkit.operations.traffic_senders import Outcome, Request
 
 HOW: dict[str, Any] = {"rate": 100, "timeout": SECONDS, "within": SECONDS}
 
@@ -140,3 +142,18 @@ def test_an_unknown_service_gets_a_suggestion(cluster: Cluster, monkeypatch: pyt
 def test_bad_arguments_are_refused(cluster: Cluster, service: Any, how: dict[str, Any], said: str) -> None:
     with pytest.raises(UsageError, match=said), traffic(cluster, service, within=0, **how):
         pass
+
+
+def test_an_instance_that_falls_behind_gets_one_request_a_second(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    released, clock = threading.Event(), SimpleNamespace(time=lambda: 0.0)
+    monkeypatch.setattr(traffic_flow, "time", clock)
+    monkeypatch.setattr(Routes, "send", lambda *_: released.wait() and Outcome("ok"))
+    requests = Traffic(cluster, "web", Request("127.0.0.1", 1), rate=10, timeout=SECONDS)
+    for tick in range(25):
+        clock.time = partial(float, tick / 8)
+        requests._launch()
+    began = [request.began * 8 for request in requests._in_flight]
+    released.set()
+    assert began == [0, 1, 2, 3, 4, 12, 20]
