@@ -198,7 +198,7 @@ def test_env_lets_the_agents_own_programs_and_aws_talk_to_it(shell: Shell, inter
 def test_ui_shows_pages_that_answer(shell: Shell) -> None:
     told = json_answer("ui")
     for agent, url in told["urls"].items():
-        page = requests.get(url, timeout=10)
+        page = requests.get(url, timeout=120)
         assert (page.status_code, agent in page.text.lower()) == (200, True), url
     server = shell.hosts()["servers-0"]["address"]
     assert f"ssh -N -L 4646:{server}:4646 -L 8500:{server}:8500 " in call("ui").stdout

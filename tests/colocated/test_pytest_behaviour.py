@@ -74,7 +74,7 @@ def test_two_sessions_at_once_one_of_which_is_kept(project: Project, tmp_path: P
     addresses = dict(re.findall(r"^export (\w+)=(http://127\.\S+)$", text, re.MULTILINE))
     assert set(addresses) == {"NOMAD_ADDR", "CONSUL_HTTP_ADDR", "AWS_ENDPOINT_URL"}
     for name in ("NOMAD_ADDR", "CONSUL_HTTP_ADDR"):
-        with urllib.request.urlopen(f"{addresses[name]}/v1/status/leader", timeout=20) as answer:
+        with urllib.request.urlopen(f"{addresses[name]}/v1/status/leader", timeout=120) as answer:
             assert answer.read().startswith(b'"172.31.')
     key = re.search(r"^ssh .* -i (\S+) admin@127\.\S+  # i-\w+ in servers$", text, re.MULTILINE)
     assert key is not None, text

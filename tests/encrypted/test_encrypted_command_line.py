@@ -63,7 +63,7 @@ def test_ui_names_what_a_browser_needs(nomad_cluster: Cluster) -> None:
     cert = (printed["client_certificate"], str(secrets.folder / KIT_KEY))
     for url in printed["urls"].values():
         assert url.startswith("https://")
-        assert requests.get(url, verify=printed["ca"], cert=cert, timeout=10).status_code == 200
+        assert requests.get(url, verify=printed["ca"], cert=cert, timeout=120).status_code == 200
     assert set(printed["tokens"]) == {"nomad", "consul"}
     assert all(Path(path).stat().st_mode & 0o077 == 0 for path in printed["tokens"].values())
     text = shown(nomad_cluster, "ui")

@@ -16,6 +16,6 @@ def test_stale_reads_of_a_server_that_is_cut_off_are_found(
 ) -> None:
     cut_off = [FaultStep("partition", 1, pause=1, lasts=4)]
     with pytest.raises(CheckFailed) as caught:
-        check_kv(nomad_cluster, nomad_faults, seed=nomad_fault_seed, seconds=1, sequence=cut_off, reads="stale")
+        check_kv(nomad_cluster, nomad_faults, seed=nomad_fault_seed, seconds=5, sequence=cut_off, reads="stale")
     assert str(caught.value).startswith("Consul KV is not linearizable with stale reads: ")
-    assert f"--nomad-fault-seed {nomad_fault_seed} --nomad-fault-time 1" in str(caught.value)
+    assert f"--nomad-fault-seed {nomad_fault_seed} --nomad-fault-time 5" in str(caught.value)

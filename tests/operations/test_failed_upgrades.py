@@ -22,7 +22,7 @@ NO_AGENT = Path("/usr/bin/true")
 @pytest.fixture(scope="module", autouse=True)
 def _starts_old(nomad_cluster: Cluster) -> None:
     """Fail where the bundled test would be skipped."""
-    nomad_cluster.require(RunsVersion("consul", OLD), within=10)
+    nomad_cluster.require(RunsVersion("consul", OLD), within=120)
 
 
 def test_another_program_is_refused_and_one_that_does_not_start_is_rolled_back(

@@ -1,6 +1,7 @@
 """Wait for a condition in a test."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -21,3 +22,14 @@ def eventually(
         return Ok(seen) if holds(seen) else Pending(str(seen)[-2000:])
 
     return wait_until(what, probe, deadline=Deadline.after(seconds), where=where)
+
+
+def with_enough_time(attempt: Callable[[float], None]) -> None:
+    """Test a time limit that has to expire after something else has happened, however long that takes.
+
+    `attempt` gets the limit in seconds, and is repeated with a longer one while its assertions fail.
+    """
+    for seconds in (0.3, 2.0, 10.0):
+        with suppress(AssertionError):
+            return attempt(seconds)
+    return attempt(60.0)

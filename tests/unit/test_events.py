@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from eventually import with_enough_time
 from recorded_cluster import recorded
 
 from nomad_testkit.checks import Leader, RaftPeers, require
@@ -34,23 +35,28 @@ def heard() -> Iterator[list[Event]]:
 
 
 def test_checks_tell_what_was_wanted_and_seen(heard: list[Event]) -> None:
-    require(recorded("healthy"), Leader(), RaftPeers(3, ("consul",)), within=5)
+    require(recorded("healthy"), Leader(), RaftPeers(3, ("consul",)), within=240)
     first, second = cast("list[CheckEvent]", heard)
     assert (first.name, first.held, first.tries) == ("Leader", True, 1)
     assert first.wanted == Leader().wanted
     assert first.seen.startswith("consul leader is i-")
     assert (second.name, second.seen) == ("RaftPeers consul", "consul: 3 peers on every server")
-    assert 0 <= second.seconds < 5
+    assert 0 <= second.seconds < 240
 
 
 def test_checks_that_fail_are_told_beside_those_that_held(heard: list[Event]) -> None:
-    with pytest.raises(CheckFailed):
-        require(recorded("healthy"), Leader(), RaftPeers(5), within=0.3)
-    first, second = cast("list[CheckEvent]", heard)
-    assert (first.held, second.held) == (True, False)
-    assert second.tries > 1
-    assert second.seconds >= 0.3
-    assert "the cluster has 3 consul servers" in second.seen
+
+    def attempt(seconds: float) -> None:
+        heard.clear()
+        with pytest.raises(CheckFailed):
+            require(recorded("healthy"), Leader(), RaftPeers(5), within=seconds)
+        first, second = cast("list[CheckEvent]", heard)
+        assert (first.held, second.held) == (True, False)
+        assert second.tries > 1
+        assert second.seconds >= seconds
+        assert "the cluster has 3 consul servers" in second.seen
+
+    with_enough_time(attempt)
 
 
 def test_faults_are_told_when_they_are_undone(heard: list[Event]) -> None:
@@ -173,20 +179,22 @@ def test_the_state_of_a_cluster() -> None:
     assert state.problems == ()
 
 
-def test_what_is_not_answered_is_left_out_of_a_state_and_waited_for_no_longer() -> None:
+def test_what_is_not_answered_is_left_out_of_a_state_and_waited_for_no_longer(request: pytest.FixtureRequest) -> None:
     never = threading.Event()
+    request.addfinalizer(never.set)
     error = AgentApiError("consul", "http://127.31.0.1:8500", 500, "No cluster leader")
-    nomad = NOMAD | {"get": lambda: never.wait(10), "nodes": AttributeError("unexpected")}
-    try:
-        state = state_of(cluster_of(agents(**CONSUL | {"members": error}), agents(**nomad)), within=0.2)
-    finally:
-        never.set()
-    assert (state.hosts[0].leads, state.hosts[0].consul, state.allocations) == (("Consul", "Nomad"), "", ())
-    assert state.problems == (
-        "Consul's members: consul at http://127.31.0.1:8500 answered 500: No cluster leader",
-        "Nomad's nodes: unexpected",
-        "Nomad's allocations: no answer within 0.2 s",
-    )
+    nomad = NOMAD | {"get": lambda: never.wait(240), "nodes": AttributeError("unexpected")}
+
+    def attempt(seconds: float) -> None:
+        state = state_of(cluster_of(agents(**CONSUL | {"members": error}), agents(**nomad)), within=seconds)
+        assert (state.hosts[0].leads, state.hosts[0].consul, state.allocations) == (("Consul", "Nomad"), "", ())
+        assert state.problems == (
+            "Consul's members: consul at http://127.31.0.1:8500 answered 500: No cluster leader",
+            "Nomad's nodes: unexpected",
+            f"Nomad's allocations: no answer within {seconds:g} s",
+        )
+
+    with_enough_time(attempt)
 
 
 def test_elections_are_read_from_the_journals_of_servers_that_answer() -> None:

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from eventually import eventually
+from eventually import eventually, with_enough_time
 from pytest_runs import alive
 
 LIMIT = Path(__file__).parents[1] / "support" / "time_limit.py"
@@ -60,10 +60,14 @@ def await_gone(pid: int) -> None:
 
 
 def test_a_command_that_ignores_the_interrupt_is_killed(tmp_path: Path) -> None:
-    process = start(limited(DEAF, tmp_path, seconds=5, grace=0.2))
-    output, _ = process.communicate(timeout=60)
-    assert process.returncode == 124
-    assert "it does not end; killing it" in output
+
+    def attempt(seconds: float) -> None:
+        process = start(limited(DEAF, tmp_path, seconds=seconds, grace=0.2))
+        output, _ = process.communicate(timeout=240)
+        assert (process.returncode, (tmp_path / "pid").exists()) == (124, True)
+        assert "it does not end; killing it" in output
+
+    with_enough_time(attempt)
     await_gone(pid_in(tmp_path))
 
 

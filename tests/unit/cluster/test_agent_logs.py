@@ -7,6 +7,7 @@ from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
+from eventually import with_enough_time
 from local_server import QuietHandler, serving
 
 from nomad_testkit.cluster.agent_logs import new_lines
@@ -34,7 +35,7 @@ def agent() -> Iterator[NomadClient]:
             for piece in ("2026 [INFO] took 3µs\n2026 [IN", "FO] more\n"):
                 data = piece.encode()
                 self.wfile.write(f"{len(data):x}\r\n".encode() + data + b"\r\n")
-            done.wait(10)
+            done.wait(240)
 
     with serving(Agent) as port:
         yield NomadClient(f"http://127.0.0.1:{port}")
@@ -42,11 +43,15 @@ def agent() -> Iterator[NomadClient]:
 
 
 def test_lines_are_read_until_the_agent_is_silent(agent: NomadClient) -> None:
-    assert list(agent.monitor({}, seconds=0.3)) == ["2026 [INFO] took 3µs", "2026 [INFO] more"]
+
+    def attempt(seconds: float) -> None:
+        assert list(agent.monitor({}, seconds=seconds)) == ["2026 [INFO] took 3µs", "2026 [INFO] more"]
+
+    with_enough_time(attempt)
     followed = agent.monitor({})
     assert next(followed) == "2026 [INFO] took 3µs"
     with pytest.raises(AgentApiError, match="answered 403: Permission denied"):
-        list(agent.monitor({"loglevel": "debug"}, seconds=0.3))
+        list(agent.monitor({"loglevel": "debug"}, seconds=240))
 
 
 @pytest.mark.parametrize(

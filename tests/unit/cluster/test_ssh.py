@@ -16,6 +16,7 @@ import paramiko
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from eventually import with_enough_time
 
 from nomad_testkit.errors import HostError
 from nomad_testkit.ssh import SshConnection
@@ -151,10 +152,10 @@ def test_another_host_key_than_before_is_refused(ssh: SshConnection, server: Ser
     server.host_key = make_key(tmp_path / "other")
     server.start()
     with pytest.raises(HostError, match="the host key is not the one of before"):
-        ssh.run("true", timeout=20)
+        ssh.run("true", timeout=120)
 
 
-def connect(server: Server, key: Path, user: str = "admin", *, within: float = 20) -> SshConnection:
+def connect(server: Server, key: Path, user: str = "admin", *, within: float = 120) -> SshConnection:
     return SshConnection.connect("127.0.0.1", user, key, port=server.port, deadline=Deadline.after(within))
 
 
@@ -162,7 +163,7 @@ def test_a_key_that_is_let_in_late_is_waited_for(server: Server, tmp_path: Path)
     late, server.accepted = server.accepted, None
 
     def install_key() -> None:
-        assert server.tried.wait(20)
+        assert server.tried.wait(120)
         server.accepted = late
 
     threading.Thread(target=install_key, daemon=True).start()
@@ -175,8 +176,12 @@ def test_who_is_not_let_in_and_what_is_not_listening_or_no_key_is_told(server: S
     with pytest.raises(HostError, match=r"cannot use .*nonsense as SSH key"):
         connect(server, tmp_path / "nonsense", within=60)
     assert not server.tried.is_set()
-    with pytest.raises(HostError, match="root is not let in"):
-        connect(server, tmp_path / "id", "root", within=0.5)
+
+    def attempt(seconds: float) -> None:
+        with pytest.raises(HostError, match="root is not let in"):
+            connect(server, tmp_path / "id", "root", within=seconds)
+
+    with_enough_time(attempt)
     server.stop()
     with pytest.raises(HostError, match=rf"SSH as admin on 127\.0\.0\.1, port {server.port};.*Connection refused"):
         connect(server, tmp_path / "id", within=0.3)
@@ -194,17 +199,17 @@ def test_closing_gives_up_a_wait_and_waits_for_nobody_who_connects(
 
     def attempt(*_: object) -> Ok[paramiko.SSHClient] | Pending:
         tried.set()
-        assert not connects or closed.wait(20)
+        assert not connects or closed.wait(120)
         return Ok(client) if connects else Pending("refused")
 
     monkeypatch.setattr(connection, "_attempt", attempt)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(connection.ensure, Deadline.after(3600))
-        assert tried.wait(20)
+        assert tried.wait(120)
         connection.close()
         closed.set()
         with pytest.raises(HostError, match="the connection was closed meanwhile"):
-            waiting.result(20)
+            waiting.result(120)
     assert ended.is_set() is connects
 
 

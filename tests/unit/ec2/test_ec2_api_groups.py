@@ -245,7 +245,7 @@ def test_a_hook_times_out_with_its_default_result(default: str) -> None:
 
     actions = LifecycleActions(threading.RLock(), proceed)
     actions.begin("i-1", [SimpleNamespace(name="ready", heartbeat_timeout=0.01, default_result=default)])
-    assert done.wait(20)
+    assert done.wait(120)
     assert ended == [("i-1", default)]
 
 

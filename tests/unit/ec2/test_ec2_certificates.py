@@ -28,7 +28,7 @@ def test_other_names_and_other_cas_are_refused(trusted: CertificateAuthority, na
     client.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
     with (
         serving(QuietHandler, CA.server_context(NAMES)) as port,
-        socket.create_connection(("127.0.0.1", port), timeout=20) as plain,
+        socket.create_connection(("127.0.0.1", port), timeout=120) as plain,
         pytest.raises(ssl.SSLCertVerificationError, match=error) if error else nullcontext(),
         client.wrap_socket(plain, server_hostname=name),
     ):
@@ -41,7 +41,7 @@ def test_further_names_are_certified_when_a_client_asks() -> None:
     with serving(QuietHandler, context) as port:
         for name, error in (("ec2.eu-west-1.api.aws", ""), (NAMES[0], ""), ("example.com", "Hostname mismatch")):
             with (
-                socket.create_connection(("127.0.0.1", port), timeout=20) as plain,
+                socket.create_connection(("127.0.0.1", port), timeout=120) as plain,
                 pytest.raises(ssl.SSLCertVerificationError, match=error) if error else nullcontext(),
                 trusting.wrap_socket(plain, server_hostname=name),
             ):

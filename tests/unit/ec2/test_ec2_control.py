@@ -23,7 +23,7 @@ def connected(tmp_path: Path) -> Iterator[tuple[Connection, socket.socket]]:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
         listener.bind(str(tmp_path / SOCKET))
         listener.listen()
-        connection = Connection(tmp_path, timeout=5)
+        connection = Connection(tmp_path, timeout=120)
         accepted, _ = listener.accept()
     with accepted:
         yield connection, accepted

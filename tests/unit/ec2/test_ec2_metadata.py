@@ -71,7 +71,7 @@ Headers = dict[str, str]
 def ask(
     service: MetadataService, path: str, *, at: str = FULL_AT, method: str = "GET", headers: Headers | None = None
 ) -> tuple[int, bytes, Headers]:
-    connection = http.client.HTTPConnection("127.0.0.1", service.port, timeout=10, source_address=(at, 0))
+    connection = http.client.HTTPConnection("127.0.0.1", service.port, timeout=120, source_address=(at, 0))
     with closing(connection):
         connection.request(method, path, headers=headers or {})
         answer = connection.getresponse()

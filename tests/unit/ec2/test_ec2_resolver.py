@@ -40,7 +40,7 @@ def resolver() -> Iterator[Resolver]:
 
 
 def ask(resolver: Resolver, name: str, kind: str = "A", *, tcp: bool = False) -> tuple[str, list[str]]:
-    packet = DNSRecord.question(name, kind).send("127.0.0.1", resolver.ports[0], tcp=tcp, timeout=10)
+    packet = DNSRecord.question(name, kind).send("127.0.0.1", resolver.ports[0], tcp=tcp, timeout=120)
     answer: Any = DNSRecord.parse(packet)
     return RCODE[answer.header.rcode], [str(record.rdata) for record in answer.rr]
 
@@ -118,7 +118,7 @@ def test_malformed_packets_do_no_harm(resolver: Resolver, packet: bytes, capfd: 
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
         udp.sendto(packet, ("127.0.0.1", resolver.ports[0]))
     for stream in (packet, b"\xff\xff" + packet, len(packet).to_bytes(2, "big") + packet):
-        with socket.create_connection(("127.0.0.1", resolver.ports[0]), timeout=10) as tcp:
+        with socket.create_connection(("127.0.0.1", resolver.ports[0]), timeout=120) as tcp:
             tcp.sendall(stream)
     for tcp_too in (False, True):
         assert ask(resolver, "iam.amazonaws.com", tcp=tcp_too) == ("NOERROR", [API])

@@ -7,6 +7,7 @@ from api_lab import Lab, refused
 from eventually import eventually
 from moto.autoscaling.exceptions import ValidationError
 
+from nomad_testkit.ec2.api.hardware import Alarm
 from nomad_testkit.ec2.api.scheduled_actions import next_time
 
 NOW = datetime(2026, 7, 3, 9, 30, tzinfo=UTC)
@@ -40,11 +41,14 @@ def test_an_invalid_recurrence_is_refused(recurrence: str) -> None:
         next_time(recurrence, NOW)
 
 
-def test_an_action_resizes_its_group_in_time(lab: Lab) -> None:
+def test_an_action_resizes_its_group_in_time(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    alarms: list[tuple[Alarm, float]] = []
+    ring_in = Alarm.set
     lab.group(lab.template(), 1)
     action = {"AutoScalingGroupName": "group", "ScheduledActionName": "grow"}
-    start = datetime.now(UTC) + timedelta(seconds=3)
+    start = datetime.now(UTC) + timedelta(hours=1)
     put = lab.autoscaling.put_scheduled_update_group_action
+    monkeypatch.setattr(Alarm, "set", lambda alarm, seconds: alarms.append((alarm, seconds)))
     put(**action, StartTime=start, MinSize=2, MaxSize=4)
     put(
         **{**action, "ScheduledActionName": "nightly"},
@@ -60,10 +64,14 @@ def test_an_action_resizes_its_group_in_time(lab: Lab) -> None:
         ]
 
     assert names() == ["grow", "nightly"]
+    (alarm, seconds), _ = alarms
+    assert 3000 < seconds <= 3600
+    monkeypatch.setattr(Alarm, "set", ring_in)
+    alarm.set(0)  # the hour has passed
     eventually("the larger group", lambda: len(lab.members), (2).__eq__)
     assert lab.described_group()["MaxSize"] == 4
     assert names() == ["nightly"]
-    refused("ValidationError", put, **action, StartTime=start)
+    refused("ValidationError", put, **action, StartTime=start - timedelta(hours=2))
     refused("ValidationError", put, **action, DesiredCapacity=1)
     refused("ValidationError", put, **action, Recurrence="* * * * *", TimeZone="Atlantis")
     refused("ValidationError", put, **{**action, "AutoScalingGroupName": "another"}, Recurrence="* * * * *")

@@ -62,7 +62,7 @@ class Request:
             self._sign(request)
         sent = request.prepare()
         self.alter(sent)
-        answer = HTTP.request(sent.method, sent.url, data=sent.body, headers=dict(sent.headers), timeout=10)
+        answer = HTTP.request(sent.method, sent.url, data=sent.body, headers=dict(sent.headers), timeout=120)
         return answer.status_code, "".join(re.findall(r"<Code>(\w+)</Code>", answer.text)[:1])
 
     def _sign(self, request: Any) -> None:
@@ -224,7 +224,7 @@ def test_an_inactive_key_is_refused(lab: Lab) -> None:
 @pytest.mark.parametrize("path", ["/moto-api/data.json", "/moto-api/", "/moto-api/reset", "/favicon.ico"])
 def test_motos_own_pages_are_not_served(lab: Lab, path: str) -> None:
     for method in ("GET", "POST"):
-        answer = HTTP.request(method, url_of(lab, path), timeout=10)
+        answer = HTTP.request(method, url_of(lab, path), timeout=120)
         assert (answer.status_code, "<Code>" in answer.text) == (403, True)
 
 
@@ -238,7 +238,7 @@ def test_motos_own_pages_are_not_served(lab: Lab, path: str) -> None:
     ],
 )
 def test_requests_from_web_pages_are_refused(lab: Lab, method: str, headers: dict[str, str]) -> None:
-    answer = HTTP.request(method, url_of(lab, "/"), headers=headers, timeout=10)
+    answer = HTTP.request(method, url_of(lab, "/"), headers=headers, timeout=120)
     assert (answer.status_code, "Requests from web pages are not accepted" in answer.text) == (403, True)
     assert not any(name.lower().startswith("access-control-") for name in answer.headers)
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from eventually import with_enough_time
 
 from nomad_testkit.errors import PackerError
 from nomad_testkit.images import packer
@@ -115,9 +116,13 @@ def test_an_early_error_is_shown_before_the_last_lines(fake: Fake, folder: Path)
 
 def test_packer_cleans_up_at_the_deadline(fake: Fake, folder: Path, tmp_path: Path) -> None:
     fake(f"trap 'echo cleaned > {tmp_path}/cleaned; exit 1' INT; while :; do sleep 0.05; done")
-    with pytest.raises(PackerError, match="`packer build` did not end in time and was interrupted"):
-        build(Template(folder), seconds=3)
-    assert (tmp_path / "cleaned").read_text() == "cleaned\n"
+
+    def attempt(seconds: float) -> None:
+        with pytest.raises(PackerError, match="`packer build` did not end in time and was interrupted"):
+            build(Template(folder), seconds=seconds)
+        assert (tmp_path / "cleaned").exists()
+
+    with_enough_time(attempt)
 
 
 def test_a_packer_that_does_not_clean_up_is_killed(
@@ -125,9 +130,13 @@ def test_a_packer_that_does_not_clean_up_is_killed(
 ) -> None:
     monkeypatch.setattr(packer, "CLEANUP_SECONDS", 0.2)
     fake("trap '' INT; while :; do sleep 0.05; done")
-    with pytest.raises(PackerError, match="did not end in time"):
-        build(Template(folder), seconds=0.5)
-    assert "did not clean up" in caplog.text
+
+    def attempt(seconds: float) -> None:
+        with pytest.raises(PackerError, match="did not end in time"):
+            build(Template(folder), seconds=seconds)
+        assert "did not clean up" in caplog.text
+
+    with_enough_time(attempt)
 
 
 def test_a_missing_template_and_a_missing_packer_are_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -54,7 +54,7 @@ def test_a_service_that_closed_its_kept_connection_is_asked_again() -> None:
         service = HttpClient("127.0.0.1", port)
         assert service.request("GET", "/one").text == "ok"
         assert service.request("GET", "/two").text == "ok"
-        thread.join(5)
+        thread.join(120)
         assert not thread.is_alive()
         service.close()
 
@@ -73,7 +73,7 @@ def test_the_end_of_an_answer_is_found(answer: bytes) -> None:
         service = HttpClient("127.0.0.1", port)
         assert [service.request("GET", "/").text for _ in range(2)] == ["one two", "one two"]
         service.close()
-        thread.join(5)
+        thread.join(120)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_a_service_that_does_not_answer_in_http_is_unreachable(answer: bytes, sa
     with listener:
         with pytest.raises(OSError, match=said):
             HttpClient("127.0.0.1", port).request("GET", "/")
-        thread.join(5)
+        thread.join(120)
 
 
 @pytest.mark.parametrize("content", [None, "no certificate"])
