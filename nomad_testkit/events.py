@@ -84,6 +84,8 @@ class TrafficEvent:
     summary: str
     outages: tuple[Mapping[str, Any], ...] = ()
     """Losses in close succession with the same `cause`, `instance` and `step`: their `count`, `began` and `ended`."""
+    undrained: tuple[str, ...] = ()
+    """The allocations that went down with hosts that were not drained."""
 
     @property
     def lost(self) -> int:

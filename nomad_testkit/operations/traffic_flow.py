@@ -250,7 +250,7 @@ class Traffic:
             self._stopped.set()
             self._routes.close()
             if self._threads:
-                facts = (self.sent, self.longest_gap, str(self), tuple(self._results.outages()))
+                facts = (self.sent, self.longest_gap, str(self), tuple(self._results.outages()), tuple(self.undrained))
                 emit(TrafficEvent(self._cluster.run_id, self.service, self._began, time.time(), *facts))
 
     def _finish(self) -> None:

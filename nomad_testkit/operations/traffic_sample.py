@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 from nomad_testkit.checks import AllocationsRunning, ServiceHealthy
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.probe_jobs import probe_job
-from nomad_testkit.errors import TestkitError
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.operations.health import WITHIN
 
@@ -35,8 +34,4 @@ def sample_service(
         cluster, "http", count=count, provider=provider, driver=driver, shutdown_delay=delay, within=WITHIN
     ) as job:
         cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, count), within=WITHIN)
-        try:
-            yield job.name
-        finally:
-            with suppress(TestkitError):  # the server that took the job may have been replaced
-                job.nomad = cluster.nomad.in_namespace(job.namespace)
+        yield job.name

@@ -103,7 +103,7 @@ def brief(text: str, names: Mapping[str, str]) -> str:
 def _requests(traffic: TrafficEvent, began: float) -> Bar:
     name = f"{traffic.service}: {traffic.lost} of {traffic.sent} lost"
     details = f"longest gap {format_duration(traffic.longest_gap)}"
-    style = "good" if traffic.sent and not traffic.lost else "other"
+    style = "good" if traffic.sent and not traffic.lost and not traffic.undrained else "other"
     return Bar(name, style, traffic.began - began, traffic.ended - began, details)
 
 

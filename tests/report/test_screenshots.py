@@ -65,7 +65,7 @@ def difference(one: Any, other: Any) -> float:
 
 @pytest.mark.parametrize("width", [360, 1280])
 @pytest.mark.parametrize(
-    ("name", "kind"), [("small", "green"), ("red night", "red"), ("green", "faulty"), ("large",) * 2]
+    ("name", "kind"), [("small", "green"), ("red night", "red"), ("green", "faulty"), ("large",) * 2, ("rollout",) * 2]
 )
 def test_the_page_looks_as_before(
     name: str, kind: str, width: int, opened: Callable[..., Any], box_font: str, tmp_path: Path

@@ -281,7 +281,8 @@ def rollout(clients: int = 2) -> RunReport:
     events.append(StepEvent(run_id, f"verify {HOSTILE}", ended, ended + 10, failed=True))
     outage = {"cause": "refused", "instance": f"172.31.0.7:24031 on {HOSTILE}", "step": f"replace {ids[0]}"}
     outages = (outage | {"count": 18, "began": ended - 6, "ended": ended - 2.5},)
-    events.append(TrafficEvent(run_id, HOSTILE, began, ended + 10, 1100, 0.3, f"18 to {HOSTILE} were lost", outages))
+    facts = (1100, 0.3, f"18 to {HOSTILE} were lost", outages, (f"{HOSTILE} on {ids[0]}",))
+    events.append(TrafficEvent(run_id, HOSTILE, began, ended + 10, *facts))
     won = [{"agent": agent, "instance_id": instance(101), "at": began + 55} for agent in ("Consul", "Nomad")]
     events.append(ClusterEvent(run_id, "state", state(new, ended + 10, 2) | {"elections": won}, ended + 10))
     events.append(ClusterEvent(run_id, "destroyed", {"seconds": 2.1}, ended + 13))

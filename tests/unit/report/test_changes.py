@@ -28,6 +28,7 @@ def test_the_page_counts_lost_requests_and_names_their_step(tmp_path: Path) -> N
     page = render(rollout(), tmp_path)
     assert "<b>18 of 1100</b><span>requests lost" in page
     assert '<td data-label="Step">replace clients-1</td>' in page
+    assert "Went down without a drain: &lt;script&gt;" in page
     assert "<script>alert" not in page
 
 
