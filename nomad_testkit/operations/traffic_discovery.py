@@ -50,7 +50,8 @@ class Discovery:
         refusal = None
         for provider in self._providers:
             if provider not in self._apis:
-                self._apis[provider] = getattr(self._cluster, provider)
+                leader = self._cluster.leader(provider)  # the first server to respond may be cut off from it
+                self._apis[provider] = leader.api(provider) if leader else getattr(self._cluster, provider)
             try:
                 found = (self._in_consul if provider == "consul" else self._in_nomad)(self._apis[provider])
             except AgentApiError as error:
@@ -92,11 +93,17 @@ class Discovery:
         ]
         if any(row["NodeID"] not in self._nodes for row in rows):
             self._nodes |= {node["ID"]: Listed.of(node) for node in nomad.nodes()}
-        return [
-            Endpoint(row["Address"], row["Port"], self._nodes.get(row["NodeID"], Listed("")), row["AllocID"])
-            for row in rows
-            if self._has_passed(nomad, row)
-        ]
+        endpoints, unknown = [], None
+        for row in rows:
+            try:
+                if self._has_passed(nomad, row):
+                    node = self._nodes.get(row["NodeID"], Listed(""))
+                    endpoints.append(Endpoint(row["Address"], row["Port"], node, row["AllocID"]))
+            except AgentApiError as error:  # one silent client must not hide the changes of the others
+                unknown = error
+        if unknown and not endpoints:
+            raise unknown
+        return endpoints
 
     def _has_passed(self, nomad: Any, row: Mapping[str, Any]) -> bool:
         """Return whether an instance has passed its checks once: Nomad lists it before its task has started."""
@@ -137,6 +144,7 @@ class AllocationWatch:
         self._cluster = cluster
         self._nodes: dict[str, Listed] = {}
         self._last: dict[str, Mapping[str, Any]] = {}
+        self._gone_before: set[str] = set()
         self._ended_before: set[str] | None = None
 
     def look(self) -> None:
@@ -145,6 +153,7 @@ class AllocationWatch:
         self._nodes |= {node["ID"]: Listed.of(node) for node in nomad.nodes()}
         rows = nomad.get("/v1/allocations", namespace="*", task_states="false")
         if self._ended_before is None:
+            self._gone_before = set(self._cluster.former_hosts)
             self._ended_before = {row["ID"] for row in rows if row["ClientStatus"] not in ("pending", "running")}
         self._last |= {row["ID"]: row for row in rows if row["ID"] not in self._ended_before}
 
@@ -160,6 +169,6 @@ class AllocationWatch:
                 continue
             node = self._nodes.get(row["NodeID"]) or Listed(row["NodeName"], id=row["NodeID"])
             host = index.find(node._replace(live=False))
-            if host is not None and host.instance_id not in running:
+            if host is not None and host.instance_id not in running | self._gone_before:
                 found.append(Undrained(row["Name"], host.instance_id, name(host.instance_id)))
         return found

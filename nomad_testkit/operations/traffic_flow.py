@@ -78,7 +78,7 @@ class Traffic:
 
     @property
     def unmeasured(self) -> int:
-        """The number of further requests that say nothing about the service: their sender failed, or was too late."""
+        """The number of further requests that say nothing about the service: their sender failed or was late."""
         return len(self._results.attempts) - self.sent
 
     @property
@@ -189,20 +189,19 @@ class Traffic:
         if not endpoints:
             self._results.attempts.append(Attempt(now, now, None, Outcome(NO_INSTANCE)))
             return
-        rounds, index = divmod(next(self._turns), len(endpoints))
-        endpoint = endpoints[index]
+        endpoint = endpoints[next(self._turns) % len(endpoints)]
         self._in_flight = [one for one in self._in_flight if one.thread.is_alive()]
         waiting = [one.began for one in self._in_flight if one.endpoint == endpoint]
         if always or len(waiting) < max(_BACKLOG, 0.5 / self._interval) or now - waiting[-1] >= 1.0:
-            thread = self._spawn(partial(self._request, endpoint, rounds + index, now))
+            thread = self._spawn(partial(self._request, endpoint, now))
             self._in_flight.append(_InFlight(endpoint, now, thread))
 
-    def _request(self, endpoint: Endpoint, turn: int, began: float) -> None:
+    def _request(self, endpoint: Endpoint, began: float) -> None:
         host = self._routes.host_of(endpoint)
         host = host or next(
             (old for old in list(self._cluster.former_hosts.values()) if endpoint.address in old.addresses), None
         )
-        outcome = self._routes.send(endpoint, turn)
+        outcome = self._routes.send(endpoint)
         names = (host.instance_id, host.name) if host else ()
         self._results.attempts.append(Attempt(began, time.time(), endpoint, outcome, *names))
 

@@ -10,7 +10,16 @@ from typing import Any
 
 from nomad_testkit.events import StepEvent
 from nomad_testkit.operations.traffic_discovery import Endpoint, Undrained
-from nomad_testkit.operations.traffic_senders import NO_INSTANCE, OK, REFUSED, RESET, UNMEASURED, Outcome
+from nomad_testkit.operations.traffic_senders import (
+    NO_INSTANCE,
+    OK,
+    REFUSED,
+    RESET,
+    TIME_OUT,
+    UNMEASURED,
+    UNREACHABLE,
+    Outcome,
+)
 
 STALE_SECONDS = 2.0
 """A request that arrives later than this after its instance was last listed is late: its failure is the sender's."""
@@ -60,7 +69,10 @@ class Results:
     @property
     def measured(self) -> list[Attempt]:
         """The requests whose outcome says something about the service, in the order in which they were sent."""
-        return [one for one in self._ordered() if one.outcome.cause != UNMEASURED and not self._is_late(one)]
+        attempts = [one for one in self._ordered() if one.outcome.cause != UNMEASURED and not self._is_late(one)]
+        for fault in (step for step in list(self.steps.values()) if step.fault):
+            attempts = _without_cut_off(attempts, fault)
+        return attempts
 
     def _ordered(self) -> list[Attempt]:
         return sorted(self.attempts, key=lambda attempt: attempt.began)
@@ -153,6 +165,23 @@ class Results:
             yield f"Tasks stopped while callers still had their addresses: give the group a shutdown_delay of {longer}."
         if NO_INSTANCE in causes:
             yield "A drain stops an allocation before its replacement is healthy: run more than migrate.max_parallel."
+
+
+def _without_cut_off(attempts: list[Attempt], fault: StepEvent) -> list[Attempt]:
+    """Leave out what failed because a fault cut off the sender's own host, while other hosts reached the instance."""
+    during = [one for one in attempts if one.outcome.sender and fault.began <= one.ended and one.began <= fault.ended]
+    silent = [one for one in during if one.outcome.cause in (TIME_OUT, UNREACHABLE)]
+    # A host that failed to reach an instance at all is no witness: it may have succeeded before the fault took effect.
+    failed = {(one.outcome.sender, one.endpoint) for one in silent}
+    reached = {
+        one.endpoint
+        for one in during
+        if one.outcome.cause == OK
+        and one.outcome.sender != one.instance_id
+        and (one.outcome.sender, one.endpoint) not in failed
+    }
+    excused = {id(one) for one in silent if one.endpoint in reached and names_host(fault, one.outcome.sender)}
+    return [one for one in attempts if id(one) not in excused]
 
 
 def names_host(step: StepEvent, instance_id: str) -> bool:

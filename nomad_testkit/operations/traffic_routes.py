@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import ipaddress
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
+from itertools import count
 
 import requests
 
@@ -35,6 +37,7 @@ class Routes:
         self._groups: Sequence[str] = ()
         """The groups whose hosts reach the service."""
         self._senders: dict[str, HostSender] = {}
+        self._turns: defaultdict[Endpoint, Iterator[int]] = defaultdict(count)
         self._lock = threading.Lock()
         self._closed = False
 
@@ -98,15 +101,16 @@ class Routes:
         for host in wanted:
             self._sender(host, revive=True)
 
-    def send(self, endpoint: Endpoint, turn: int) -> Outcome:
-        """Send one request; `turn` selects the sender."""
+    def send(self, endpoint: Endpoint) -> Outcome:
+        """Send one request; the senders take turns for each endpoint."""
         if self.route != OTHER_HOSTS:
             return (self._from_here if self.route == HERE else self._from_own_host)(endpoint, self._timeout)
         with self._lock:
-            alive = [sender for sender in self._senders.values() if not sender.failure]
-        if not (senders := [sender for sender in alive if sender.responsive] or alive):
+            alive = [(key, sender) for key, sender in self._senders.items() if not sender.failure]
+        if not (senders := [(key, sender) for key, sender in alive if sender.responsive] or alive):
             return Outcome(UNMEASURED, "no host can send")
-        return self._through(senders[turn % len(senders)], endpoint, self._timeout)
+        instance_id, sender = senders[next(self._turns[endpoint]) % len(senders)]
+        return replace(sender.send(self._to(endpoint), self._timeout), sender=instance_id)
 
     def host_of(self, endpoint: Endpoint) -> Host | None:
         """Return the running host of an instance."""
@@ -138,11 +142,8 @@ class Routes:
     def _to(self, endpoint: Endpoint) -> Request:
         return replace(self._request, address=endpoint.address, port=endpoint.port)
 
-    def _through(self, sender: HostSender, endpoint: Endpoint, timeout: float) -> Outcome:
-        return sender.send(self._to(endpoint), timeout)
-
     def _from(self, host: Host, endpoint: Endpoint, timeout: float) -> Outcome:
-        return self._through(self._sender(host, revive=self.route == HERE), endpoint, timeout)
+        return self._sender(host, revive=self.route == HERE).send(self._to(endpoint), timeout)
 
     def _from_own_host(self, endpoint: Endpoint, timeout: float) -> Outcome:
         host = self.host_of(endpoint)

@@ -64,6 +64,8 @@ class Outcome:
     detail: str = ""
     arrived: float = field(default_factory=time.time)
     """When it reached the service at the latest or, if it never did, when it left; seconds since the epoch."""
+    sender: str = ""
+    """The instance id of the host that sent it; empty for this machine."""
 
 
 def _of_status(status: int, arrived: float) -> Outcome:

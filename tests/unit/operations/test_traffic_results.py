@@ -47,6 +47,22 @@ def test_a_request_that_the_sender_delayed_beyond_the_deregistration_is_no_loss(
     assert (len(found.measured), len(found.losses)) == (lost, lost)
 
 
+@pytest.mark.parametrize(
+    ("fault", "others", "lost"),
+    [
+        ("isolate i-s", [("i-t", "ok")], 0),
+        ("isolate i-a", [("i-t", "ok")], 1),
+        ("partition: i-s, i-t | i-a", [("i-a", "ok")], 1),
+        ("partition: i-s, i-t | i-a", [("i-t", "ok"), ("i-t", "time-out")], 2),
+    ],
+)
+def test_a_sender_that_a_fault_cut_off_loses_nothing(fault: str, others: list[tuple[str, str]], lost: int) -> None:
+    found = results(steps=(StepEvent("nt-1", fault, 10, 20, fault=True),))
+    for sender, cause in [("i-s", "time-out"), *others]:
+        found.attempts.append(Attempt(12, 13, WEB, Outcome(cause, "", 12, sender), "i-a"))
+    assert len(found.losses) == lost
+
+
 def test_the_longest_gap_includes_both_ends() -> None:
     assert results((0, "ok"), (1, "5xx"), (4, "ok"), (5, "ok")).longest_gap == 4
     assert results((0, "ok"), (1, "ok"), (8, "5xx")).longest_gap == 7
@@ -94,9 +110,10 @@ def test_an_allocation_that_went_down_with_its_host_is_found(then: dict[str, Any
     nodes = [{"ID": "a", "Name": "one", "Address": "10.0.0.5"}, {"ID": "b", "Name": "two", "Address": "10.0.0.6"}]
     nomad = SimpleNamespace(nodes=lambda: nodes, get=lambda *_, **__: rows)
     gone, running = HostRef("i-a", "10.0.0.5", "10.0.0.5"), HostRef("i-b", "10.0.0.6", "10.0.0.6")
-    cluster: Any = SimpleNamespace(nomad=nomad, hosts=[running], former_hosts={"i-a": gone})
+    cluster: Any = SimpleNamespace(nomad=nomad, hosts=[running], former_hosts={})
     watch = AllocationWatch(cluster)
     watch.look()
+    cluster.former_hosts["i-a"] = gone
     rows, nodes = [] if then is None else [row | then], nodes[1:]
     watch.look()
     assert watch.undrained(None, str) == [Undrained("web.page[0]", "i-a", "i-a")] * undrained
