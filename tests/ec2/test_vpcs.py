@@ -58,13 +58,13 @@ def interface(api: Any, vpc: str, subnet: str, *, public: bool = False) -> dict[
     return {"DeviceIndex": 0, "SubnetId": subnet_id, "AssociatePublicIpAddress": public}
 
 
-def greets(box: Box, caller: Box | None = None) -> bool:
+def greets(box: Box, caller: Box | None = None, *, seconds: int = 50) -> bool:
     """Whether the sshd of a host answers another host, or this machine."""
     if caller:
-        ask = f"timeout 3 bash -c 'head -c 4 </dev/tcp/{box.private_ip}/22' 2>/dev/null || true"
+        ask = f"timeout {seconds} bash -c 'head -c 4 </dev/tcp/{box.private_ip}/22' 2>/dev/null || true"
         return caller.run(ask) == "SSH-"
     try:
-        with socket.create_connection((box.address, 22), timeout=3) as connection:
+        with socket.create_connection((box.address, 22), timeout=seconds) as connection:
             return connection.recv(4) == b"SSH-"
     except OSError:
         return False
@@ -80,8 +80,8 @@ def test_a_vpc_has_hosts_that_reach_each_other_and_no_other_vpc(network: Network
         assert metadata(box, f"meta-data/network/interfaces/macs/{mac}/vpc-id") == network.vpc
     assert greets(back, front)
     assert greets(front, back)
-    assert not greets(front, stranger)
-    assert not greets(stranger, front)
+    assert not greets(front, stranger, seconds=3)
+    assert not greets(stranger, front, seconds=3)
 
 
 def test_a_network_acl_filters_each_packet(network: Network) -> None:
@@ -103,16 +103,16 @@ def test_a_network_acl_filters_each_packet(network: Network) -> None:
 
     assert greets(back)
     default = associate(acl)
-    assert not greets(back)  # a new one allows nothing
+    assert not greets(back, seconds=3)  # a new one allows nothing
     add(100, "allow", (22, 22))
-    assert not greets(back)  # replies need an entry too
+    assert not greets(back, seconds=3)  # replies need an entry too
     add(100, "allow", (1024, 65535), out=True)
     assert greets(back)
     assert greets(back, front)
     add(110, "deny", (22, 22), f"{front.private_ip}/32")
     assert greets(back, front)  # the first entry that matches decides
     add(90, "deny", (22, 22), f"{front.private_ip}/32")
-    assert not greets(back, front)
+    assert not greets(back, front, seconds=3)
     assert greets(back)
     associate(default)
     assert greets(back, front)

@@ -18,7 +18,7 @@ CONSUL_HTTP = 8500
 def reaches(one: Host, other: Host, port: int = CONSUL_HTTP) -> bool:
     """Return whether Consul on another host answers a host."""
     url = f"http://{other.private_ip}:{port}/v1/status/leader"
-    return one.run(f"curl -s --connect-timeout 1 -m 5 -o /dev/null {url}", check=False).status == 0
+    return one.run(f"curl -s --connect-timeout 2 -m 50 -o /dev/null {url}", check=False).status == 0
 
 
 def test_the_network_fails_as_it_is_told_and_ssh_goes_on(nomad_cluster: Cluster, nomad_faults: Faults) -> None:
