@@ -186,6 +186,11 @@ class RunSecrets:
 
     # -- for a host
 
+    @property
+    def can_equip_hosts(self) -> bool:
+        """Whether `for_host` works in this process: certificates need the CA's key, which is never stored."""
+        return CA not in self.values or self._authority is not None
+
     def for_host(self, instance: Instance, address: str, roles: Roles) -> dict[str, Secret]:
         """Return only the files that a host's agents need, with certificates for this host alone.
 

@@ -69,13 +69,8 @@ def stop(cluster: Cluster, hosts: Sequence[Host], *, replaced: bool) -> Fault:
         if replaced:
             _plan_replacement(cluster, chosen, repairs)
         else:
-            autoscaling = cluster.target.client("autoscaling")
             for group in _groups(cluster, chosen):
-                # Those that are suspended already stay so at the end.
-                if running := [name for name in _HEALING if name not in _suspended(cluster, group)]:
-                    what = f"resume {', '.join(running)} of {group}"
-                    repairs.plan(what, _resume, cluster, [], group=group, processes=running)
-                    autoscaling.suspend_processes(AutoScalingGroupName=group, ScalingProcesses=running)
+                suspend(cluster, group, _HEALING, repairs)
             repairs.plan(f"start {listed(chosen)}", _start, cluster, chosen)
         _ec2(cluster).stop_instances(InstanceIds=_ids(chosen))
         _await_states(cluster, chosen, "stopped", *(("shutting-down", "terminated") if replaced else ()))
@@ -109,6 +104,13 @@ def interrupt_spot(cluster: Cluster, hosts: Sequence[Host], *, notice: float) ->
         repairs.add(f"wait for the end of {listed(chosen)}", ended)
 
     return Fault(f"interrupt {listed(chosen)}", make)
+
+
+def suspend(cluster: Cluster, group: str, processes: Sequence[str], repairs: Repairs) -> None:
+    """Suspend processes of an auto scaling group until the repairs; those that are suspended already stay so."""
+    if running := [name for name in processes if name not in _suspended(cluster, group)]:
+        repairs.plan(f"resume {', '.join(running)} of {group}", _resume, cluster, [], group=group, processes=running)
+        cluster.target.client("autoscaling").suspend_processes(AutoScalingGroupName=group, ScalingProcesses=running)
 
 
 def require_replaceable(cluster: Cluster, hosts: Sequence[Host]) -> None:

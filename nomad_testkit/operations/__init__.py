@@ -1,4 +1,4 @@
-"""Operations on a running cluster: drain, scale, replace, upgrade, power loss, backup and restore.
+"""Operations on a running cluster: drain, scale, replace, upgrade, roll out, power loss, backup and restore.
 
 >>> from nomad_testkit.operations import scale, upgrade
 >>> scale(nomad_cluster, "servers", 5)  # doctest: +SKIP
@@ -9,9 +9,11 @@ from __future__ import annotations
 from nomad_testkit.images.agents import Agent, get_agent
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.operations.backup import Backup, restore, save
+from nomad_testkit.operations.baseline import Baseline, take_baseline
 from nomad_testkit.operations.drain import drained, node_id
 from nomad_testkit.operations.health import require_healthy
 from nomad_testkit.operations.hosts import cut_power, replace_servers, scale
+from nomad_testkit.operations.rollout import roll
 from nomad_testkit.operations.traffic_flow import Traffic, traffic
 from nomad_testkit.operations.traffic_results import Loss
 from nomad_testkit.operations.traffic_sample import sample_service
@@ -20,6 +22,7 @@ from nomad_testkit.operations.upgrades import upgrade
 __all__ = [
     "Agent",
     "Backup",
+    "Baseline",
     "Loss",
     "Traffic",
     "cut_power",
@@ -29,9 +32,11 @@ __all__ = [
     "replace_servers",
     "require_healthy",
     "restore",
+    "roll",
     "sample_service",
     "save",
     "scale",
+    "take_baseline",
     "traffic",
     "upgrade",
 ]

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
+from typing import Any
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.cluster.steps import draining
 from nomad_testkit.errors import UsageError, did_you_mean
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.faults.changes import keep_ineligible, make_eligible
@@ -41,20 +44,33 @@ def drained(cluster: Cluster, client: Host, *, deadline: float = DRAIN_SECONDS) 
     if before.get("DrainStrategy"):
         raise UsageError(f"expected a client that is not draining, found {client}; wait until that drain ends")
     ineligible = before.get("SchedulingEligibility") == "ineligible"
-    spec = {"Deadline": int(deadline * _NANOSECONDS), "IgnoreSystemJobs": ineligible}
     with Repairs() as repairs:
         if ineligible:
             repairs.plan(f"end the drain of {client}", keep_ineligible, cluster, [client], node=node)
         else:
             repairs.plan(f"make the node of {client} eligible", make_eligible, cluster, [client], node=node)
-        cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": spec, "MarkEligible": False})
-        wait_until(
-            "the drain to end",
-            lambda: _drain_state(cluster, node, staying=("system", "sysbatch") if ineligible else ()),
-            deadline=Deadline.after(deadline + 60),
-            where=str(client),
-        )
+        drain_nodes(cluster, {client: node}, deadline=deadline, keep_system_jobs=ineligible)
         yield
+
+
+def drain_nodes(
+    cluster: Cluster, nodes: Mapping[Host, str], *, deadline: float, keep_system_jobs: bool = False
+) -> None:
+    """Drain clients, given with their node ids, at the same time; they stay ineligible. Raises WaitTimeout."""
+    spec = {"Deadline": int(deadline * _NANOSECONDS), "IgnoreSystemJobs": keep_system_jobs}
+    staying, ends = ("system", "sysbatch") if keep_system_jobs else (), Deadline.after(deadline + 60)
+    with draining(cluster, *nodes):
+        for node in nodes.values():
+            cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": spec, "MarkEligible": False})
+        for client, node in nodes.items():
+            probe = partial(_drain_state, cluster, node, staying=staying)
+            wait_until("the drain to end", probe, deadline=ends, where=str(client))
+
+
+def running_on(cluster: Cluster, node: str) -> list[Mapping[str, Any]]:
+    """List the allocations that run on a node, each with its job (GET /v1/node/:id/allocations)."""
+    allocations = once_started(lambda: cluster.nomad.get(f"/v1/node/{node}/allocations"))
+    return [alloc for alloc in allocations if alloc["ClientStatus"] == "running"]
 
 
 def node_id(client: Host) -> str:
@@ -69,12 +85,8 @@ def node_ids_of(cluster: Cluster, clients: Sequence[Host]) -> list[str]:
 
 
 def _drain_state(cluster: Cluster, node: str, *, staying: tuple[str, ...]) -> Ok[None] | Pending:
-    facts = cluster.nomad.node(node)
-    running = [
-        alloc["ID"][:8]
-        for alloc in cluster.nomad.get(f"/v1/node/{node}/allocations")
-        if alloc["ClientStatus"] == "running" and alloc["Job"]["Type"] not in staying
-    ]
+    facts = once_started(lambda: cluster.nomad.node(node))
+    running = [alloc for alloc in running_on(cluster, node) if alloc["Job"]["Type"] not in staying]
     if facts.get("DrainStrategy") or running:
         return Pending(f"draining, {len(running)} allocations run")
     return Ok(None)

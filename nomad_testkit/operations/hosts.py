@@ -9,6 +9,7 @@ from typing import Any
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
+from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import DeployError, Lacking, UsageError, did_you_mean
 from nomad_testkit.faults import instances as instance_faults
 from nomad_testkit.faults.arguments import integer
@@ -31,9 +32,10 @@ def replace_servers(cluster: Cluster, *, between: Callable[[], None] | None = No
     cluster.needs("ec2")
     instance_faults.require_replaceable(cluster, list(servers))
     for server in servers:
-        with instance_faults.terminate(cluster, [server], power_cut=False):
-            pass  # the block ends once the server is replaced and `cluster` knows the new host
-        require_healthy(cluster)
+        with step(cluster, f"replace {server}", server):
+            with instance_faults.terminate(cluster, [server], power_cut=False):
+                pass  # the block ends once the server is replaced and `cluster` knows the new host
+            require_healthy(cluster)
         if between is not None:
             between()
 
@@ -65,7 +67,10 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
             )
         for size in _steps(group, len(cluster.in_groups(group)), count, servers=servers):
             leaders = _leaders(cluster, group) if servers and size < len(cluster.in_groups(group)) else []
-            with _protected(cluster, named[group], leaders if len(leaders) <= size else []):
+            with (
+                step(cluster, f"scale {group} to {size}", *cluster.in_groups(group)),
+                _protected(cluster, named[group], leaders if len(leaders) <= size else []),
+            ):
                 autoscaling.update_auto_scaling_group(
                     AutoScalingGroupName=named[group]["AutoScalingGroupName"],
                     MinSize=min(size, named[group]["MinSize"]),

@@ -14,6 +14,7 @@ from nomad_testkit.checks.per_agent import hosts_of, servers_of
 from nomad_testkit.cluster.check import Unanswered, ask_every
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import AgentApiError, BrokenError, CommandFailed, DeployError, UsageError, WaitTimeout
 from nomad_testkit.images.agents import Agent, identify
 from nomad_testkit.images.agents.versions import is_newer, upgrade_steps
@@ -116,11 +117,12 @@ def _one(
     if old[host] == agent.version:
         return
     logger.info("%s: %s %s to %s", host, agent.name, old[host], agent.version)
-    _replace_program(agent, host, old[host])
     checks: list[Check[Any]] = [RunsVersion(agent.name, agent.version, (host,)), *server_checks(cluster)]
     if agent.name == "consul":  # NodesReady expects the same version of Nomad on all nodes
         checks += client_checks(cluster)
-    cluster.require(*checks, within=WITHIN)
+    with step(cluster, f"upgrade {agent.name} on {host}", host):
+        _replace_program(agent, host, old[host])
+        cluster.require(*checks, within=WITHIN)
     host.discover()  # `host.agents` has the version
     if between is not None:
         between(host)

@@ -53,6 +53,7 @@ _MARKERS = {
     "faults": "a cluster that has to heal after faults of its agents, instances and network",
     "linearizability": "a cluster whose Consul KV has to stay linearizable under a sequence of faults",
     "operations": "a cluster that is drained, scaled, replaced and restored while it runs",
+    "rollout": "a cluster whose hosts are replaced under traffic, from --nomad-from-ami to --nomad-ami",
     "connected": "a cluster that `nomad-testkit connect` found; run these with --nomad-attach NAME",
     "audit": "the rules of the audit, on any cluster; the bundled ones run only if -m mentions this marker",
     "nomad_topology(name, ...)": "run the test with a cluster of each topology: colocated, separate or encrypted",

@@ -125,7 +125,7 @@ def _of_cluster(cluster: Any, settings: Settings) -> Iterator[tuple[str, object,
                 if found != asked_value:
                     yield f"var {name}", text, found
     images = {host.instance.image_id for host in cluster.hosts}
-    if settings.ami and images and settings.ami not in images:
+    if settings.ami and images and images.isdisjoint((settings.ami, settings.from_ami)):
         yield "ami", settings.ami, ", ".join(sorted(images))
     for name, hosts in (("servers", cluster.nomad_servers), ("clients", cluster.nomad_clients)):
         size = getattr(settings, name)

@@ -47,7 +47,7 @@ def asked_for(node: Any, *, connected: bool = False) -> tuple[str, ...]:
 
 def is_selected_by_topology(node: Any) -> bool:
     """Return whether `-m colocated` and its like select a test: not one that breaks or changes a cluster."""
-    return not any(node.get_closest_marker(name) for name in ("faults", "operations"))
+    return not any(node.get_closest_marker(name) for name in ("faults", "operations", "rollout"))
 
 
 def taken_by(item: Any, fixtures: Iterable[str]) -> set[str]:

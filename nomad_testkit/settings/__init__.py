@@ -21,6 +21,7 @@ DEPLOYING = (
     "target",
     "region",
     "ami",
+    "from_ami",
     "users",
     "machine_ports",
     "egress",
@@ -236,6 +237,7 @@ class Settings:
         "Terraform providers and provisioners that may act outside the target, such as vault,local-exec",
     )
     audit_strict: bool = setting_field(False, read.switch, None, "treat audit warnings as errors")
+    from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that the tests marked rollout start from")
 
     def __post_init__(self) -> None:
         if self.var:

@@ -36,6 +36,7 @@ _EXPLICITLY = "explicit deny"
 _SINCE_0_1 = {
     "autoscaling:DescribeLaunchConfigurations": "the audit does not check the AMI of a launch configuration",
     "autoscaling:DescribeLifecycleHooks": "the audit does not check whether clients are drained",
+    "autoscaling:TerminateInstanceInAutoScalingGroup": "a rollout cannot replace hosts",
     "ec2:DescribeLaunchTemplateVersions": "the audit does not check the AMI of a launch template",
     "ec2:DescribeInstanceTypeOfferings": "zones without the instance type are not left out",
     "ec2:DescribeNetworkAcls": "errors do not name network ACLs that block traffic",

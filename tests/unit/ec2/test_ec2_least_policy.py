@@ -105,6 +105,7 @@ def inject_faults(target: Target) -> None:
     autoscaling.set_instance_protection(**group, InstanceIds=ids, ProtectedFromScaleIn=True)
     autoscaling.resume_processes(**group)
     autoscaling.update_auto_scaling_group(**group, MinSize=0)
+    autoscaling.terminate_instance_in_auto_scaling_group(InstanceId=ids[0], ShouldDecrementDesiredCapacity=True)
 
 
 def leave_more(lab: Lab) -> None:

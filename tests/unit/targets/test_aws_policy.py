@@ -46,7 +46,7 @@ def kind_of(arn: str) -> str:
 
 @pytest.mark.parametrize("besides", FILES)
 def test_a_policy_allows_the_seen_calls_and_fits_into_a_managed_one(besides: Besides | None) -> None:
-    seen = set(seen_calls(besides) if besides else seen_calls("runs", "preflight", "faults"))
+    seen = set(seen_calls(besides) if besides else seen_calls("runs", "preflight", "faults", "rollouts"))
     allowed = {action for statement in statements(besides) for action in statement["Action"]}
     assert seen - allowed - FREE == set()
     assert len(json.dumps(statements(besides), separators=(",", ":"))) < MOST_CHARACTERS - 50

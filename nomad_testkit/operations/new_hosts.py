@@ -1,0 +1,137 @@
+"""Wait until the hosts that a group has launched are healthy; fail at once if they can no longer become so."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from nomad_testkit.checks import Check, ClusterView, Verdict
+from nomad_testkit.checks.per_agent import agents_of, all_of
+from nomad_testkit.cluster.check import explained, verdicts
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.delivery import deliver
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host_watch import HostWatch, is_configured
+from nomad_testkit.cluster.launch_failures import LaunchFailures
+from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.cluster.steps import note_hosts
+from nomad_testkit.cluster.stuck_hosts import stuck_hosts
+from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
+from nomad_testkit.faults.scaling import members, scaling_group
+from nomad_testkit.nodes.agents import healthy_drivers
+from nomad_testkit.operations.health import server_checks
+from nomad_testkit.targets.aws.errors import probe_aws
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+
+_INTERVAL = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class Membership:
+    """What the leaders know of a host; None for an agent that the host need not have."""
+
+    host: str
+    in_consul: bool | None
+    node: Mapping[str, Any] | None
+    """Its Nomad client; empty if Nomad does not list one."""
+
+
+@dataclass(frozen=True)
+class HostsJoined(Check[tuple[Membership, ...]]):
+    """Hosts are alive in Consul, and their Nomad clients are ready, whatever their versions are."""
+
+    hosts: tuple[Host, ...]
+    drivers: tuple[str, ...] = ()
+    """The task drivers that have to be healthy on each client."""
+
+    @property
+    def wanted(self) -> str:
+        return f"{', '.join(host.name for host in self.hosts)} alive in Consul and ready in Nomad"
+
+    def observe(self, cluster: Any) -> tuple[Membership, ...]:
+        """Ask Consul's leader for its members, and Nomad's for its nodes."""
+        view: ClusterView = cluster
+        index, has_consul = HostIndex.of(cluster), "consul" in agents_of(view)
+        consul = index.current(cluster.consul.members()) if has_consul else {}
+        nodes = index.current(cluster.nomad.nodes()) if set(self.hosts) & set(view.nomad_clients) else {}
+        alive = {name for name, member in consul.items() if Listed.of(member).live}
+        return tuple(
+            Membership(
+                str(host),
+                host.instance_id in alive if has_consul else None,
+                nodes.get(host.instance_id, {}) if host in view.nomad_clients else None,
+            )
+            for host in self.hosts
+        )
+
+    def judge(self, observed: tuple[Membership, ...]) -> Verdict:
+        wrong = [f"{one.host} {why}" for one in observed if (why := self._obstacle(one))]
+        return Pending("; ".join(wrong)) if wrong else Ok(f"{len(observed)} hosts have joined")
+
+    def _obstacle(self, one: Membership) -> str:
+        if one.in_consul is False:
+            return "is not an alive member of Consul"
+        if one.node is None:
+            return ""
+        if one.node.get("Status") != "ready":
+            return f"is {one.node.get('Status', 'not registered')} in Nomad"
+        if missing := [name for name in self.drivers if name not in healthy_drivers(one.node)]:
+            return f"has no healthy driver {', '.join(missing)}, which jobs on the old hosts use"
+        return ""
+
+
+def await_new_hosts(
+    cluster: Cluster, group: str, known: Collection[str], count: int, *, drivers: Collection[str], within: float
+) -> list[Host]:
+    """Wait for `count` members of an auto scaling group besides the `known` ones, and return their hosts.
+
+    They have to be in service and to have joined, and all servers have to be healthy voters. Raises DeployError with
+    the cause.
+    """
+    deadline, secrets = Deadline.after(within), cluster.secrets
+    # Terraform's hosts get their secrets by themselves.
+    delivers = secrets is not None and secrets.values and not cluster.has("terraform")
+    prepare = partial(deliver, secrets, cluster.roles, deadline) if secrets and delivers else None
+    watch = HostWatch(deadline, prepare, lambda host: cluster.target.console(host.instance))
+    launches = LaunchFailures(cluster.target.client, cluster.run_id, deadline.clock)
+    (name,) = {host.instance.group for host in cluster.hosts if host.instance_id in known}
+    new: list[Host] = []
+
+    def probe() -> Verdict:
+        if reason := watch.broken:
+            return Broken(reason)
+        states = {one: state for one, state in members(scaling_group(cluster, group)).items() if one not in known}
+        if ended := [str(host) for host in new if host.instance_id not in states]:
+            return Broken(f"{group} has terminated {', '.join(ended)}")
+        if len(new) < count:
+            cluster.refresh()
+            for host in [host for host in cluster.hosts if host.instance_id in states and host not in new]:
+                new.append(host)
+                watch.add(host)
+                note_hosts(cluster)
+            if ended := [one for one in cluster.stopped if one.instance_id in states and one.state != "pending"]:
+                console = cluster.target.console(ended[0])[-1500:].strip()
+                return Broken(f"{ended[0].instance_id} is {ended[0].state}; its console ends with:\n{console}")
+            seen = f"{len(new)} of {count} new hosts run"
+            return Broken(seen + why) if len(states) < count and (why := launches.why([name])) else Pending(seen)
+        if down := [str(host) for host in new if not watch.is_up(host)]:
+            return Pending(f"SSH does not answer on {', '.join(down)}")
+        verdict = all_of([HostsJoined(tuple(new), tuple(sorted(drivers))).verdict(cluster)])
+        if isinstance(verdict, Ok):
+            verdict = all_of(verdicts(cluster, server_checks(cluster)))
+        # An agent that is enabled in the image answers before the user data has restarted it with its role.
+        if isinstance(verdict, Broken) and not all(map(is_configured, new)):
+            return Pending(verdict.reason)
+        waiting = [f"{one} is {state} in {group}" for one, state in states.items() if state != "InService"]
+        return Pending(", ".join(waiting)) if waiting and isinstance(verdict, Ok) else verdict
+
+    try:
+        wait_until(f"healthy new {name}", lambda: probe_aws(probe), deadline=deadline, interval=_INTERVAL)
+    except (BrokenError, WaitTimeout) as error:
+        logs = "" if watch.broken else stuck_hosts([(host.name, host) for host in new], cluster.target)
+        raise DeployError(f"{error.cause.partition(': ')[2]}{logs}{explained(cluster)}") from None
+    finally:
+        watch.stop()
+    return new

@@ -1,0 +1,161 @@
+"""One step of a rollout: a group launches new hosts, and then terminates as many old ones."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+from urllib.parse import quote
+
+from nomad_testkit.checks import AllocationsRunning
+from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.cluster.steps import step
+from nomad_testkit.errors import AgentApiError
+from nomad_testkit.faults.changes import keep_ineligible, make_eligible
+from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.faults.scaling import await_termination, members, restore_size, scale_in, scaling_group, update
+from nomad_testkit.nodes.agents import AgentName, serf_status
+from nomad_testkit.operations.drain import drain_nodes, node_ids_of, running_on
+from nomad_testkit.operations.health import await_leader, once_started, server_checks
+from nomad_testkit.operations.new_hosts import await_new_hosts
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+UNDO_DRAIN_SECONDS = 30.0
+"""The deadline of the drain of new hosts that are given up; someone who has pressed Ctrl-C waits for it."""
+
+
+def in_order(cluster: Cluster, hosts: Iterable[Host]) -> list[Host]:
+    """Sort hosts for their replacement: the leaders last, and before that the fullest zones first."""
+    leaders = Counter(await_leader(cluster, agent) for agent in cluster.agents)
+    zones = Counter((host.instance.group, host.instance.availability_zone) for host in cluster.hosts)
+    return sorted(hosts, key=lambda host: (leaders[host], -zones[host.instance.group, host.instance.availability_zone]))
+
+
+def running_jobs(cluster: Cluster, specs: Iterable[Mapping[str, Any]]) -> list[AllocationsRunning]:
+    """Return a check for each of some jobs that has all its allocations running now, in whichever version."""
+    jobs = {(spec.get("Namespace"), spec["ID"]): {**spec, "JobModifyIndex": 0} for spec in specs}
+    checks = [AllocationsRunning(Job(cluster.nomad, spec)) for spec in jobs.values()]
+    return [check for check in checks if isinstance(check.verdict(cluster), Ok)]
+
+
+@dataclass(frozen=True)
+class Replacer:
+    """Replaces hosts of a cluster; times are in seconds."""
+
+    cluster: Cluster
+    drain: bool
+    within: float
+    between: Callable[[Host], None]
+
+    def replace(self, group: str, candidates: Sequence[Host], count: int) -> list[Host]:
+        """Replace `count` of some hosts of an auto scaling group, and return the replaced ones.
+
+        After a failure or an interrupt the group has its former size, and its old hosts unless they were terminated.
+        """
+        cluster, facts = self.cluster, scaling_group(self.cluster, group)
+        known, desired, largest = list(members(facts)), facts["DesiredCapacity"], facts["MaxSize"]
+        allocations = [alloc for node in self._nodes(candidates).values() for alloc in running_on(cluster, node)]
+        with Repairs() as repairs:
+            sizes = {"desired": desired, "largest": largest}
+            repairs.plan(f"restore the size of {group}", restore_size, cluster, [], group=group, known=known, **sizes)
+            with step(cluster, f"launch {count} of {candidates[0].instance.group}"):
+                update(cluster, group, DesiredCapacity=desired + count, MaxSize=max(largest, desired + count))
+                drivers = {driver for alloc in allocations for driver in _drivers(alloc)}
+                new = await_new_hosts(cluster, group, known, count, drivers=drivers, within=self.within)
+            old, terminated = in_order(cluster, candidates)[:count], list[Host]()
+
+            def drain_surplus() -> None:
+                if not terminated:  # `restore_size` terminates the new hosts then, and jobs may have moved there
+                    self._drain(self._nodes(new), UNDO_DRAIN_SECONDS)
+
+            repairs.add("drain the new hosts", drain_surplus)
+            if self.drain:
+                self._move_jobs(old, repairs, terminated)
+            how = "" if self.drain or not self._nodes(old) else " without a drain"
+            with step(cluster, f"terminate {', '.join(map(str, old))}{how}", *old):
+                for host in old:
+                    scale_in(cluster, host.instance_id)
+                    terminated.append(host)
+                await_termination(cluster, group, [host.instance_id for host in old])
+                self.settle()
+        for host in new:
+            host.discover()
+        for host in old:
+            self.between(host)
+        return old
+
+    def settle(self) -> None:
+        """Wait until the servers that run, and no others, are healthy peers. Raises CheckFailed and WaitTimeout."""
+        self.cluster.refresh()
+        for agent in self.cluster.agents:
+            probe = partial(_remove_dead_servers, self.cluster, agent)
+            wait_until(f"{agent} to remove terminated servers", probe, deadline=Deadline.after(self.within))
+        self.cluster.require(*server_checks(self.cluster), within=self.within)
+
+    def _nodes(self, hosts: Sequence[Host]) -> dict[Host, str]:
+        clients = [host for host in hosts if host in self.cluster.nomad_clients]
+        ids = once_started(lambda: node_ids_of(self.cluster, clients)) if clients else []
+        return dict(zip(clients, ids, strict=True))
+
+    def _drain(self, nodes: Mapping[Host, str], deadline: float) -> None:
+        if nodes:
+            drain_nodes(self.cluster, nodes, deadline=deadline)
+
+    def _move_jobs(self, old: Sequence[Host], repairs: Repairs, terminated: Sequence[Host]) -> None:
+        """Drain old clients, and wait until their services run elsewhere: until then they can be taken back."""
+        cluster, nodes = self.cluster, self._nodes(old)
+        specs = [alloc["Job"] for node in nodes.values() for alloc in running_on(cluster, node)]
+        jobs = running_jobs(cluster, [spec for spec in specs if spec["Type"] == "service"])
+        for host, node in nodes.items():
+            eligible = once_started(partial(cluster.nomad.node, node))["SchedulingEligibility"] == "eligible"
+            undo = make_eligible if eligible else keep_ineligible
+
+            def unless_terminated(host: Host = host, node: str = node, undo: Callable[..., None] = undo) -> None:
+                if host not in terminated:  # Nomad takes it for ready until it misses a heartbeat
+                    undo(cluster, [host], node=node)
+
+            repairs.plan(f"end the drain of {host}", undo, cluster, [host], instead=unless_terminated, node=node)
+        self._drain(nodes, self.within)
+        if jobs:
+            cluster.require(*jobs, within=self.within)
+
+
+def _drivers(alloc: Mapping[str, Any]) -> list[str]:
+    groups = (group for group in alloc["Job"]["TaskGroups"] if group["Name"] == alloc["TaskGroup"])
+    return [task["Driver"] for group in groups for task in group["Tasks"]]
+
+
+def _remove_dead_servers(cluster: Cluster, agent: AgentName) -> Ok[None] | Pending:
+    """Remove terminated servers from gossip and Raft, as autopilot would once gossip had noticed: Nomad takes 40 s.
+
+    Without `cleanup_dead_servers` nothing would remove them in production, so they stay here too.
+    """
+    running = {host.instance_id for host in cluster.hosts}
+    addresses = {host.rpc_address(agent) for host in servers_of(cluster, agent)}
+    former = {host.rpc_address(agent): host for host in cluster.former_hosts.values()}
+    try:
+        api = getattr(cluster, agent)
+        peers = api.get("/v1/operator/raft/configuration")["Servers"]
+        dead = [peer for peer in peers if peer["Address"] in former.keys() - addresses]
+        if not dead:
+            return Ok(None)
+        if not api.get("/v1/operator/autopilot/configuration")["CleanupDeadServers"]:
+            return Pending(f"{former[dead[0]['Address']]} has not left, and autopilot's cleanup_dead_servers is off")
+        listed = HostIndex.of(cluster).current(api.members())
+        for peer in dead:
+            instance_id = former[peer["Address"]].instance_id
+            member = listed.get(instance_id)
+            # First gossip: the leader adds a member that is alive to Raft again.
+            if member and instance_id not in running and serf_status(member) != "left":
+                name = quote(member["Name"], safe="")
+                api.put(f"/v1/agent/force-leave{'/' if agent == 'consul' else '?node='}{name}", None)
+            api._session.fetch("DELETE", "/v1/operator/raft/peer", params={"id": peer["ID"]})
+    except AgentApiError as error:
+        return Pending(str(error))
+    return Pending(f"{len(dead)} are being removed")

@@ -1,0 +1,210 @@
+"""Replace the hosts of a running cluster by hosts of another AMI."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Any
+
+from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.discovery import group_of, scaling_groups
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.errors import DeployError, Lacking, TestkitError, UsageError, did_you_mean
+from nomad_testkit.faults.arguments import boolean, integer, number
+from nomad_testkit.faults.instances import suspend
+from nomad_testkit.faults.repairs import Repairs, describe_failure
+from nomad_testkit.faults.scaling import Json, members
+from nomad_testkit.operations.health import WITHIN, server_checks
+from nomad_testkit.operations.launch_templates import launch_data, launching, with_image
+from nomad_testkit.operations.new_hosts import HostsJoined
+from nomad_testkit.operations.replacement import Replacer, in_order
+from nomad_testkit.targets import remedy_for_ami
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.base import find_image
+
+_INTERFERING = ("AZRebalance", "AlarmNotification", "ScheduledActions")
+"""The processes by which a group would terminate hosts that nobody has drained."""
+
+
+def roll(
+    cluster: Cluster,
+    *,
+    ami: str,
+    batch: int = 1,
+    drain: bool = True,
+    groups: Collection[str] | None = None,
+    within: float = WITHIN,
+    between: Callable[[Host], None] | None = None,
+) -> list[Host]:
+    """Replace every host that runs another AMI than `ami`, and return the replaced hosts in their order.
+
+    Servers come first, Consul's before Nomad's, one at a time and the leader last. Each is terminated once autopilot
+    considers its successor a healthy voter. Clients follow, `batch` of a group at a time: their successors are ready
+    before they are drained. Without `drain` they are left to their own lifecycle hooks and `drain_on_shutdown`.
+    `groups` limits the rollout to some groups of the example. `within` is the time in seconds for each wait, and the
+    deadline of each drain. `between` is called with each host that has been replaced.
+
+    If a step fails, the group returns to its former AMI, and DeployError names the cause. Groups that were complete
+    keep the new one. After an interrupt the group has its former size and launch template; another call continues.
+
+    Before it changes anything it raises UsageError, such as for an unknown AMI, hosts without an auto scaling group or
+    a connected cluster, and CheckFailed for a cluster that is not healthy.
+
+    >>> roll(cluster, ami="ami-0abc", batch=2)  # doctest: +SKIP
+    """
+    batch = integer("batch", batch, least=1)
+    drain, within = boolean("drain", drain), number("within", within, least=1, unit="s")
+    replacer = Replacer(cluster, drain, within, between or _ignore)
+    cluster.needs("ec2")
+    try:
+        image = require_image(cluster.target, ami)
+        cluster.refresh()
+        names = [name for name in _chosen(cluster, groups) if _outdated(cluster, [name], ami)]
+        scaling = _scaling_groups(cluster, names)
+        data = {name: _new_data(cluster, name, scaling[name], image) for name in names}
+    except AWS_ERRORS as error:
+        raise DeployError(f"nothing was replaced: {describe_error(error)}") from error
+    _require_rollable(cluster, names)
+    cluster.require(*server_checks(cluster), HostsJoined(tuple(cluster.hosts)), within=within)
+    replaced: list[Host] = []
+    try:
+        for stage in stages(cluster, names):
+            own = {name: scaling[name] for name in stage}
+            replaced += _roll_stage(replacer, own, data, ami=ami, batch=batch)
+    finally:
+        if cluster.save is not None:
+            cluster.save(cluster)
+    return replaced
+
+
+def stages(cluster: Cluster, names: Sequence[str]) -> list[list[str]]:
+    """Order groups for a rollout. The groups of one set of servers, such as one in each zone, are rolled together."""
+    nomad = [name for name in names if name in cluster.roles.nomad_servers]
+    consul = [name for name in names if name in cluster.roles.consul_servers and name not in nomad]
+    return [stage for stage in (consul, nomad) if stage] + [[name] for name in names if name not in consul + nomad]
+
+
+def require_image(target: Any, ami: str) -> Json:
+    """Return an AMI as DescribeImages reports it. Raises UsageError unless it is available, and AWS_ERRORS."""
+    if not isinstance(ami, str) or not ami.startswith("ami-"):
+        raise UsageError(f"ami: expected an id such as ami-0123456789abcdef0, found {ami!r}")
+    if (image := find_image(target.client("ec2"), ami)) is None:
+        raise UsageError(
+            f"found no AMI {ami} in {target.region}, expected one of that region{remedy_for_ami(target, ami)}"
+        )
+    if image.get("State", "available") != "available":
+        raise UsageError(f"expected an AMI that is available, found {ami}, which is {image['State']}")
+    return image
+
+
+def _ignore(host: Host) -> None:
+    """Do nothing between two hosts."""
+
+
+def _chosen(cluster: Cluster, groups: Collection[str] | None) -> list[str]:
+    if groups is None:
+        return list(cluster.sizes)
+    if isinstance(groups, str) or not groups:
+        raise UsageError(f"groups: expected a list with some of {', '.join(cluster.sizes)}, found {groups!r}")
+    for name in (name for name in groups if name not in cluster.sizes):
+        known = ", ".join(cluster.sizes)
+        raise UsageError(f"there is no group {name!r}; expected one of {known}{did_you_mean(name, cluster.sizes)}")
+    return list(dict.fromkeys(groups))
+
+
+def _outdated(cluster: Cluster, names: Collection[str], ami: str) -> list[Host]:
+    return [host for host in cluster.in_groups(*names) if host.instance.image_id != ami]
+
+
+def _scaling_groups(cluster: Cluster, names: Sequence[str]) -> dict[str, Json]:
+    """Return the auto scaling groups of some groups of hosts. Raises UsageError if one cannot replace its hosts."""
+    found = {group_of(group): group for group in scaling_groups(cluster.target.client("autoscaling"), cluster.run_id)}
+    for name in names:
+        group, hosts = found.get(name, {"Instances": ()}), cluster.in_groups(name)
+        if alone := [str(host) for host in hosts if host.instance_id not in members(group)]:
+            raise Lacking(
+                f"expected hosts that an auto scaling group replaces, found {', '.join(alone)} in none; leave out "
+                f"{name} with `groups`, or replace them with Terraform (`reapply`)"
+            )
+        title = group["AutoScalingGroupName"]
+        if stopped := {one["ProcessName"] for one in group.get("SuspendedProcesses", ())} & {"Launch", "Terminate"}:
+            raise UsageError(f"{title} has suspended {' and '.join(sorted(stopped))}; resume that for a rollout")
+        if group["DesiredCapacity"] != len(hosts):
+            raise UsageError(
+                f"{title} has {len(hosts)} running hosts and the desired capacity {group['DesiredCapacity']}; expected "
+                "the same number: wait until it has finished scaling"
+            )
+    return found
+
+
+def _new_data(cluster: Cluster, name: str, group: Json, image: Json) -> dict[str, Any]:
+    """Return the launch template for a group's new hosts. Raises UsageError if they cannot run the AMI."""
+    # The old AMI may have been deregistered.
+    old = find_image(cluster.target.client("ec2"), cluster.in_groups(name)[0].instance.image_id) or image
+    if old.get("Architecture") != image.get("Architecture"):
+        raise UsageError(
+            f"{image['ImageId']} is for {image.get('Architecture')}; expected {old.get('Architecture')}, the "
+            f"architecture of {name}"
+        )
+    return with_image(launch_data(cluster, group), image, old.get("RootDeviceName", ""))
+
+
+def _require_rollable(cluster: Cluster, names: Sequence[str]) -> None:
+    for agent in cluster.agents:
+        servers = servers_of(cluster, agent)
+        if len(servers) == 1 and servers[0].instance.group in names:
+            raise UsageError(
+                f"expected two or more {agent.title()} servers, found only {servers[0]}, whose successor would start a "
+                f"cluster of its own; deploy three, or leave out {servers[0].instance.group} with `groups`"
+            )
+    if names and cluster.secrets is not None and not cluster.has("terraform") and not cluster.secrets.can_equip_hosts:
+        raise UsageError(
+            f"new hosts of {cluster.run_id} need certificates, which only the process that deployed it can issue; "
+            "deploy the cluster in the test instead of attaching to it"
+        )
+
+
+def _roll_stage(
+    replacer: Replacer, scaling: Mapping[str, Json], data: Mapping[str, Json], *, ami: str, batch: int
+) -> list[Host]:
+    """Roll some groups, or else return them to their former AMI and raise DeployError."""
+    cluster = replacer.cluster
+    before = list(cluster.in_groups(*scaling))
+    with Repairs() as repairs:
+        try:
+            with ExitStack() as templates:
+                for name, group in scaling.items():
+                    suspend(cluster, group["AutoScalingGroupName"], _INTERFERING, repairs)
+                    templates.enter_context(launching(cluster, group, data[name]))
+                return _replace_all(replacer, scaling, _outdated(cluster, scaling, ami), batch)
+        except (TestkitError, *AWS_ERRORS) as error:
+            cause, _, details = describe_failure(error).partition("\n")
+            outcome = _roll_back(replace(replacer, between=_ignore), scaling, before, batch)
+            lines = [f"the rollout of {ami} stopped at {', '.join(scaling)}: {cause}", details, outcome]
+            raise DeployError("\n".join(filter(None, [*lines, *getattr(error, "__notes__", ())]))) from None
+
+
+def _replace_all(replacer: Replacer, scaling: Mapping[str, Json], hosts: Sequence[Host], batch: int) -> list[Host]:
+    cluster, replaced = replacer.cluster, list[Host]()
+    while left := [host for host in hosts if host in cluster.hosts]:
+        first = in_order(cluster, left)[0]
+        name = first.instance.group
+        candidates = [host for host in left if host.instance.group == name]
+        count = 1 if first in (*cluster.consul_servers, *cluster.nomad_servers) else min(batch, len(candidates))
+        replaced += replacer.replace(scaling[name]["AutoScalingGroupName"], candidates, count)
+    return replaced
+
+
+def _roll_back(replacer: Replacer, scaling: Mapping[str, Json], before: Sequence[Host], batch: int) -> str:
+    """Replace the hosts that a failed stage has launched, and describe the result."""
+    cluster, names = replacer.cluster, ", ".join(scaling)
+    try:
+        replacer.settle()
+        _replace_all(replacer, scaling, [host for host in cluster.in_groups(*scaling) if host not in before], batch)
+    except (TestkitError, *AWS_ERRORS) as error:
+        return f"then the rollback of {names} failed: {describe_failure(error)}"
+    images = {name: sorted({host.instance.image_id for host in cluster.in_groups(name)}) for name in cluster.sizes}
+    running = ", ".join(f"{name} run {' and '.join(ids)}" for name, ids in images.items() if ids)
+    return f"rolled back {names}, and all servers are healthy voters: {running}"
