@@ -1,0 +1,265 @@
+"""A rollout against the embedded EC2's API on fake machines; agents that would be asked are left out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from api_lab import AMI, DEBIAN, REGION, Lab, cloud_lab
+
+from nomad_testkit import Cluster, Host
+from nomad_testkit.errors import DeployError, UsageError
+from nomad_testkit.examples.example import Roles
+from nomad_testkit.faults import scaling
+from nomad_testkit.faults.recovery import has_faults
+from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, tag_specification
+from nomad_testkit.operations import replacement, roll
+from nomad_testkit.operations.launch_templates import launch_data
+from nomad_testkit.operations.rollout import stages
+from nomad_testkit.runs.run import run_folder
+from nomad_testkit.targets.source import OnEc2
+
+RUN, NEW, ARM = "nt-20260101-00000a", "ami-0000000000000000b", "ami-0000000000000000c"
+IMAGES = (DEBIAN, replace(DEBIAN, image_id=NEW, name="new"), replace(DEBIAN, image_id=ARM, architecture="arm64"))
+KEPT = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses")
+SOURCES = ("LaunchTemplate", "LaunchConfigurationName", "MixedInstancesPolicy")
+
+
+class Account(OnEc2):
+    """A target whose instances boot and shut down as soon as somebody looks."""
+
+    region = REGION
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab, self.ec2 = lab, lab.client("ec2")
+        self.ec2.meta.events.register("before-call.ec2.DescribeInstances", self._catch_up)
+
+    def _catch_up(self, **_: object) -> None:
+        asked = self.lab.machines.asked
+        while asked:
+            action, instance_id, *_rest = asked.pop(0)
+            if action == "launch":
+                self.lab.api.running(instance_id)
+            elif action == "terminate":
+                self.lab.api.terminated(instance_id, None)
+
+    def client(self, service: str) -> Any:
+        return self.ec2 if service == "ec2" else self.lab.autoscaling
+
+    def address(self, instance: object) -> str:
+        return ""
+
+    def login_user(self, image_id: str) -> None:
+        return None
+
+
+class Scene:
+    """Groups in an account, and what a rollout does to them."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab, self.target = lab, Account(lab)
+        self.steps: list[tuple[str, int]] = []
+        """The group and the number of new hosts of each step."""
+        self.failures: dict[int, BaseException] = {}
+
+    def group(self, name: str, size: int, **source: Any) -> None:
+        tags = [{"Key": key, "Value": value} for key, value in ((RUN_TAG, RUN), (GROUP_TAG, name))]
+        self.lab.autoscaling.create_auto_scaling_group(
+            **(source or {"LaunchTemplate": {"LaunchTemplateId": self.lab.template(), "Version": "$Latest"}}),
+            AutoScalingGroupName=name,
+            MinSize=size,
+            MaxSize=size,
+            VPCZoneIdentifier=",".join(self.lab.three),
+            Tags=[{**tag, "PropagateAtLaunch": True} for tag in tags],
+        )
+
+    def cluster(self, *servers: str) -> Cluster:
+        roles = Roles(consul_servers=servers or ("servers",))
+        cluster = Cluster(RUN, cast("Any", self.target), [], roles, "admin", Path("key"))
+        cluster.refresh()
+        return replace(cluster, sizes={})
+
+    def described(self, *keys: str) -> dict[str, dict[str, Any]]:
+        groups = self.lab.autoscaling.describe_auto_scaling_groups()["AutoScalingGroups"]
+        return {group["AutoScalingGroupName"]: {key: group.get(key) for key in keys} for group in groups}
+
+    def await_new_hosts(self, cluster: Cluster, group: str, known: list[str], count: int, **_: object) -> list[Host]:
+        cluster.refresh()
+        self.steps.append((group, count))
+        if failure := self.failures.get(len(self.steps)):
+            raise failure
+        return []
+
+
+@pytest.fixture
+def scene(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Scene]:
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path))
+    run_folder(RUN).mkdir(parents=True)
+    with cloud_lab(images=IMAGES) as lab:
+        lab.machines.images |= {NEW, ARM}
+        made = Scene(lab)
+        monkeypatch.setattr(Cluster, "require", lambda *_, **__: None)
+        monkeypatch.setattr(replacement, "await_new_hosts", made.await_new_hosts)
+        monkeypatch.setattr(replacement, "await_leader", lambda cluster, _: _leader(cluster))
+        monkeypatch.setattr(replacement.Replacer, "settle", lambda self: self.cluster.refresh())
+        monkeypatch.setattr("nomad_testkit.cluster.steps.has_listeners", lambda: False)
+        yield made
+
+
+def _leader(cluster: Cluster) -> Host:
+    """Return the server that was named first, which an order by name or age would replace first."""
+    return min(cluster.consul_servers, key=lambda host: list(cluster.names).index(host.instance_id))
+
+
+def images(cluster: Cluster, group: str) -> list[str]:
+    return [host.instance.image_id for host in cluster.in_groups(group)]
+
+
+def test_servers_go_one_by_one_with_the_leader_last_and_clients_in_batches(scene: Scene) -> None:
+    for name, size in (("a-clients", 3), ("b-clients", 1), ("zone-a", 2), ("zone-b", 1)):
+        scene.group(name, size)
+    cluster, before, heard = scene.cluster("zone-a", "zone-b"), scene.described(*KEPT), list[Host]()
+    leader = _leader(cluster)
+    replaced = roll(cluster, ami=NEW, batch=2, between=heard.append)
+    assert [count for _, count in scene.steps[:3]] == [1, 1, 1]
+    assert scene.steps[3:] == [("a-clients", 2), ("a-clients", 1), ("b-clients", 1)]
+    assert (replaced.index(leader), heard) == (2, replaced)
+    assert [host.instance.image_id for host in cluster.hosts] == [NEW] * 7
+    assert (scene.described(*KEPT), has_faults(RUN)) == (before, False)
+    assert roll(cluster, ami=NEW) == []
+
+
+def test_consul_servers_come_before_nomad_servers_and_those_before_clients() -> None:
+    roles = Roles(consul_servers=("consul",), nomad_servers=("nomad",), nomad_clients=("web", "gpu"))
+    cluster = cast("Cluster", SimpleNamespace(roles=roles))
+    assert stages(cluster, ["web", "nomad", "gpu", "consul"]) == [["consul"], ["nomad"], ["web"], ["gpu"]]
+
+
+def source(lab: Lab, kind: str) -> dict[str, Any]:
+    lab.profile()
+    if kind == "configuration":
+        lab.autoscaling.create_launch_configuration(
+            LaunchConfigurationName="old",
+            ImageId=AMI,
+            InstanceType="t3.small",
+            UserData="#!/bin/sh\nhello",
+            IamInstanceProfile="profile",
+            SecurityGroups=[lab.security_group("own")],
+            AssociatePublicIpAddress=True,
+            BlockDeviceMappings=[{"DeviceName": "/dev/xvdb", "Ebs": {"VolumeSize": 9}}],
+        )
+        return {"LaunchConfigurationName": "old"}
+    data = {"UserData": "aGVsbG8=", "IamInstanceProfile": {"Name": "profile"}}
+    named = {"LaunchTemplateId": lab.template(**data, SecurityGroupIds=[lab.security_group("own")]), "Version": "1"}
+    mixed = {"LaunchTemplate": {"LaunchTemplateSpecification": named, "Overrides": [{"InstanceType": "t3.large"}]}}
+    return {"MixedInstancesPolicy": mixed} if kind == "mixed" else {"LaunchTemplate": named}
+
+
+def traits(lab: Lab, host: Host) -> tuple[object, ...]:
+    facts = lab.instance(host.instance_id)
+    user_data = lab.ec2.describe_instance_attribute(InstanceId=host.instance_id, Attribute="userData")["UserData"]
+    devices = [device["DeviceName"] for device in facts["BlockDeviceMappings"]]
+    return facts["InstanceType"], facts["SecurityGroups"], facts["IamInstanceProfile"]["Arn"], user_data, devices
+
+
+@pytest.mark.parametrize("kind", ["template", "configuration", "mixed"])
+def test_new_hosts_differ_only_in_their_ami_and_the_teardown_finds_their_template(scene: Scene, kind: str) -> None:
+    scene.group("clients", 1, **source(scene.lab, kind))
+    scene.group("servers", 3)
+    cluster = scene.cluster()
+    before = traits(scene.lab, *cluster.clients)
+    roll(cluster, ami=NEW, groups=["clients"])
+    assert (images(cluster, "clients"), images(cluster, "servers")) == ([NEW], [AMI] * 3)
+    assert traits(scene.lab, *cluster.clients) == before
+    tagged = scene.lab.ec2.describe_launch_templates(Filters=[{"Name": f"tag:{RUN_TAG}", "Values": [RUN]}])
+    assert len(tagged["LaunchTemplates"]) == 1
+
+
+@pytest.mark.parametrize("kind", ["template", "configuration", "mixed"])
+def test_a_failure_returns_the_group_to_its_ami_also_the_hosts_that_were_replaced(scene: Scene, kind: str) -> None:
+    scene.group("clients", 2, **source(scene.lab, kind))
+    scene.group("servers", 2)
+    cluster, before = scene.cluster(), scene.described(*KEPT, *SOURCES)["clients"]
+    scene.failures[4] = DeployError("no disk\nits journal")
+    with pytest.raises(DeployError) as caught:
+        roll(cluster, ami=NEW)
+    assert str(caught.value).splitlines() == [
+        f"the rollout of {NEW} stopped at clients: no disk",
+        "its journal",
+        f"rolled back clients, and all servers are healthy voters: clients run {AMI}, servers run {NEW}",
+    ]
+    assert images(cluster, "clients") == [AMI] * 2
+    assert scene.described(*KEPT, *SOURCES)["clients"] == before
+    assert launch_data(cluster, scaling.scaling_group(cluster, "clients"))["ImageId"] == AMI
+
+
+def test_an_interrupt_takes_away_the_new_host_and_leaves_nothing_changed(scene: Scene) -> None:
+    scene.group("servers", 3)
+    scene.lab.autoscaling.suspend_processes(AutoScalingGroupName="servers", ScalingProcesses=["AZRebalance"])
+    cluster = scene.cluster()
+    hosts, before = list(cluster.hosts), scene.described(*KEPT, *SOURCES)
+    scene.failures[1] = KeyboardInterrupt()
+    with pytest.raises(KeyboardInterrupt):
+        roll(cluster, ami=NEW)
+    assert (list(cluster.hosts), scene.described(*KEPT, *SOURCES), has_faults(RUN)) == (hosts, before, False)
+    assert len(scene.lab.ec2.describe_launch_templates()["LaunchTemplates"]) == 1
+
+
+def test_a_lifecycle_hook_that_nobody_completes_does_not_hold_up_the_rollout(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scene.group("clients", 1)
+    scene.group("servers", 3)
+    hook = {"LifecycleHookName": "lambda", "LifecycleTransition": "autoscaling:EC2_INSTANCE_TERMINATING"}
+    scene.lab.autoscaling.put_lifecycle_hook(AutoScalingGroupName="clients", **hook)
+    monkeypatch.setattr(scaling, "HOOK_SECONDS", 0.0)
+    cluster = scene.cluster()
+    roll(cluster, ami=NEW, groups=["clients"])
+    assert images(cluster, "clients") == [NEW]
+
+
+def alone(scene: Scene) -> None:
+    scene.lab.run(TagSpecifications=[tag_specification("instance", {RUN_TAG: RUN, GROUP_TAG: "pets"})])
+
+
+def suspended(scene: Scene) -> None:
+    scene.lab.autoscaling.suspend_processes(AutoScalingGroupName="servers", ScalingProcesses=["Launch"])
+
+
+@pytest.mark.parametrize(
+    ("servers", "prepare", "arguments", "message"),
+    [
+        (2, None, {"ami": "ami-00000000000000000"}, "found no AMI ami-00000000000000000 in us-east-1"),
+        (2, None, {"ami": None}, "ami: expected an id such as"),
+        (2, None, {"ami": ARM}, "is for arm64; expected x86_64, the architecture of clients"),
+        (2, None, {"groups": ["server"]}, "there is no group 'server'.*did you mean"),
+        (2, None, {"groups": "servers"}, "groups: expected a list"),
+        (2, None, {"batch": 0}, "batch: expected a number: at least 1"),
+        (2, alone, {}, "expected hosts that an auto scaling group replaces, found pets-0 .* in none"),
+        (2, suspended, {}, "servers has suspended Launch"),
+        (1, None, {}, "expected two or more Consul servers, found only servers-0"),
+    ],
+)
+def test_a_refusal_comes_before_any_change(
+    scene: Scene, servers: int, prepare: Any, arguments: dict[str, Any], message: str
+) -> None:
+    scene.group("clients", 1)
+    scene.group("servers", servers)
+    if prepare:
+        prepare(scene)
+    cluster, calls = scene.cluster(), []
+    for client in map(scene.target.client, ("ec2", "autoscaling")):
+        client.meta.events.register("before-call", lambda model, **_: calls.append(model.name))
+    with pytest.raises(UsageError, match=message):
+        roll(cluster, **{"ami": NEW, **arguments})
+    assert [call for call in calls if not call.startswith("Describe")] == []
+
+
+def test_a_connected_cluster_is_refused() -> None:
+    cluster = Cluster(RUN, cast("Any", SimpleNamespace(name="connected")), [], Roles(("servers",)), "", Path())
+    with pytest.raises(UsageError, match="expected an EC2 API"):
+        roll(cluster, ami=NEW)
