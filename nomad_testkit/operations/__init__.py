@@ -13,6 +13,7 @@ from nomad_testkit.operations.baseline import Baseline, take_baseline
 from nomad_testkit.operations.drain import drained, node_id
 from nomad_testkit.operations.health import require_healthy
 from nomad_testkit.operations.hosts import cut_power, replace_servers, scale
+from nomad_testkit.operations.rehearsals import rehearsal
 from nomad_testkit.operations.rollout import roll
 from nomad_testkit.operations.traffic_flow import Traffic, traffic
 from nomad_testkit.operations.traffic_results import Loss
@@ -29,6 +30,7 @@ __all__ = [
     "drained",
     "get_agent",
     "node_id",
+    "rehearsal",
     "replace_servers",
     "require_healthy",
     "restore",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.audit import Report, audit
@@ -17,9 +18,13 @@ from nomad_testkit.operations import losses
 from nomad_testkit.operations.health import WITHIN, once_started, server_checks
 from nomad_testkit.operations.new_hosts import HostsJoined
 from nomad_testkit.operations.replacement import running_jobs
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
+
+FINDING_SECONDS = 60.0
+"""How long a new finding of the audit has to last."""
 
 
 @dataclass(frozen=True)
@@ -64,7 +69,8 @@ class Baseline:
             *(problem for judge in also for problem in _failure(judge)),
         ]
         problems = problems or _failure(lambda: cluster.require(*self._settled(), within=within))
-        problems = problems or self._judged("NoNewFinding", "no new audit finding", lambda: self._findings(waivers))
+        findings = partial(self._lasting_findings, tuple(waivers), within)
+        problems = problems or self._judged("NoNewFinding", "no new audit finding", findings)
         if len(problems) > 1:
             first = f"{problems[0].splitlines()[0]} (and {len(problems) - 1} more)"
             raise CheckFailed("\n- ".join([first, *problems]))
@@ -97,6 +103,16 @@ class Baseline:
         checks += [NodeGone(instance_id) for instance_id in gone if cluster.has("consul")]
         nodes = tuple(client.node for instance_id, client in self.clients.items() if instance_id in gone)
         return [*checks, *([losses.NoStaleServices(nodes)] if nodes else [])]
+
+    def _lasting_findings(self, waivers: Sequence[Waiver], within: float) -> list[str]:
+        """Audit until there is no new finding: a rule may catch a host that is busy, or has only just started."""
+        deadline = Deadline.after(min(within, FINDING_SECONDS))
+
+        def probe() -> Ok[list[str]] | Pending:
+            final, found = deadline.passed, self._findings(waivers)
+            return Pending(found[0]) if found and not final else Ok(found)
+
+        return wait_until("the audit", probe, deadline=deadline, interval=2.0, longest=15.0)
 
     def _findings(self, waivers: Iterable[Waiver]) -> list[str]:
         # A rule that could not look before may have missed the same defect.
