@@ -61,10 +61,14 @@ def drain_nodes(
     staying, ends = ("system", "sysbatch") if keep_system_jobs else (), Deadline.after(deadline + 60)
     with draining(cluster, *nodes):
         for node in nodes.values():
-            cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": spec, "MarkEligible": False})
+            once_started(partial(_start_drain, cluster, node, spec))
         for client, node in nodes.items():
             probe = partial(_drain_state, cluster, node, staying=staying)
             wait_until("the drain to end", probe, deadline=ends, where=str(client))
+
+
+def _start_drain(cluster: Cluster, node: str, spec: Mapping[str, Any]) -> None:
+    cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": spec, "MarkEligible": False})
 
 
 def running_on(cluster: Cluster, node: str) -> list[Mapping[str, Any]]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from nomad_testkit.audit import Finding
-from nomad_testkit.checks import Check, Verdict
+from nomad_testkit.checks import Answer, Check, ClusterView, Verdict, ask_every
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.errors import AgentApiError
@@ -123,26 +123,29 @@ def undrained(cluster: Cluster, before: Mapping[str, Client]) -> Iterator[str]:
 
 
 @dataclass(frozen=True)
-class NoStaleServices(Check[tuple[str, ...]]):
+class NoStaleServices(Check[tuple[Answer[list[str]], ...]]):
     """Nomad's own service discovery lists nothing on some nodes."""
 
     nodes: tuple[str, ...]
 
     wanted = "no service of a terminated client in Nomad's service discovery"
 
-    def observe(self, cluster: Any) -> tuple[str, ...]:
-        """Ask the leader for every service (GET /v1/services and /v1/service/:name)."""
-        nomad = cluster.nomad
-        return tuple(
+    def observe(self, cluster: ClusterView) -> tuple[Answer[list[str]], ...]:
+        """Ask a server for every service (GET /v1/services and /v1/service/:name), which it asks the leader."""
+        return ask_every(cluster.nomad_servers[:1], lambda host: self._stale(host.nomad))
+
+    def _stale(self, nomad: Any) -> list[str]:
+        return [
             f"{one['ServiceName']} at {one['Address']}:{one['Port']}"
             for space in _listed(nomad, "/v1/services", namespace="*")
             for service in space["Services"]
             for one in nomad.get(f"/v1/service/{in_path(service['ServiceName'])}", namespace=space["Namespace"])
             if one["NodeID"] in self.nodes
-        )
+        ]
 
-    def judge(self, observed: tuple[str, ...]) -> Verdict:
-        return Pending(f"Nomad still lists {', '.join(observed)}") if observed else Ok("none is listed")
+    def judge(self, observed: tuple[Answer[list[str]], ...]) -> Verdict:
+        stale = [service for answer in observed for service in answer.value]
+        return Pending(f"Nomad still lists {', '.join(stale)}") if stale else Ok("none is listed")
 
 
 def new_findings(before: Iterable[Finding], after: Iterable[Finding]) -> list[Finding]:

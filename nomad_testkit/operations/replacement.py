@@ -15,6 +15,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults.changes import keep_ineligible, make_eligible
@@ -28,6 +29,7 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 UNDO_DRAIN_SECONDS = 30.0
 """The deadline of the drain of new hosts that are given up; someone who has pressed Ctrl-C waits for it."""
+_DISCOVERY_SECONDS = 30.0
 
 
 def in_order(cluster: Cluster, hosts: Iterable[Host]) -> list[Host]:
@@ -84,8 +86,8 @@ class Replacer:
                     terminated.append(host)
                 await_termination(cluster, group, [host.instance_id for host in old])
                 self.settle()
-        for host in new:
-            host.discover()
+        # The run stores the agents, so that one that stops stays known.
+        ask_within(_DISCOVERY_SECONDS, {host.instance_id: host.discover for host in new})
         for host in old:
             self.between(host)
         return old
@@ -155,7 +157,7 @@ def _remove_dead_servers(cluster: Cluster, agent: AgentName) -> Ok[None] | Pendi
             if member and instance_id not in running and serf_status(member) != "left":
                 name = quote(member["Name"], safe="")
                 api.put(f"/v1/agent/force-leave{'/' if agent == 'consul' else '?node='}{name}", None)
-            api._session.fetch("DELETE", "/v1/operator/raft/peer", params={"id": peer["ID"]})
+            api.delete("/v1/operator/raft/peer", id=peer["ID"])
     except AgentApiError as error:
         return Pending(str(error))
     return Pending(f"{len(dead)} are being removed")

@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Cluster, Example, Settings
-from nomad_testkit.deployment.ami_diff import diff_amis
+from nomad_testkit import Cluster, Example, Settings, diff_amis
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.operations import rehearsal, roll
 from nomad_testkit.operations.rollout import require_image

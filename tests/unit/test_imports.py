@@ -55,7 +55,7 @@ INSIDE = {
     "test_faults": "checks.per_agent suite.own_clusters",
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
-    "test_rollout": "deployment.ami_diff operations.rollout suite.own_clusters targets",
+    "test_rollout": "operations.rollout suite.own_clusters targets",
     "test_upgrade": "images.agents.versions suite.own_clusters targets",
 }
 

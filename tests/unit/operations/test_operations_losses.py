@@ -89,9 +89,10 @@ def test_a_missing_drain_is_found_in_nomads_records(last_drain: str, status: str
 def test_a_service_of_a_terminated_client_is_stale() -> None:
     listed = [{"ServiceName": "web", "Address": "10.0.0.1", "Port": 80, "NodeID": "old"}]
     nomad = Api(services=[{"Namespace": "shop", "Services": [{"ServiceName": "web"}]}], **{"service/web": listed})
-    stale, fine = NoStaleServices(("old",)), NoStaleServices(("other",))
-    assert stale.judge(stale.observe(cluster_with(nomad))) == Pending("Nomad still lists web at 10.0.0.1:80")
-    assert isinstance(fine.judge(fine.observe(cluster_with(nomad))), Ok)
+    server = SimpleNamespace(nomad=nomad, instance_id="i-0", private_ip="10.0.0.2", address="10.0.0.2")
+    cluster = cluster_with(nomad, nomad_servers=[server])
+    assert NoStaleServices(("old",)).verdict(cluster) == Pending("Nomad still lists web at 10.0.0.1:80")
+    assert NoStaleServices(("other",)).verdict(cluster) == Ok("none is listed")
 
 
 def finding(rule: str, found: str) -> Finding:
