@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Cluster, Example, Settings, diff_amis
+from nomad_testkit import Cluster, Example, Settings, diff_amis, reapply
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.operations import rehearsal, roll
 from nomad_testkit.operations.rollout import require_image
@@ -86,6 +86,8 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     assert groups, f"no host runs {old_ami}; expected an example that takes its AMI from a variable"
     try:
         with rehearsal(nomad_cluster, ami=new_ami, groups=groups, waivers=_nomad_waivers):
+            if nomad_cluster.has("terraform"):  # its own way first; `roll` replaces the hosts that this leaves
+                reapply(nomad_cluster, ami=new_ami)
             roll(nomad_cluster, ami=new_ami, groups=groups)
     except TestkitError as error:
         if not isinstance(error, UsageError):
