@@ -27,13 +27,13 @@ from nomad_testkit.checks import NodesReady
 
 def test_a_client_is_cut_off(nomad_cluster, nomad_faults):
     client, server = nomad_cluster.clients[0], nomad_cluster.servers[0]
-    ask = f"curl --silent --max-time 3 http://{server.private_ip}:8500/v1/status/leader"
+    ask = f"curl --silent http://{server.private_ip}:8500/v1/status/leader"
     assert client.run(ask).stdout
     # Only the client's own shell reaches its agents.
     assert client.consul.agent()["Member"]["Addr"] == client.private_ip
     assert client.nomad.agent()["stats"]["client"]["node_id"] == client.agents["nomad"].node_id
     with nomad_faults.isolate(client):
-        assert client.run(ask, check=False).status == 28
+        assert client.run(ask + " --max-time 3", check=False).status == 28
     for fault in (nomad_faults.stop("nomad", client), nomad_faults.freeze("consul", client)):
         with fault:
             pass

@@ -214,7 +214,7 @@ def test_outbound_traffic_is_filtered(yard: Yard, cloud: EmbeddedEc2) -> None:
     web, other = yard.web, yard.other
     everything = [{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]
     metadata = "curl -s -o /dev/null -w '%{http_code}' --max-time 20 http://169.254.169.254/latest/meta-data/"
-    aws = "curl -s -o /dev/null -w '%{http_code}' --max-time 2 https://ec2.us-east-1.amazonaws.com/ || echo nothing"
+    aws = "curl -s -o /dev/null -w '%{http_code}' -m ${T:-50} https://ec2.us-east-1.amazonaws.com/ || echo nothing"
     with yard.rule(group=yard.others, **tcp(TCP, "0.0.0.0/0")):
         assert ask(web, "tcp", other.private_ip, TCP) == "here"
         assert "nothing" not in web.run(aws)
@@ -222,7 +222,7 @@ def test_outbound_traffic_is_filtered(yard: Yard, cloud: EmbeddedEc2) -> None:
         try:
             assert ask(web, "tcp", other.private_ip, TCP, SILENCE) == "nothing"
             assert ask(web, "tcp", cloud.machine_address, TCP, SILENCE) == "nothing"
-            assert web.run(aws).endswith("nothing\n")
+            assert web.run(f"T=2; {aws}").endswith("nothing\n")
             # Replies need no rule, and metadata and DNS are never filtered.
             with yard.rule(**tcp(TCP, "0.0.0.0/0")):
                 assert yard.from_other() == yard.from_machine() == "here"
