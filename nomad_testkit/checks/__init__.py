@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.advertised import AdvertisedAddresses
+from nomad_testkit.checks.drivers import SameDrivers
 from nomad_testkit.checks.healing import (
     DeploymentSucceeds,
     LeaderReelected,
@@ -69,6 +70,7 @@ __all__ = [
     "Registered",
     "RunsElsewhere",
     "RunsVersion",
+    "SameDrivers",
     "SameNodes",
     "SeparateServers",
     "ServiceGone",
@@ -95,6 +97,7 @@ CHECKS: dict[str, Callable[[AgentCounts], Check[Any]]] = {
     "nomad-raft-peers": lambda sizes: RaftPeers(sizes.nomad_servers, ("nomad",)),
     "consul-agents": lambda sizes: ConsulAgents(),
     "nodes-ready": lambda sizes: NodesReady(),
+    "same-drivers": lambda sizes: SameDrivers(),
     "autopilot-healthy": lambda sizes: AutopilotHealthy(),
     "healthy-servers": lambda sizes: HealthyServers(),
     "no-failed-members": lambda sizes: NoFailedMembers(),

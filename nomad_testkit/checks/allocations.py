@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import takewhile
 from typing import Any, Self
 
 
@@ -30,7 +31,7 @@ class Allocation:
     restarts: int = 0
     """How often Nomad has restarted its tasks."""
     started_at: float = 0.0
-    """When the last task started that Nomad restarted, or any of a replacement, in seconds since the epoch."""
+    """When the last task started that Nomad restarted, or else any task, in seconds since the epoch."""
     healthy: bool = False
     """Whether its deployment counts it as healthy."""
     idle: tuple[str, ...] = ()
@@ -38,6 +39,8 @@ class Allocation:
     created: int = 0
     """The Raft index at which it was created."""
     node_id: str = ""
+    created_at: int = 0
+    """When it was created, in nanoseconds since the epoch."""
 
     @classmethod
     def parse(cls, alloc: Mapping[str, Any], group: Mapping[str, Any] | None = None, *, finite: bool = False) -> Self:
@@ -56,16 +59,17 @@ class Allocation:
             node=str(alloc.get("NodeName") or alloc["NodeID"]),
             desired=str(alloc["DesiredStatus"]),
             status=str(alloc["ClientStatus"]),
-            event=_last_event(alloc),
+            event=_last_event(alloc, group or {}),
             version=int(alloc.get("JobVersion") or 0),
             changed_at=int(alloc.get("ModifyTime") or 0),
             replaced_at=tuple(int(event["RescheduleTime"]) for event in tracked),
             restarts=sum(int(state.get("Restarts") or 0) for state in restarted),
-            started_at=max((_seconds(state.get("StartedAt")) for state in restarted), default=0.0),
+            started_at=max((_seconds(state.get("StartedAt")) for state in restarted or states.values()), default=0.0),
             healthy=bool((alloc.get("DeploymentStatus") or {}).get("Healthy")),
             idle=tuple(_idle(states, _hooks(group), finite=finite)) if group is not None else (),
             created=int(alloc.get("CreateIndex") or 0),
             node_id=str(alloc.get("NodeID", "")),
+            created_at=int(alloc.get("CreateTime") or 0),
         )
 
     @property
@@ -151,7 +155,7 @@ _CAUSES = (
 """Events that say what went wrong; later ones only say that Nomad gives up."""
 
 
-def _last_event(alloc: Mapping[str, Any]) -> str:
+def _last_event(alloc: Mapping[str, Any], group: Mapping[str, Any]) -> str:
     """Pick the most useful event: a cause rather than its consequences, a failed task's rather than a waiting one's."""
     candidates = []
     for task, state in sorted((alloc.get("TaskStates") or {}).items()):
@@ -164,9 +168,34 @@ def _last_event(alloc: Mapping[str, Any]) -> str:
             last = causes[-2]  # a failing check or a changed template ended the task
         message = " ".join(str(last.get("DisplayMessage") or "").split())
         text = f"task {task}: {last.get('Type')}: {message}".rstrip(": ")
+        if last is (causes or events)[-1] and not _stopped_by_nomad(events, last):
+            text += _out_of_memory(last, next((one for one in group.get("Tasks") or () if one["Name"] == task), {}))
         candidates.append(((bool(causes), bool(state.get("Failed")), state.get("State") == "pending"), text))
     if candidates:
         return max(candidates, key=lambda candidate: candidate[0])[1]
     # No task has started, for example while the allocation's network is created.
     described = str(alloc.get("ClientDescription") or "")
     return described if alloc.get("ClientStatus") == "failed" else ""
+
+
+def _stopped_by_nomad(events: Sequence[Mapping[str, Any]], end: Mapping[str, Any]) -> bool:
+    """Return whether Nomad began to stop a task between its last start and an event."""
+    before = [event.get("Type") for event in takewhile(lambda event: event is not end, events)]
+    since_start = takewhile(lambda kind: kind != "Started", reversed(before))
+    return bool({"Killing", _SIGNALED} & set(since_start))
+
+
+def _out_of_memory(event: Mapping[str, Any], task: Mapping[str, Any]) -> str:
+    """Name the memory limit for the event of a task that the kernel has killed; empty for another event.
+
+    Drivers often miss that it was for memory, so SIGKILL alone is named as the likely cause.
+    """
+    details = event.get("Details") or {}
+    certain = details.get("oom_killed") == "true"
+    if not (certain or details.get("signal") == "9" or details.get("exit_code") == "137"):
+        return ""
+    resources = task.get("Resources") or {}
+    memory, most = resources.get("MemoryMB"), resources.get("MemoryMaxMB") or 0
+    # Only the scheduler's configuration tells whether memory_max applies.
+    limit = f" of {memory} MB{f', or {most} MB with memory oversubscription' * (most > 0)}" if memory else ""
+    return f" ({'' if certain else 'probably '}out of memory: killed at its memory limit{limit})"

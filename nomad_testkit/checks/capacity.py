@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from nomad_testkit.nodes.clients.nomad import NomadClient
 
 _REMEDY = "a larger instance type has more; on the embedded target, --nomad-unlimited lifts the limits"
+_NAMED = 3
 LEFT = "Left"
 """The key that `with_left` adds to a client."""
 
@@ -73,18 +74,32 @@ def _left(client: Client, allocations: Iterable[Mapping[str, Any]], key: _Dimens
     return amount(client["NodeResources"]) - amount(client.get("ReservedResources")) - sum(map(amount, tasks))
 
 
-def shortage(dimension: str, metric: Mapping[str, Any], clients: Iterable[Client]) -> str:
-    """Say how much of a dimension is asked for, how much one client has at most, and what helps; empty if unknown.
+def shortage(dimension: str, metric: Mapping[str, Any], clients: Sequence[Client]) -> str:
+    """Say how much of a dimension is asked for, which clients have too little, and what helps; empty if unknown.
 
-    >>> shortage("memory", {"ResourcesExhausted": {"web": {"MemoryMB": 4096}}}, [{"Left": {"memory": 1800}}])[:60]
-    ': 4096 MB asked for, at most 1800 MB available on a client ('
+    >>> client = {"Name": "tiny", "Left": {"memory": 1800}}
+    >>> shortage("memory", {"ResourcesExhausted": {"web": {"MemoryMB": 4096}}}, [client])[:78]
+    ': 4096 MB asked for, at most 1800 MB available on a client: tiny has 1800 MB ('
     """
-    if (key := _DIMENSIONS.get(dimension)) is None:
-        return ""
+    if (key := _DIMENSIONS.get(dimension)) is None:  # such as disk or a port: the clients are known if it is all
+        everywhere = metric["DimensionExhausted"][dimension] == len(clients)
+        return f": {first_few([client['Name'] for client in clients])}" if everywhere else ""
     asked = sum(int(task.get(key.of_task) or 0) for task in (metric.get("ResourcesExhausted") or {}).values())
     asked //= 1 + int(metric.get("CoalescedFailures") or 0)  # Nomad adds up what all these allocations ask for
-    left = [client[LEFT][dimension] for client in clients if LEFT in client]
+    every = sorted(((one[LEFT][dimension], one["Name"]) for one in clients if LEFT in one), key=lambda row: -row[0])
+    # A client with enough left was rejected for another reason.
+    short = [(max(0, left), name) for left, name in every if left < asked]
+    left = [amount for amount, _ in short or every]
     known = [f"{asked} {key.unit} asked for"] if asked else []
     known += [f"at most {max(0, *left)} {key.unit} available on a client"] if left else []
-    remedy = f" ({_REMEDY})" if left and asked > max(left) else ""
-    return f": {', '.join(known)}{remedy}" if known else ""
+    names = first_few([f"{name} has {amount} {key.unit}" for amount, name in short])
+    return f": {', '.join(known)}{f': {names} ({_REMEDY})' if short else ''}" if known else ""
+
+
+def first_few(texts: Sequence[str], separator: str = ", ") -> str:
+    """Join the first texts, and count the others.
+
+    >>> first_few("abcde")
+    'a, b, c, and 2 more'
+    """
+    return separator.join([*texts[:_NAMED], *[f"and {len(texts) - _NAMED} more"] * (len(texts) > _NAMED)])

@@ -29,11 +29,15 @@ class PlacementFailure:
         return bool(self.metric.get("DimensionExhausted"))
 
     @property
+    def found_no_node(self) -> bool:
+        """Whether the scheduler had no node to consider; for a system job it lists only those that it filtered."""
+        return not any((self.metric.get("NodesAvailable") or {}).values()) and not self.metric.get("NodesEvaluated")
+
+    @property
     def lacks_room(self) -> bool:
         """Whether another client would help: the fitting ones are full, have their one allocation, or are none."""
         filters = self.metric.get("ConstraintFiltered") or {}
-        no_node = not any((self.metric.get("NodesAvailable") or {}).values())
-        return self.exhausted or no_node or any(name in _ONE_A_NODE for name in filters)
+        return self.exhausted or self.found_no_node or any(name in _ONE_A_NODE for name in filters)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +54,8 @@ class Evaluation:
     """The Raft index at which it was created."""
     wait_until: str = ""
     """When the scheduler will process a delayed one, as Nomad formats times; empty for any other."""
+    modified: int = 0
+    """The Raft index at which it last changed."""
 
     @classmethod
     def parse(cls, evaluation: Mapping[str, Any]) -> Evaluation:
@@ -64,6 +70,7 @@ class Evaluation:
             failures=tuple(PlacementFailure(group, failed[group]) for group in sorted(failed)),
             created=int(evaluation.get("CreateIndex") or 0),
             wait_until="" if waits.startswith("0001-") else waits,
+            modified=int(evaluation.get("ModifyIndex") or 0),
         )
 
     @property

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from operator import itemgetter
@@ -14,8 +15,11 @@ from nomad_testkit.checks.capacity import explaining_clients
 from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.checks.needs import Client, Needs, unmet
+from nomad_testkit.checks.placement import BY_VOLUMES, open_failures
+from nomad_testkit.checks.system_jobs import LeftOut, counted, last_word, left_out
 from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.errors import AgentApiError
 from nomad_testkit.nodes.clients.session import in_path
 
 if TYPE_CHECKING:
@@ -62,6 +66,19 @@ class JobState:
     """``periodic`` or ``parameterized`` if it only starts other jobs."""
     scaled: Mapping[str, Scaled] = field(default_factory=dict)
     """The groups whose count somebody has changed since the job was submitted."""
+    left_out: tuple[LeftOut, ...] = ()
+    """The clients that a system job is not on, although its constraints select them."""
+    in_flux: bool = False
+    """Whether the scheduler worked on a system job while the server was queried."""
+    volumes: tuple[str, ...] = ()
+    """The states of the host volumes that it waits for."""
+    remedy: str = ""
+    """What would let it be placed on this kind of cluster."""
+
+    @property
+    def decisive(self) -> Sequence[Evaluation]:
+        """The evaluations whose failures may still apply."""
+        return last_word(self.evaluations) if self.everywhere else self.evaluations
 
     @property
     def running(self) -> tuple[Allocation, ...]:
@@ -114,11 +131,16 @@ def _describe_evaluation(evaluation: Evaluation) -> str:
 
 
 def job_state(
-    nomad: NomadClient, job_id: str, *, asked: Mapping[str, int] | None = None, stale: bool = False
+    nomad: NomadClient,
+    job_id: str,
+    *,
+    asked: Mapping[str, int] | None = None,
+    stale: bool = False,
+    host_group: Callable[[Client], str] = lambda client: "",
 ) -> JobState:
     """Ask one server for a job, its evaluations, deployments and allocations. Raises AgentApiError.
 
-    `asked` has the groups' counts as they were submitted.
+    `asked` has the groups' counts as they were submitted. `host_group` returns the group of a client's host.
     """
     facts = nomad.job(job_id, stale=stale)
     job = Job(nomad, facts)
@@ -132,14 +154,22 @@ def job_state(
     deployments = tuple(Deployment.parse(row) for row in nomad.job_deployments(job_id, stale=stale))
     by_class = {failure.group for evaluation in current for failure in evaluation.failures if failure.by_class}
     version, finite = int(facts["Version"]), facts["Type"] in ("batch", "sysbatch")
-    allocations = (
+    allocations = tuple(
         Allocation.parse(row, groups.get(row["TaskGroup"]) if row.get("JobVersion") == version else None, finite=finite)
         for row in nomad.job_allocations(job_id, stale=stale)
+        # A job that was purged before left allocations under the same id.
+        if row["CreateIndex"] >= facts["CreateIndex"]
     )
+    absent: tuple[LeftOut, ...] = ()
+    in_flux = False
+    if job.everywhere and not job.launches:
+        allocations = counted(allocations, clients)
+        if not facts["Stop"] and not any(evaluation.unfinished for evaluation in current):
+            absent = tuple(left_out(nomad, facts, allocations, clients, host_group))
+        in_flux = evaluations != tuple(map(Evaluation.parse, nomad.job_evaluations(job_id, stale=stale)))
     return JobState(
         status=str(facts["Status"]),
-        # A job that was purged before left allocations under the same id.
-        allocations=tuple(alloc for alloc in allocations if alloc.created >= int(facts["CreateIndex"])),
+        allocations=allocations,
         evaluations=current,
         deployments=deployments,
         clients=clients,
@@ -153,7 +183,26 @@ def job_state(
         asked_at=time.time(),
         launches=job.launches,
         scaled=_scaled(nomad, job, asked or {}, stale=stale),
+        left_out=absent,
+        in_flux=in_flux,
+        volumes=_awaited_volumes(nomad, facts, last_word(current) if job.everywhere else current),
     )
+
+
+def _awaited_volumes(nomad: NomadClient, job: Mapping[str, Any], evaluations: Sequence[Evaluation]) -> tuple[str, ...]:
+    """Describe the dynamic host volumes that were not ready yet when the scheduler missed them (GET /v1/volumes)."""
+    missing = {one.group for one in open_failures(evaluations) if BY_VOLUMES in one.metric["ConstraintFiltered"]}
+    wanted = {name for one in job["TaskGroups"] if one["Name"] in missing for name in Needs.parse(job, one).volumes}
+    with suppress(AgentApiError):  # Nomad before 1.10 has none
+        since = max((evaluation.created for evaluation in evaluations), default=0)
+        return tuple(
+            f"{volume['Name']!r} is {volume['State']}"
+            for volume in (nomad.get("/v1/volumes", type="host") if wanted else ())
+            # With per_alloc, the allocation's index follows the name.
+            if wanted & {volume["Name"], volume["Name"].rpartition("[")[0]}
+            and (volume["State"] == "pending" or (volume["State"] == "ready" and volume["ModifyIndex"] >= since))
+        )
+    return ()
 
 
 def _scaled(nomad: NomadClient, job: Job, asked: Mapping[str, int], *, stale: bool) -> Mapping[str, Scaled]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError
@@ -24,7 +25,12 @@ def ready_clients(nodes: Sequence[Client]) -> tuple[Client, ...]:
     return tuple(node for node in nodes if node["Status"] == "ready")
 
 
-def _driver_fault(client: Client, driver: str) -> str:
+def unavailable(client: Client) -> str:
+    """Return ``draining`` or ``ineligible`` for a client that the scheduler does not use; else empty."""
+    return "draining" if client.get("Drain") else "ineligible" * (client.get("SchedulingEligibility") == "ineligible")
+
+
+def driver_fault(client: Client, driver: str) -> str:
     """Return why a client has no healthy driver of this name, as its health check says; empty if it has one."""
     facts = (client.get("Drivers") or {}).get(driver)
     if facts is None:
@@ -61,14 +67,22 @@ class Needs:
             tuple(sorted({str(task["Driver"]) for task in group.get("Tasks") or ()})),
             tuple(str(net["Mode"]) for net in group.get("Networks") or () if net.get("Mode") not in (None, "", "host")),
             tuple(sorted(str(volume["Source"]) for volume in volumes if volume.get("Type") == "host")),
-            tuple(dict.fromkeys(map(constraint_text, _constraints(job, group)))),
+            tuple(dict.fromkeys(map(constraint_text, constraints_of(job, group)))),
             tuple(unmet),
         )
+
+    def in_datacenters(self, clients: Sequence[Client]) -> list[Client]:
+        """List the clients in its datacenters."""
+        return [one for one in clients if any(fnmatchcase(one["Datacenter"], glob) for glob in self.datacenters)]
+
+    def in_scope(self, clients: Sequence[Client]) -> list[Client]:
+        """List the clients in its datacenters and its node pool."""
+        return [one for one in self.in_datacenters(clients) if self.pool in ("all", one.get("NodePool") or "default")]
 
     def missing_drivers(self, clients: Sequence[Client]) -> Iterator[str]:
         """Describe each driver that no ready client has, with the clients' health messages."""
         for driver in self.drivers:
-            said = sorted({_driver_fault(client, driver) for client in clients})
+            said = sorted({driver_fault(client, driver) for client in clients})
             if "" not in said:
                 yield f"no ready client has a healthy driver {driver!r} ({', '.join(said) or 'no client is ready'})"
 
@@ -82,7 +96,8 @@ def constraint_text(constraint: Mapping[str, Any]) -> str:
     return " ".join(str(constraint.get(key) or "") for key in ("LTarget", "Operand", "RTarget")).strip()
 
 
-def _constraints(job: Mapping[str, Any], group: Mapping[str, Any]) -> list[Json]:
+def constraints_of(job: Mapping[str, Any], group: Mapping[str, Any]) -> list[Json]:
+    """List the constraints of a job, one of its groups and that group's tasks."""
     owners = (job, group, *(group.get("Tasks") or ()))
     return [constraint for owner in owners for constraint in owner.get("Constraints") or ()]
 
@@ -95,28 +110,28 @@ def unmet(nomad: NomadClient, job: Json, group: Json, clients: Sequence[Client])
     listed.
     """
     names = sorted({str(task["Driver"]) for task in group.get("Tasks") or ()})
-    drivers = [f"driver {name!r}" for name in names if all(_driver_fault(node, name) for node in clients)]
-    healthy = (name for node in clients for name in sorted(node.get("Drivers") or {}) if not _driver_fault(node, name))
+    drivers = [f"driver {name!r}" for name in names if all(driver_fault(node, name) for node in clients)]
+    healthy = (name for node in clients for name in sorted(node.get("Drivers") or {}) if not driver_fault(node, name))
     if (driver := next(healthy, None)) is None:
         return tuple(drivers)
-    every = _constraints(job, group)
+    every = constraints_of(job, group)
     try:
         texts = {
             constraint_text(constraint): None
             for constraint in every
-            if _filters(nomad, _probe(job, group, constraint, driver))
+            if _filters(nomad, probe_job(job, group, [constraint], driver))
         }
     except AgentApiError:
         return tuple(drivers)
     return (*texts, *drivers)
 
 
-def _probe(job: Json, group: Json, constraint: Json, driver: str) -> Json:
-    """Create a job that needs only one constraint, in the datacenters and the node pool of another."""
+def probe_job(job: Json, group: Json, constraints: list[Json], driver: str) -> Json:
+    """Create a job that needs only some constraints, in the datacenters and the node pool of another."""
     bare = {key: copy.deepcopy(job.get(key)) for key in ("Region", "Namespace", "Type", "Datacenters", "NodePool")}
     task = {"Name": "probe", "Driver": driver, "Config": {"command": "/bin/true"}, "Resources": {"CPU": 1}}
     name = f"{job['ID']}-probe"
-    only = {"Name": group["Name"], "Count": 1, "Constraints": [constraint], "Tasks": [task]}
+    only = {"Name": group["Name"], "Count": 1, "Constraints": constraints, "Tasks": [task]}
     return {**bare, "ID": name, "Name": name, "TaskGroups": [only]}
 
 

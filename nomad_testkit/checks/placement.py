@@ -3,45 +3,55 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from fnmatch import fnmatchcase
 
-from nomad_testkit.checks.capacity import shortage
+from nomad_testkit.checks.capacity import first_few, shortage
 from nomad_testkit.checks.evaluations import BY_CLASS, Evaluation, PlacementFailure
-from nomad_testkit.checks.needs import Client, Needs
+from nomad_testkit.checks.needs import Client, Needs, driver_fault, unavailable
 from nomad_testkit.nodes.references import meant_attributes
 
 BY_DRIVERS = "missing drivers"
 BY_NETWORK = "missing network"
 BY_VOLUMES = "missing compatible host volumes"
 """The filters of Nomad's scheduler (scheduler/feasible.go) that name no constraint of the job."""
+_BRIDGE = (
+    "it needs the kernel module bridge, which Nomad looks for in /sys/module and /lib/modules when it starts, "
+    "and the CNI plug-ins in the clients' cni_path (/opt/cni/bin)"
+)
 
 
 def why_unplaced(failure: PlacementFailure, needs: Needs, clients: Sequence[Client]) -> str:
     """Describe the reasons of a failure, given its group's needs and the ready clients."""
+    coalesced = failure.metric.get("CoalescedFailures")
+    more = f" (and {coalesced} more allocations)" if coalesced else ""
+    return f"group {failure.group!r}{more}: {'; '.join(reasons_of(failure, needs, clients))}"
+
+
+def reasons_of(failure: PlacementFailure, needs: Needs, clients: Sequence[Client]) -> list[str]:
+    """List the reasons of a failure, and the clients that might have fitted if they were in use."""
     metric = failure.metric
     filters, exhausted = (metric.get(key) or {} for key in ("ConstraintFiltered", "DimensionExhausted"))
-    reasons = [text for name, count in sorted(filters.items()) for text in _filtered(name, count, needs, clients)]
-    there = [
-        client
-        for client in _in_datacenters(needs, clients)
-        if client.get("SchedulingEligibility", "eligible") == "eligible"
-        and needs.pool in ("all", client.get("NodePool") or "default")
-    ]
+    in_scope = needs.in_scope(clients)
+    there = [client for client in in_scope if not unavailable(client)]
+    reasons = [text for name, count in sorted(filters.items()) for text in _filtered(name, count, needs, there)]
     reasons += [
         f"dimension {name!r} exhausted on {_nodes(count)}{shortage(name, metric, there)}"
         for name, count in sorted(exhausted.items())
     ]
     reasons += [f"quota exhausted: {name}" for name in metric.get("QuotaExhausted") or ()]
-    if not any((metric.get("NodesAvailable") or {}).values()):
-        reasons += _nowhere(needs, clients)
+    if failure.found_no_node:
+        reasons += nowhere(needs, clients)
     if not reasons:
         reasons.append(
             f"{_nodes(metric['NodesEvaluated'])} evaluated, {metric['NodesFiltered']} filtered, "
             f"{metric['NodesExhausted']} exhausted"
         )
-    coalesced = metric.get("CoalescedFailures")
-    more = f" (and {coalesced} more allocations)" if coalesced else ""
-    return f"group {failure.group!r}{more}: {'; '.join(dict.fromkeys(reasons))}"
+    if there and len(there) < len(in_scope):
+        reasons.append(_out_of_use(in_scope))
+    return list(dict.fromkeys(reasons))
+
+
+def _out_of_use(clients: Sequence[Client]) -> str:
+    return first_few([f"{client['Name']} is {state}" for client in clients if (state := unavailable(client))])
 
 
 def _filtered(name: str, count: int, needs: Needs, clients: Sequence[Client]) -> list[str]:
@@ -52,9 +62,13 @@ def _filtered(name: str, count: int, needs: Needs, clients: Sequence[Client]) ->
         every = [*needs.constraints, *(f"driver {driver!r}" for driver in needs.drivers)]
         return [f"no ready client meets all of: {', '.join(every)}"] if every else [f"{_nodes(count)} do not fit"]
     if name == BY_DRIVERS and needs.drivers:
-        return list(needs.missing_drivers(clients)) or [
-            f"no ready client has all of its drivers: {', '.join(needs.drivers)}"
+        faults = [
+            f"the driver {driver!r} of {client['Name']} is not healthy ({fault})"
+            for client in clients
+            for driver in needs.drivers
+            if (fault := driver_fault(client, driver))
         ]
+        return list(needs.missing_drivers(clients)) or [first_few(faults) or f"a driver was missing on {_nodes(count)}"]
     if name == BY_NETWORK and needs.networks:
         return [_no_network(mode, count) for mode in needs.networks]
     if name == BY_VOLUMES and needs.volumes:
@@ -65,20 +79,16 @@ def _filtered(name: str, count: int, needs: Needs, clients: Sequence[Client]) ->
 def _no_network(mode: str, count: int) -> str:
     text = f"network mode {mode!r} is not on {_nodes(count)}"
     if mode == "bridge":
-        return f"{text}: it needs the CNI plug-ins in the clients' cni_path (/opt/cni/bin)"
+        return f"{text}: {_BRIDGE}"
     if mode.startswith("cni/"):
         return f"{text}: it needs a CNI configuration of that name in the clients' cni_config_dir (/opt/cni/config)"
     return text
 
 
-def _in_datacenters(needs: Needs, clients: Sequence[Client]) -> list[Client]:
-    return [client for client in clients if any(fnmatchcase(client["Datacenter"], glob) for glob in needs.datacenters)]
-
-
-def _nowhere(needs: Needs, clients: Sequence[Client]) -> list[str]:
+def nowhere(needs: Needs, clients: Sequence[Client]) -> list[str]:
     """Say why no node was considered: no ready client, or none in the datacenters, in the node pool, or eligible."""
     wanted = ", ".join(needs.datacenters)
-    there = _in_datacenters(needs, clients)
+    there = needs.in_datacenters(clients)
     if not there:
         known = ", ".join(sorted({client["Datacenter"] for client in clients}))
         return [
@@ -88,8 +98,8 @@ def _nowhere(needs: Needs, clients: Sequence[Client]) -> list[str]:
     pools = sorted({client.get("NodePool") or "default" for client in there})
     if needs.pool not in ("all", *pools):
         return [f"no nodes in node pool {needs.pool!r}; the ready clients are in [{', '.join(pools)}]"]
-    if not any(client.get("SchedulingEligibility", "eligible") == "eligible" for client in there):
-        return [f"{_nodes(len(there))} ready, but none eligible for scheduling"]
+    if all(map(unavailable, there := needs.in_scope(clients))):
+        return [f"{_nodes(len(there))} ready, but none eligible for scheduling: {_out_of_use(there)}"]
     return []
 
 
@@ -102,12 +112,14 @@ def why_not_placed(
     needs: Mapping[str, Needs],
     clients: Sequence[Client],
     settled: Collection[str] = (),
+    candidates: Mapping[str, Sequence[Client]] | None = None,
 ) -> str | None:
     """Say why a job's allocations cannot be placed now; None if there is no reason.
 
     `needs` are those of each group, `clients` the ready ones. A failure counts while the evaluation that it left behind
     is blocked: after that the scheduler has found a node, or tries again. Groups of a system job that run somewhere are
-    `settled`: that a constraint keeps them from other nodes is no failure.
+    `settled`: that a constraint keeps them from other nodes is no failure. `candidates` has, for such a group, the
+    clients that it should also run on.
     """
     reasons = [
         f"evaluation {evaluation.id[:8]} failed: {evaluation.description or 'Nomad gives no reason'}"
@@ -115,8 +127,10 @@ def why_not_placed(
         if evaluation.status == "failed"
     ]
     reasons += [
-        why_unplaced(failure, needs.get(failure.group, Needs(failure.group)), clients)
-        for failure in _failures(evaluations)
+        why_unplaced(
+            failure, needs.get(failure.group, Needs(failure.group)), (candidates or {}).get(failure.group) or clients
+        )
+        for failure in open_failures(evaluations)
         if failure.exhausted or failure.group not in settled
     ]
     return "; ".join(dict.fromkeys(reasons)) or None
@@ -124,10 +138,10 @@ def why_not_placed(
 
 def lacks_room(evaluations: Sequence[Evaluation]) -> bool:
     """Whether Nomad would place what it could not if another client came, like the others but with room."""
-    return any(failure.lacks_room for failure in _failures(evaluations))
+    return any(failure.lacks_room for failure in open_failures(evaluations))
 
 
-def _failures(evaluations: Sequence[Evaluation]) -> Iterator[PlacementFailure]:
+def open_failures(evaluations: Sequence[Evaluation]) -> Iterator[PlacementFailure]:
     """Yield the failures that still count."""
     status = {evaluation.id: evaluation.status for evaluation in evaluations}
     for evaluation in evaluations:

@@ -7,9 +7,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.capacity import first_few
+from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.deployments import why_failed, why_it_waits
-from nomad_testkit.checks.job_state import Goal, JobState, job_state
-from nomad_testkit.checks.placement import lacks_room, why_not_placed
+from nomad_testkit.checks.job_state import Goal, JobState
+from nomad_testkit.checks.needs import unavailable
+from nomad_testkit.checks.placement import lacks_room, nowhere, why_not_placed
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.jobs import Job
@@ -46,11 +49,11 @@ def observe_job(cluster: ClusterView, job: Job, *, autoscaled: bool = False) -> 
     """Ask every Nomad server for its own view of a job, and the cluster whether clients may come that it waits for."""
 
     def ask(host: Host) -> JobState:
-        return job_state(host.nomad.in_namespace(job.namespace), job.id, asked=job.groups, stale=True)
+        return explained_state(cluster, host.nomad.in_namespace(job.namespace), job, stale=True)
 
     answers = ask_every(cluster.nomad_servers, ask)
     growth = ""
-    if any(lacks_room(answer.value.evaluations) for answer in answers):
+    if any(lacks_room(answer.value.decisive) for answer in answers):
         # A user's own ClusterView need not know.
         growth = "an autoscaler may add clients" if autoscaled else getattr(cluster, "growth", str)()
     return JobView(
@@ -93,25 +96,20 @@ def judge_state(
 
     It cannot if its deployment failed or waits for a person, if no node fits it, or if it is dead for good: no
     deployment runs, no evaluation is pending or delayed, and no allocation is due to be replaced. A system job should
-    have as many allocations as the scheduler has placed, since it runs on every node that it fits. `growth` says why
-    clients may come for what waits for room. A count that was changed since the submission is the one that counts.
+    have an allocation on every client that it fits, and on every client that is left out only by a defect. `growth`
+    says why clients may come for what waits for room. A count that was changed since the submission is the one that
+    counts.
     """
     if state.launches:
         return Broken(f"is {state.launches}: it has no allocations of its own, but starts jobs (Job.children) that do")
     if failed := why_failed(state.deployments, state.version, asked_version):
         return Broken(f"is not deployed: {_with_reasons(failed, state, goal)}")
-    settled = [name for name, _ in groups if state.everywhere and state.alive(name)]
-    if why := why_not_placed(state.evaluations, {needs.group: needs for needs in state.needs}, state.clients, settled):
-        if growth and lacks_room(state.evaluations):
-            return Pending(f"waits for room: {why}; {growth}")
-        # A client that has started before its Consul agent finds it at a later fingerprint.
-        if has_consul and "${attr.consul.version}" in why:
-            return Pending(f"waits for clients to find their Consul agent: {why}")
-        return Broken(f"cannot be placed: {why}")
+    if state.everywhere and (state.in_flux or any(evaluation.unfinished for evaluation in state.evaluations)):
+        return Pending("the scheduler has not looked at it yet")
+    if unplaced := judge_placement(state, growth=growth, has_consul=has_consul):
+        return unplaced
     if state.everywhere:
-        if any(evaluation.unfinished for evaluation in state.evaluations):
-            return Pending("the scheduler has not looked at it yet")
-        groups = [(name, max(1, state.alive(name))) for name, _ in groups]
+        groups = [(name, max(1, state.alive(name)) if count else state.alive(name)) for name, count in groups]
     groups = [(name, state.scaled[name].count if name in state.scaled else count) for name, count in groups]
     faults = [
         f"{done} of {count} allocations of group {name!r} {_DOES[goal]}"
@@ -120,7 +118,10 @@ def judge_state(
     ]
     older = [alloc for alloc in state.running if alloc.version != state.version]
     if older and goal == "running":
-        faults.append(f"{len(older)} of version {max(alloc.version for alloc in older)} still run")
+        nodes = first_few(sorted({alloc.node for alloc in older}))
+        faults.append(f"{len(older)} of version {max(alloc.version for alloc in older)} still run, on {nodes}")
+    if absent := [str(client) for client in state.left_out if client.is_fault]:
+        faults.append(first_few(absent, "; "))
     if not faults:
         return Ok("")
     if waits := why_it_waits(state.deployments, state.version, [alloc.id for alloc in state.running]):
@@ -130,16 +131,58 @@ def judge_state(
     may_come = state.why_pending()
     if state.status == "dead" and not may_come:
         return Broken(f"is dead: {text}")
+    in_use = {client["ID"] for client in state.clients if not unavailable(client)}  # a drain ends the others
+    stalled = goal == "running" and state.evaluations and any(alloc.node_id in in_use for alloc in older)
+    if state.everywhere and stalled and not may_come:
+        return Broken(f"has a stalled update: {text}; no deployment or evaluation is left to replace them")
+    if state.everywhere and not may_come and any(alloc.status == "failed" for alloc in current.allocations):
+        text += "; Nomad does not reschedule the allocations of a system or sysbatch job"
     return Pending("; ".join([text, *may_come]))
+
+
+def judge_placement(state: JobState, *, growth: str = "", has_consul: bool = False) -> Pending | Broken | None:
+    """Decide whether what Nomad could not place may still be placed; None if there is no such allocation."""
+    if not (why := why_no_place(state)):
+        return None
+    if state.volumes:
+        return Pending(f"waits for host volumes: {', '.join(state.volumes)}; {why}")
+    if growth and lacks_room(state.decisive) and not state.everywhere:
+        return Pending(f"waits for room: {why}; {growth}")
+    if state.everywhere and not state.clients:
+        return Pending(f"waits for a client: {why}")
+    # A client that has started before its Consul agent finds it at a later fingerprint.
+    if has_consul and "${attr.consul.version}" in why:
+        return Pending(f"waits for clients to find their Consul agent: {why}")
+    return Broken(f"cannot be placed: {why}")
+
+
+def why_no_place(state: JobState) -> str:
+    """Say why Nomad cannot place some allocations, and what helps; empty if it can."""
+    settled = {alloc.group for alloc in state.allocations if state.everywhere and alloc.desired == "run"}
+    absent = {(client.group, client.node_id) for client in state.left_out}
+    candidates = {group: [one for one in state.clients if (group, one["ID"]) in absent] for group in settled}
+    needs = {one.group: one for one in state.needs}
+    why = why_not_placed(state.decisive, needs, state.clients, settled, candidates)
+    if not why and state.everywhere and state.decisive:  # without any node to try, the scheduler reports no failure
+        why = "; ".join(
+            f"group {name!r}: {reason}"
+            for name in sorted(needs.keys() - settled)
+            for reason in nowhere(needs[name], state.clients)
+        )
+    return "; ".join(filter(None, (why, state.remedy))) if why else ""
 
 
 def _with_reasons(text: str, state: JobState, goal: Goal) -> str:
     """Add the allocations that have not reached the goal, with Nomad's own reasons; of each name the newest."""
-    newest: dict[tuple[str, str], Allocation] = {}
+
+    def slot(alloc: Allocation) -> tuple[str, ...]:
+        return alloc.name, alloc.status, alloc.node * state.everywhere  # a system job's all have the same name
+
+    newest: dict[tuple[str, ...], Allocation] = {}
     for alloc in sorted(state.allocations, key=lambda alloc: alloc.changed_at):
         if not state.reached(goal, alloc):
-            newest[alloc.name, alloc.status] = alloc
-    number = Counter((alloc.name, alloc.status) for alloc in state.allocations)
+            newest[slot(alloc)] = alloc
+    number = Counter(map(slot, state.allocations))
     return "; ".join(
         [
             text,
@@ -180,6 +223,7 @@ def _judge(view: JobView, goal: Goal) -> Verdict:
         return Pending("; ".join(waits))
     state = view.answers[0].value
     told = [*(size.text for size in state.scaled.values()), *(str(alloc) for alloc in state.running if alloc.troubled)]
+    told += [first_few([str(client) for client in state.left_out], "; ")] * bool(state.left_out)
     return Ok("; ".join([f"{view.done(goal)} allocations of {view.job_id} {_DOES[goal]}", *told]))
 
 

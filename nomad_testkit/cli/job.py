@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.check import Verdict
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.runs.run import Run
 
 Json = dict[str, Any]
 _LEAST_READ = 1 << 16
@@ -100,15 +103,19 @@ def run(
     Variables work as with `nomad job run`: --var overrides --var-file, which overrides NOMAD_VAR_name in the
     environment. The job declares their types.
     """
-    with opened_cluster(chosen_run(name)) as cluster:
+    from nomad_testkit.targets.embedded.registry import load_job_images
+
+    chosen = chosen_run(name)
+    with opened_cluster(chosen) as cluster:
         cluster.refresh()
         spec = parse(cluster.nomad, file, var_files=var_files, **dict(variables))
         submitted = job_to_run(cluster.nomad, spec, namespace, force=force)
+        load_job_images(cluster.target, submitted.spec, say)
         registered = submitted.nomad.register(submitted.spec)
         failure = None
         if not (detach or not registered.get("EvalID")):  # a periodic or parameterized job has none
             try:
-                _await(submitted, timeout, cluster)
+                _await(submitted, timeout, chosen, cluster)
             except (BrokenError, WaitTimeout) as error:
                 failure = with_names(str(error), cluster.names)
         shown = _allocations(submitted)
@@ -140,7 +147,8 @@ def status(ctx: click.Context, job_id: str | None, name: str | None, namespace: 
 
     The exit code is 1 if an allocation of JOB cannot be placed or does not run.
     """
-    with opened_cluster(chosen_run(name)) as cluster:
+    run = chosen_run(name)
+    with opened_cluster(run) as cluster:
         cluster.refresh()
         if job_id is None:
             rows = [_summary(stub) for stub in list_jobs(cluster.nomad, namespace)]
@@ -150,11 +158,16 @@ def status(ctx: click.Context, job_id: str | None, name: str | None, namespace: 
             answer({"jobs": rows}, table if rows else nothing, as_json=as_json)
             return
         found = find_job(cluster.nomad, job_id, namespace)
-        shown = _allocations(found)
-        blocked = _reasons(found)
-        down = [alloc for alloc in shown if alloc.desired == "run" and alloc.status not in ("running", "complete")]
+        state = _state(run, cluster, found)
+        counting = {alloc.id: alloc for alloc in state.allocations}
+        shown = [counting.get(alloc.id, alloc) for alloc in _allocations(found)]
+        blocked = _reasons(state)
+        down = [one for one in state.allocations if one.desired == "run" and one.status not in ("running", "complete")]
         facts = {**_described(found, shown, None), "status": found.spec["Status"], "not_placed": blocked}
-        text = [_text(found, shown, cluster.names), *(f"  not placed: {reason}" for reason in blocked)]
+        text = [
+            _text(found, shown, cluster.names),
+            *(f"  not placed: {with_names(reason, cluster.names)}" for reason in blocked),
+        ]
         answer(facts, "\n".join(text), as_json=as_json)
     if down or blocked:
         ctx.exit(FAILED)
@@ -233,19 +246,29 @@ def _summary(facts: Json) -> Json:
     }
 
 
-def _reasons(found: Job) -> list[str]:
-    """Return the reasons in Nomad's evaluations for allocations that are not placed."""
-    from nomad_testkit.checks.capacity import explaining_clients
-    from nomad_testkit.checks.evaluations import Evaluation
-    from nomad_testkit.checks.needs import Needs
-    from nomad_testkit.checks.placement import why_not_placed
+def _state(run: Run, cluster: Cluster, found: Job) -> JobState:
+    """Query the job's state; for one that is not placed, load the run's example to find a remedy."""
+    from nomad_testkit.checks.causes import explained_state, remedy_for
+    from nomad_testkit.checks.scheduling import why_no_place
+    from nomad_testkit.examples.example import Example
 
-    if found.spec["Status"] == "dead":
+    state = explained_state(cluster, found.nomad, found)
+    if why_no_place(state) and (described := run.description().get("example")):
+        with suppress(UsageError):  # its folder may be gone
+            return replace(
+                state, remedy=remedy_for(replace(cluster, example=Example.from_description(described)), state)
+            )
+    return state
+
+
+def _reasons(state: JobState) -> list[str]:
+    """Return why allocations are not placed, and which clients a defect keeps from a system job."""
+    from nomad_testkit.checks.scheduling import why_no_place
+
+    if state.status == "dead":
         return []
-    evaluations = [Evaluation.parse(facts) for facts in found.evaluations()]
-    needs = {str(group["Name"]): Needs.parse(found.spec, group) for group in found.spec["TaskGroups"]}
-    reason = why_not_placed(evaluations, needs, explaining_clients(found.nomad, evaluations))
-    return [reason] if reason else []
+    reason = why_no_place(state)
+    return [reason] if reason else [str(client) for client in state.left_out if client.is_fault]
 
 
 @job.command(short_help="Stop a job.")
@@ -265,9 +288,9 @@ def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_j
     answer(facts, f"{job_id}{where} is stopped", as_json=as_json)
 
 
-def _await(submitted: Job, timeout: float, cluster: Cluster) -> None:
+def _await(submitted: Job, timeout: float, run: Run, cluster: Cluster) -> None:
     from nomad_testkit.checks.failing_checks import failing_checks
-    from nomad_testkit.checks.job_state import Goal, job_state
+    from nomad_testkit.checks.job_state import Goal
     from nomad_testkit.checks.placement import lacks_room
     from nomad_testkit.checks.scheduling import judge_state
 
@@ -278,11 +301,11 @@ def _await(submitted: Job, timeout: float, cluster: Cluster) -> None:
     failing = partial(failing_checks, submitted.nomad, consul, agent_of=agents.get)
 
     def probe() -> Verdict:
-        state = job_state(submitted.nomad, submitted.id, asked=submitted.groups)
+        state = _state(run, cluster, submitted)
         version.append(state.version)  # the first one is the version that was just submitted
-        growth = cluster.growth() if lacks_room(state.evaluations) else ""
+        growth = cluster.growth() if lacks_room(state.decisive) else ""
         groups = [*submitted.groups.items()]
-        verdict = judge_state(state, goal, groups, asked_version=version[0], growth=growth)
+        verdict = judge_state(state, goal, groups, asked_version=version[0], growth=growth, has_consul=bool(consul))
         # Tasks that fail soon after their start run for a moment, too.
         return (_still_deploying(state, failing) if isinstance(verdict, Ok) else None) or verdict
 

@@ -26,6 +26,10 @@ def _has_ec2(cluster: Any) -> bool:
     return has_ec2(getattr(cluster, "target", None))  # type: ignore[arg-type]
 
 
+def _is_embedded(cluster: Any) -> bool:
+    return getattr(getattr(cluster, "target", None), "name", "") == "embedded"
+
+
 def _has_scaling_group(cluster: Any) -> bool:
     if not _has_ec2(cluster):
         return False
@@ -51,6 +55,7 @@ NEEDS: Mapping[str, tuple[str, Callable[[Any], bool]]] = {
     "example": ("a cluster deployed from an example", lambda cluster: getattr(cluster, "example", None) is not None),
     "terraform": ("a cluster that Terraform or OpenTofu deployed", _is_of_terraform),
     "dedicated": ("a cluster that nomad_testkit deployed", lambda cluster: not _is_shared(cluster)),
+    "embedded": ("the embedded target", _is_embedded),
     "disruption": ("permission to disrupt it (`nomad-testkit connect --allow-faults`)", _may_be_disrupted),
 }
 """Each need, in words and as a test of a cluster. Users' own views of a cluster may lack attributes."""

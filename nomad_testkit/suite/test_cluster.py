@@ -25,6 +25,7 @@ from nomad_testkit.checks import (
     Pending,
     RaftPeers,
     Registered,
+    SameDrivers,
     ServiceGone,
     ServiceHealthy,
     ServiceReachable,
@@ -104,6 +105,8 @@ def test_clients_are_registered_with_a_healthy_driver(nomad_cluster: Cluster) ->
         return Pending("; ".join(f"{node['Name']} {driver_states(node)}" for node in idle)) if idle else Ok(None)
 
     wait_until("a healthy driver on every client", look, deadline=Deadline.after(60))
+    if nomad_cluster.has("dedicated"):
+        nomad_cluster.require(SameDrivers(), within=STARTS)
 
 
 @ANY_CLUSTER

@@ -2,6 +2,7 @@
 
 import json
 import re
+import secrets
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -14,10 +15,11 @@ from own_jobs import NO_SECOND_TRY, PERIODIC, hcl
 
 from nomad_testkit import Cluster
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, ServiceHealthy, Spread
+from nomad_testkit.checks.job_state import job_state
 from nomad_testkit.checks.scheduling import allocations_on
 from nomad_testkit.cluster.job_files import Text
 from nomad_testkit.cluster.jobs import Job, parse
-from nomad_testkit.errors import CheckFailed, UsageError
+from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
 from nomad_testkit.wait import Pending
 
 # The first of a job's allocations fails, all others run.
@@ -197,6 +199,29 @@ def test_a_system_job_runs_on_every_client_whatever_its_count(nomad_cluster: Clu
     with nomad_cluster.submitted(hcl(job='type = "system"')) as job:
         nomad_cluster.require(Spread(job, clients=len(nomad_cluster.clients)), within=SECONDS)
         assert len(job.allocations()) == len(nomad_cluster.clients)
+
+
+@pytest.mark.parametrize(("kernel", "reason"), [("linux", "host volumes 'absent' are not on 1 node"), ("plan9", None)])
+def test_the_scheduler_explains_a_client_that_a_system_job_selects(
+    nomad_cluster: Cluster, kernel: str, reason: str | None
+) -> None:
+    constraint = f'constraint {{\nattribute = "${{attr.kernel.name}}"\nvalue = "{kernel}"\n}}'
+    volume = 'volume "v" {\ntype = "host"\nsource = "absent"\n}'
+    with nomad_cluster.submitted(hcl(job=f'type = "system"\n{constraint}', group=volume)) as job:
+        assert "cannot be placed" in failure(nomad_cluster, job)
+        reasons = [client.why for client in job_state(job.nomad, job.id).left_out]
+    assert reasons == ([reason] * len(nomad_cluster.clients) if reason else [])
+
+
+def test_a_job_keeps_its_id_and_has_a_service_without_a_port_that_is_named_at_run_time(nomad_cluster: Cluster) -> None:
+    job_id = f"kept-{secrets.token_hex(3)}"
+    source = hcl(group='service {\nname = "${NOMAD_JOB_NAME}-${NOMAD_ALLOC_INDEX}-${attr.kernel.name}"\n}')
+    with nomad_cluster.submitted(source, name=job_id, keep_id=True) as job:
+        with pytest.raises(AgentApiError, match="job already exists"):
+            job.nomad.register(job.spec, only_new=True)
+        nomad_cluster.require(ServiceHealthy(f"{job_id}-0-linux", 1), within=SECONDS)
+        eventually("the name of its service", lambda: job.services, lambda names: names == (f"{job_id}-0-linux",))
+    assert nomad_cluster.nomad.find_job(job_id) is None
 
 
 def test_a_job_that_only_starts_others_has_no_allocations_to_wait_for(nomad_cluster: Cluster) -> None:

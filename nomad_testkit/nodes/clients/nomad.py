@@ -176,7 +176,10 @@ class NomadClient(AgentClient, OldNomadClient):
         try:
             return self._send("POST", "/v1/jobs", json={"Job": dict(job), **condition})
         except AgentApiError as error:
-            if hint := meant_attributes(error.message):  # refused since 1.11.2; older ones never place such a job
+            hint = meant_attributes(error.message)  # refused since 1.11.2; older ones never place such a job
+            if "No path to region" in error.message:
+                hint = f" {job.get('Region')!r}, which the job specifies; without a region it runs in the cluster's"
+            if hint:
                 message = f"{error.message.strip()}{hint}"
                 raise AgentApiError(error.agent, error.url, error.status, message) from error
             raise

@@ -101,7 +101,7 @@ _NOMAD = {
     "service/*": [_struct("ServiceName AllocID NodeID Address", "Port", Tags=list)],
     "services": [_struct("Namespace", Services=[_struct("ServiceName", Tags=list)])],
     "status/peers": list,
-    "volumes": [_struct("Name NodeID", "ModifyIndex")],
+    "volumes": [_struct("Name State", "ModifyIndex")],
 }
 
 # -- Consul: agent/structs

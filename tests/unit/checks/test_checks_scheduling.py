@@ -183,13 +183,13 @@ def test_shortage_is_of_one_allocation_and_of_clients_that_the_scheduler_uses() 
         "CoalescedFailures": 2,
         "ResourcesExhausted": {"web": {"MemoryMB": 6000}},
     }
-    client = {"Datacenter": "dc1", "Left": {"memory": 1800}}
-    drained = {"Datacenter": "dc1", "Left": {"memory": 4000}, "SchedulingEligibility": "ineligible"}
+    client = {"Name": "small", "Datacenter": "dc1", "Left": {"memory": 1800}}
+    drained = {"Name": "old", "Datacenter": "dc1", "Left": {"memory": 4000}, "Drain": True}
     pooled = {"Datacenter": "dc1", "Left": {"memory": 4000}, "NodePool": "gpu"}
     assert why_unplaced(PlacementFailure("web", metric), Needs("web"), [client, drained, pooled]) == (
         "group 'web' (and 2 more allocations): dimension 'memory' exhausted on 2 nodes: "
-        "2000 MB asked for, at most 1800 MB available on a client (a larger instance type has more; on the embedded "
-        "target, --nomad-unlimited lifts the limits)"
+        "2000 MB asked for, at most 1800 MB available on a client: small has 1800 MB (a larger instance type has more; "
+        "on the embedded target, --nomad-unlimited lifts the limits); old is draining"
     )
 
 
@@ -234,7 +234,7 @@ def test_an_evaluation_that_failed_gives_its_description_and_a_pending_one_nothi
     assert why_not_placed([evaluation("pending")], {}, ()) is None
 
 
-IN_A, IN_B = {"Datacenter": "us-a"}, {"Datacenter": "us-b"}
+IN_A, IN_B = {"Name": "a", "Datacenter": "us-a"}, {"Datacenter": "us-b"}
 
 
 @pytest.mark.parametrize(
@@ -257,7 +257,7 @@ def test_why_no_node_came_into_question(needs: Needs, clients: tuple[Client, ...
     [
         ("docker", "no ready client has a healthy driver 'docker' (Failed to connect to docker daemon)"),
         ("cni", "network mode 'cni/mine' is not on 1 node: it needs a CNI configuration of that name"),
-        ("bridge", "network mode 'bridge' is not on 1 node: it needs the CNI plug-ins"),
+        ("bridge", "network mode 'bridge' is not on 1 node: it needs the kernel module bridge"),
         ("volume", "host volumes 'disk' are not on 1 node"),
         ("class", "group 'two': no ready client meets ${meta.rack} = r1; no ready client meets ${attr.nomad.version} "),
     ],

@@ -48,14 +48,14 @@ def before(says: Says, tmp_path: Path) -> Path:
 def test_only_what_held_before_counts(before: Path, says: Says) -> None:
     again = call("check", "--against", str(before))
     assert (again.exit_code, again.stderr) == (0, "")  # what did not hold before is not waited for
-    assert again.stdout.startswith("all 15 checks that held in before.json hold\n")
+    assert again.stdout.startswith("all 16 checks that held in before.json hold\n")
     assert "FAILED  autopilot-healthy: i-1 is no voter; it did not hold in before.json either\n" in again.stdout
 
     says(autopilot_healthy=Broken("i-1 is no voter"), nodes_ready=Pending("2 nodes are ready"))
     after = call("check", "--against", str(before), "--within", "0")
     assert after.exit_code == 1
     head, first, *_ = after.stdout.splitlines()
-    assert head == "1 of 15 checks that held in before.json failed; nodes-ready: 2 nodes are ready"
+    assert head == "1 of 16 checks that held in before.json failed; nodes-ready: 2 nodes are ready"
     assert first == "FAILED  nodes-ready: 2 nodes are ready"
 
     says()
@@ -87,8 +87,8 @@ def test_what_cannot_be_looked_at_counts_neither_way_and_is_named_last(before: P
     says(units_active=NotLookedAt("SSH"), own_node_ids=NotLookedAt("SSH"))
     result = call("check")
     first, *_, last = result.stdout.splitlines()
-    assert (result.exit_code, first) == (0, "all 14 checks hold")
-    assert last == "2 of 16 checks not looked at: units-active, own-node-ids; needs SSH"
+    assert (result.exit_code, first) == (0, "all 15 checks hold")
+    assert last == "2 of 17 checks not looked at: units-active, own-node-ids; needs SSH"
     assert call("check", "--against", str(before)).exit_code == 0
     alone = call("check", "units-active")
     assert (alone.exit_code, alone.stdout.splitlines()[0]) == (1, "no check could be made from here")

@@ -1,0 +1,125 @@
+"""Causes and remedies that Nomad's API does not report: a client's log, a renamed job, and the kind of cluster."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.job_state import JobState, job_state
+from nomad_testkit.checks.needs import Client, driver_fault
+from nomad_testkit.checks.per_agent import own_hosts
+from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.cluster.needs import unmet
+from nomad_testkit.errors import HostError
+from nomad_testkit.redaction import redact
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.check import ClusterView
+    from nomad_testkit.cluster.host import Host
+    from nomad_testkit.cluster.jobs import Job
+    from nomad_testkit.nodes.clients.nomad import NomadClient
+
+DOCKER_EXAMPLE = "nomad-consul-docker-cluster"
+_LIMITS = {
+    r"privileged mode is disabled": "privileged containers, even with allow_privileged",
+    r"unable to apply caps": "privileged containers, or capabilities such as sys_module and sys_time",
+    r"adding custom device": "devices other than the basic ones and /dev/net/tun",
+    r"error setting rlimit": "a ulimit above the host's own",
+    r"(unable to setup user|lchown \S+): invalid argument": "a user or group id above 65535",
+    r"--storage-opt is supported only": "storage options",
+}
+"""By the event of a task, what an embedded host cannot provide, since it is a container itself."""
+_UNKNOWN_REGISTRY = re.compile(r"Failed to pull.*lookup .*(no such host|server misbehaving)")
+_DEPENDENCY = re.compile(r"(?:vault|nomad|kv|health|catalog)\.[\w.]+\([^()]*\)")
+_DENIED = re.compile(r"[Cc]ode: 403")
+_LOGS_READ = 3
+_LOG_LINES, _ERROR_LENGTH = 2000, 300
+
+
+def explained_state(cluster: ClusterView, nomad: NomadClient, job: Job, *, stale: bool = False) -> JobState:
+    """Query one server as `job_state` does, and add what only the cluster knows. Raises AgentApiError."""
+    index = cache(lambda: (HostIndex(cluster.hosts), {host.instance_id: host for host in cluster.hosts}))
+
+    def host_of(client: Client | None) -> Host | None:
+        hosts, by_id = index()
+        found = hosts.find(Listed.of(client)) if client else None
+        return by_id[found.instance_id] if found else None
+
+    def group_of(client: Client) -> str:
+        return host.instance.group if (host := host_of(client)) else ""
+
+    state = job_state(nomad, job.id, asked=job.groups, stale=stale, host_group=group_of)
+    clients = {client["ID"]: client for client in state.clients}
+    waiting = [alloc for alloc in state.allocations if alloc.status == "pending" and "Missing: " in alloc.event]
+    errors = {
+        alloc.id: _template_errors(host, alloc)
+        for alloc in waiting[:_LOGS_READ]
+        if (host := host_of(clients.get(alloc.node_id))) and host.has_ssh and host in own_hosts(cluster)
+    }
+    allocations = tuple(_explained(cluster, job, alloc, errors.get(alloc.id)) for alloc in state.allocations)
+    return replace(state, allocations=allocations, remedy=remedy_for(cluster, state))
+
+
+def _template_errors(host: Host, alloc: Allocation) -> str | None:
+    """Return why a template lacks its data; None if the log cannot be read.
+
+    For minutes the event says only "Missing", while the client retries and logs each error.
+    """
+    with suppress(HostError):
+        unit = shlex.quote(host.unit_of("nomad"))
+        command = f"journalctl -u {unit} --no-pager -o cat -n {_LOG_LINES} --since @{alloc.created_at // 10**9}"
+        log = redact(host.run(command, sudo=True).stdout)
+        errors = []
+        for dependency in map(re.escape, _DEPENDENCY.findall(alloc.event)):
+            found = re.findall(rf"\(view\) (?:{dependency}: )+(.*?)\((?:retry attempt|exceeded max)", log, re.DOTALL)
+            errors += [" ".join(error.replace("|", " ").split())[:_ERROR_LENGTH] for error in found[-1:]]
+        return "; ".join(errors) if log.strip() else None
+    return None
+
+
+def _explained(cluster: ClusterView, job: Job, alloc: Allocation, errors: str | None) -> Allocation:
+    event = f"{alloc.event}, and its client logs: {errors}" if errors else alloc.event
+    if job.original_id != job.id and _lacks_rights(event, job.original_id, is_complete=errors is not None):
+        event += (
+            f" (the job was renamed to {job.id}, so it lacks the rights of the id {job.original_id!r}; "
+            "submitted(..., keep_id=True) keeps that id)"
+        )
+    limit = next((what for pattern, what in _LIMITS.items() if re.search(pattern, event)), None)
+    if limit and not unmet(cluster, "embedded"):
+        event += f" (a limit of the embedded target: its hosts do not support {limit})"
+    if _UNKNOWN_REGISTRY.search(event) and not unmet(cluster, "embedded"):
+        event += " (`nomad-testkit image load` makes an image available to embedded hosts)"
+    return replace(alloc, event=event)
+
+
+def _lacks_rights(event: str, job_id: str, *, is_complete: bool) -> bool:
+    """Return whether an event looks like a denial that the job would not get under another id."""
+    own_path = re.search(rf"(?:nomad\.var|vault)\.\w+\([^()]*/{re.escape(job_id)}[/@)]", event)
+    if _DENIED.search(event):
+        return bool(own_path) or "nomad.var" in event  # a policy may be attached to a job
+    return "nomad_job_id" in event or bool(own_path and "Missing: " in event and not is_complete)
+
+
+def remedy_for(cluster: Any, state: JobState) -> str:
+    """Say how to deploy a cluster that has the job's datacenter and driver; empty unless it is from an example."""
+    if unmet(cluster, "example") or not unmet(cluster, "terraform") or not state.clients:
+        return ""
+    remedies = []
+    elsewhere = next((needs for needs in state.needs if not needs.in_datacenters(state.clients)), None)
+    if elsewhere and "datacenter" in cluster.example.variables:
+        name = next((name for name in elsewhere.datacenters if "*" not in name), "NAME")
+        remedies.append(f"deploy the example with its variable datacenter, as in `up --var datacenter={name}`")
+    wants_docker = any("docker" in needs.drivers for needs in state.needs)
+    lacks_docker = all(driver_fault(client, "docker") and not _detects(client, "docker") for client in state.clients)
+    if wants_docker and lacks_docker and not cluster.example.docker:
+        remedies.append(f"the example {DOCKER_EXAMPLE} has Docker, in the datacenter dc1")
+    return "; ".join(remedies)
+
+
+def _detects(client: Client, driver: str) -> bool:
+    return bool(client["Drivers"].get(driver, {}).get("Detected"))
