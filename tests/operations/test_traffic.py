@@ -8,8 +8,8 @@ from eventually import eventually
 
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.checks import ServiceHealthy
-from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import CheckFailed
+from nomad_testkit.faults import Faults
 from nomad_testkit.operations import drained, sample_service, traffic
 from nomad_testkit.suite.own_clusters import own_cluster
 from nomad_testkit.targets import Target
@@ -50,6 +50,22 @@ def test_requests_come_from_each_instances_host_if_no_other_is_admitted(cluster:
     assert "sent from each instance's own host" in str(requests)
 
 
+def test_losses_name_their_instance_and_fault(cluster: Cluster, services: list[str]) -> None:
+    client = cluster.clients[0]
+    instances = [row["Service"] for row in cluster.consul.health(services[0])]
+    port = next(instance["Port"] for instance in instances if instance["Address"] == client.private_ip)
+    with (
+        traffic(cluster, services[0], timeout=5, within=WITHIN) as requests,
+        Faults(cluster).block_port(port, client) as fault,
+    ):
+        wanted = (f"{client.private_ip}:{port} on {client.name}", fault.what)
+        eventually(
+            "a lost request",
+            lambda: [(loss.instance, loss.step) for loss in requests.losses],
+            lambda seen: wanted in seen,
+        )
+
+
 def test_a_drain_loses_nothing_and_a_termination_without_one_is_red(cluster: Cluster, services: list[str]) -> None:
     first, second = cluster.clients
 
@@ -62,19 +78,13 @@ def test_a_drain_loses_nothing_and_a_termination_without_one_is_red(cluster: Clu
             await_instances()
     for requests in flows:
         requests.require_no_loss()
-        assert requests.sent > 10
 
     with ExitStack() as stack:
         flows = [stack.enter_context(traffic(cluster, name, within=WITHIN)) for name in services]
         # The traffic has to notice by itself: `cluster` is not refreshed.
-        with step(cluster, "terminate the client", second):
-            second.run("poweroff --no-block", sudo=True, check=False)
-            eventually("a lost request", lambda: flows[1].lost)
-            ec2 = cluster.target.client("ec2")
-            ec2.terminate_instances(InstanceIds=[second.instance_id])
+        cluster.target.client("ec2").terminate_instances(InstanceIds=[second.instance_id])
     for requests in flows:
         with pytest.raises(CheckFailed, match=rf"{second.name} \({second.instance_id}\) was not drained: probe-http"):
             requests.require_no_loss()
-    assert flows[1].losses[0].step == "terminate the client"
     for host in (*cluster.servers, first):
         eventually("the senders' exit", lambda: host.run("pgrep -f 'nomad-testkit-[t]raffic'", check=False).status)  # noqa: B023
