@@ -59,7 +59,6 @@ class Traffic:
         self._in_flight: list[_InFlight] = []
         self._stopping, self._stopped = threading.Event(), threading.Event()
         self._failures: list[str] = []
-        self._hearing = threading.Lock()
 
     @property
     def sent(self) -> int:
@@ -230,12 +229,9 @@ class Traffic:
     def _hear(self, event: Event | WaitEvent | None) -> None:
         """Record the steps under way, and one that has just ended."""
         run_id = self._cluster.run_id
-        with self._hearing:
-            ended = [event] if isinstance(event, StepEvent) and event.run_id == run_id else []
-            for step in (*steps_under_way(run_id), *ended):
-                known = self._results.steps.get((step.what, step.began))
-                if known is None or known.failed or step.fault:  # a step counts as failed until its event comes
-                    self._results.steps[step.what, step.began] = step
+        ended = [event] if isinstance(event, StepEvent) and event.run_id == run_id else []
+        for step in (*steps_under_way(run_id), *ended):
+            self._results.steps[step.what, step.began] = step
 
     def _stop(self, *, at_once: bool = False) -> None:
         """Stop sending and, unless `at_once`, wait for the outcomes of all requests."""

@@ -190,11 +190,10 @@ def names_host(step: StepEvent, instance_id: str) -> bool:
 
 
 def unexcused(undrained: Iterable[Undrained], steps: Mapping[Any, StepEvent]) -> list[Undrained]:
-    """Leave out the hosts that were drained, and those that a fault outside of an operation took away on purpose."""
+    """Leave out the hosts that a fault outside of an operation took away on purpose."""
 
     def is_excused(instance_id: str) -> bool:
-        about = [step for step in list(steps.values()) if names_host(step, instance_id)]
-        return any(step.drain and not step.failed for step in about) or {step.fault for step in about} == {True}
+        return {step.fault for step in list(steps.values()) if names_host(step, instance_id)} == {True}
 
     return [one for one in undrained if not is_excused(one.instance_id)]
 

@@ -86,9 +86,11 @@ def test_losses_in_a_drain_point_to_shutdown_delay() -> None:
 
 @pytest.mark.parametrize(
     ("steps", "excused"),
-    [((), False), ((REPLACE,), False), ((REPLACE, DRAIN), True), ((FAULT,), True), ((REPLACE, FAULT), False)],
+    [((), False), ((REPLACE,), False), ((DRAIN,), False), ((FAULT,), True), ((REPLACE, FAULT), False)],
 )
-def test_a_drain_or_a_deliberate_fault_excuses_a_host(steps: tuple[StepEvent, ...], excused: bool) -> None:
+def test_only_a_deliberate_fault_excuses_an_allocation_that_was_not_moved(
+    steps: tuple[StepEvent, ...], excused: bool
+) -> None:
     assert bool(unexcused([Undrained("web.page[0]", "i-a", "clients-0")], results(steps=steps).steps)) != excused
 
 
