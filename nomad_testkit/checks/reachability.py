@@ -104,8 +104,10 @@ def _caller(home: Host | None, clients: Sequence[Host], servers: Sequence[Host])
 
 
 def _call(cluster: ClusterView, caller: Host, instance: ServiceInstance, home: Host | None) -> Call:
-    done = caller.run(f"{_CONNECT} {shlex.quote(instance.address)} {instance.port}", check=False)
     call = Call(HostRef.of(caller), instance, "")
+    if not instance.port:
+        return replace(call, error="the service is registered without a port")
+    done = caller.run(f"{_CONNECT} {shlex.quote(instance.address)} {instance.port}", check=False)
     if done.status == _NOT_FOUND:
         raise NeedsAccess(str(caller), "bash and timeout")
     if done.status == _TIMED_OUT:
