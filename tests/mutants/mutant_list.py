@@ -52,6 +52,17 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_observe", "_restarts[host] = before | {state.unit: state.restarts for state in states}", "pass"),
     ],
     ("checks/placement.py", "checks_scheduling"): [("why_not_placed", 'if evaluation.status == "failed"', "if False")],
+    ("checks/system_jobs.py", "checks_system_jobs"): [
+        ("left_out", "is_fault = has_peer or", "is_fault = False or"),
+        ("counted", "or newest.node_id in in_use", "or True"),
+    ],
+    ("checks/drivers.py", "checks_system_jobs"): [("SameDrivers.observe", "host.instance.image_id", '""')],
+    ("checks/causes.py", "checks_causes"): [("_explained", "job.original_id != job.id", "False")],
+    ("nodes/clients/structs.py", "checks_zero_values"): [("_decoded", "shape() if value is None else value", "value")],
+    ("cluster/jobs.py", "kept_ids"): [
+        ("_register_new", "only_new=True", "only_new=False"),
+        ("Job._is_own", "and _submission(current) == submission", ""),
+    ],
     # The frame of the checks, and their arguments
     ("cluster/check.py", "checks_frame checks_require checks_unseen"): [
         ("Check.verdict", 'tuple(getattr(cluster, "missing_hosts", ()))', "()"),
