@@ -28,7 +28,7 @@ class AuditWarning(UserWarning):
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the ini key of waivers. It has no option or variable: a waiver is reviewed with the project's code."""
-    meaning = "accepted findings of the audit, one a line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
+    meaning = "accepted audit findings, one per line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
     parser.addini(WAIVERS, meaning, type="linelist")
 
 

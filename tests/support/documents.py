@@ -4,6 +4,7 @@ An HTML comment before a block tells tests what a reader learns from the text ar
 
 ``<!-- file: NAME -->``      the block is the content of that file, in the folder that the commands run in
 ``<!-- prints -->``          the block is what the command before it prints, with ``...`` for what differs
+``<!-- sample -->``          the block is sample output that no command of the page prints
 ``<!-- exit: N -->``         the last command of the block ends with that status
 ``<!-- part: NAME -->``      the block is an excerpt of that file
 ``<!-- not run: WHY -->``    the commands are parsed, but not run
@@ -26,7 +27,7 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 COMMANDS = "bash"
 LANGUAGES = (COMMANDS, "python", "toml", "hcl", "text", "json", "yaml", "ini")
-NOTES = ("file", "prints", "exit", "part", "not run", "account", "terraform")
+NOTES = ("file", "prints", "sample", "exit", "part", "not run", "account", "terraform")
 _NOTE = re.compile(r"<!--\s*([a-z ]+?)\s*(?::\s*(.*?))?\s*-->", re.DOTALL)
 _MARKDOWN = MarkdownIt("commonmark", {"html": True}).enable("table")
 

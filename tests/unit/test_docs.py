@@ -114,13 +114,15 @@ def test_commands_for_bundled_suites_collect_them_outside_a_checkout(page: Path)
 
 def test_few_blocks_are_not_run_and_each_says_why() -> None:
     reasons = [block.notes["not run"] for block in ALL if "not run" in block.notes]
-    assert len(reasons) <= 12, reasons
+    assert len(reasons) <= len(of(COMMANDS)) / 4, reasons
     assert all(len(reason.split()) > 3 for reason in reasons)
 
 
 def test_text_is_what_a_command_prints() -> None:
     """Commands in such a block would escape the tests."""
-    assert [str(block) for block in of("text") if "prints" not in block.notes] == []
+    assert [str(block) for block in of("text") if not {"prints", "sample"} & set(block.notes)] == []
+    samples = [block for block in of("text") if "sample" in block.notes]
+    assert [str(block) for block in samples if re.search(r"^(nomad-testkit|pytest) ", block.text, re.MULTILINE)] == []
 
 
 @pytest.mark.parametrize("block", of("python"), ids=str)
