@@ -103,8 +103,11 @@ def restore_size(
 
     with suppress(WaitTimeout):
         wait_until("the last launch", launched, deadline=Deadline.after(LAUNCH_SECONDS), interval=_INTERVAL)
-    present = members(scaling_group(cluster, group))
-    surplus = [one for one in present if one not in known][: max(0, len(present) - desired)]
+    facts = scaling_group(cluster, group)
+    present = members(facts)
+    # AWS lowers the desired capacity at once, and may still list a terminated member as in service.
+    extra = min(len(present), facts["DesiredCapacity"]) - desired
+    surplus = [one for one in present if one not in known][: max(0, extra)]
     for instance_id in surplus:
         scale_in(cluster, instance_id)
     update(cluster, group, DesiredCapacity=desired, MaxSize=largest)

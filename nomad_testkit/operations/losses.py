@@ -95,10 +95,10 @@ def _last_drain(node: Json) -> str:
 
 
 def _services(cluster: Cluster, node: str, *states: str) -> tuple[str, ...]:
+    """Name the allocations of service jobs that no drain has moved: a client may exit before it reports their end."""
     allocations = cluster.nomad.get(f"/v1/node/{node}/allocations")
-    return tuple(
-        sorted(one["Name"] for one in allocations if one["ClientStatus"] in states and one["Job"]["Type"] == "service")
-    )
+    services = [one for one in allocations if one["ClientStatus"] in states and one["Job"]["Type"] == "service"]
+    return tuple(sorted(one["Name"] for one in services if not (one.get("DesiredTransition") or {}).get("Migrate")))
 
 
 def undrained(cluster: Cluster, before: Mapping[str, Client]) -> Iterator[str]:

@@ -19,7 +19,7 @@ from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
-from nomad_testkit.faults.scaling import members, scaling_group
+from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
 from nomad_testkit.nodes.agents import healthy_drivers
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.targets.aws.errors import probe_aws
@@ -97,6 +97,7 @@ def await_new_hosts(
     watch = HostWatch(deadline, prepare, lambda host: cluster.target.console(host.instance))
     launches = LaunchFailures(cluster.target.client, cluster.run_id, deadline.clock)
     (name,) = {host.instance.group for host in cluster.hosts if host.instance_id in known}
+    retries = Deadline.after(LAUNCH_SECONDS)  # AWS repeats a failed launch, such as in another zone
     new: list[Host] = []
 
     def probe() -> Verdict:
@@ -114,8 +115,8 @@ def await_new_hosts(
             if ended := [one for one in cluster.stopped if one.instance_id in states and one.state != "pending"]:
                 console = cluster.target.console(ended[0])[-1500:].strip()
                 return Broken(f"{ended[0].instance_id} is {ended[0].state}; its console ends with:\n{console}")
-            seen = f"{len(new)} of {count} new hosts run"
-            return Broken(seen + why) if len(states) < count and (why := launches.why([name])) else Pending(seen)
+            why = launches.why([name]) if len(states) < count else ""
+            return (Broken if why and retries.passed else Pending)(f"{len(new)} of {count} new hosts run{why}")
         if down := [str(host) for host in new if not watch.is_up(host)]:
             return Pending(f"SSH does not answer on {', '.join(down)}")
         verdict = all_of([HostsJoined(tuple(new), tuple(sorted(drivers))).verdict(cluster)])

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 from rollout_images import changed, image_with
 
 from nomad_testkit import Cluster, Example, Settings
-from nomad_testkit.checks import RunsVersion
+from nomad_testkit.checks import RunsVersion, ServiceHealthy
 from nomad_testkit.cluster.discovery import scaling_groups
+from nomad_testkit.cluster.host_watch import HostWatch
+from nomad_testkit.cluster.jobs import prepare
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
-from nomad_testkit.events import StepEvent, listen
+from nomad_testkit.faults import writing
 from nomad_testkit.faults.recovery import has_faults
-from nomad_testkit.operations import new_hosts, rehearsal, replacement, require_healthy, roll
+from nomad_testkit.faults.scaling import scale_in
+from nomad_testkit.operations import rehearsal, require_healthy, roll
+from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.suite.own_clusters import own_cluster
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -23,8 +28,6 @@ from nomad_testkit.targets.embedded.target import EmbeddedTarget
 OLD, NEW = "1.9.7", "1.11.3"
 CRASH = "Nomad was built for another libc"
 BROKEN_NOMAD = f'#!/bin/sh\n[ "$1" != agent ] || {{ echo "{CRASH}" >&2; exit 1; }}\n'
-
-rehearse = bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost
 
 
 def added(target: EmbeddedTarget, image: LocalImage) -> str:
@@ -48,14 +51,6 @@ def nomad_cluster(
 ) -> Iterator[Cluster]:
     with own_cluster(nomad_settings, nomad_example.replace(ami_id=old), nomad_target, servers=3, clients=2) as cluster:
         yield cluster
-
-
-@pytest.fixture
-def steps() -> Iterator[list[StepEvent]]:
-    heard: list[StepEvent] = []
-    stop = listen(lambda event: heard.append(event) if isinstance(event, StepEvent) else None)
-    yield heard
-    stop()
 
 
 def state(cluster: Cluster) -> dict[str, Any]:
@@ -87,14 +82,15 @@ def test_bad_input_changes_nothing(nomad_cluster: Cluster, new: str) -> None:
 
 
 def test_an_ami_whose_nomad_does_not_start_is_rolled_back(
-    nomad_cluster: Cluster, nomad_settings: Settings, nomad_target: EmbeddedTarget, old: str, tmp_path: Any
+    nomad_cluster: Cluster, nomad_target: EmbeddedTarget, tmp_path: Path
 ) -> None:
     broken = added(nomad_target, changed(image_with(OLD), tmp_path / "broken", {"/opt/nomad/bin/nomad": BROKEN_NOMAD}))
     before = state(nomad_cluster)
-    with pytest.raises(DeployError, match=f"(?s)stopped at servers: .*{CRASH}.*rolled back servers") as caught:
-        rehearse(nomad_cluster, nomad_settings, old, broken, ())
+    with writing(nomad_cluster) as workload:
+        with pytest.raises(DeployError, match=f"(?s)stopped at servers: .*{CRASH}.*rolled back servers") as caught:
+            roll(nomad_cluster, ami=broken)
+        workload.verify(WITHIN)
     assert "its journal ends" in str(caught.value), "the failure was not detected, but timed out"
-    assert f"$ nomad-testkit ami diff {old} {broken}" in "\n".join(caught.value.__notes__)
     assert state(nomad_cluster) == before
     require_healthy(nomad_cluster)
 
@@ -103,7 +99,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
     nomad_cluster: Cluster, nomad_settings: Settings, old: str, new: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nomad_cluster.require(RunsVersion("nomad", OLD))
-    seen, scale_in = [], replacement.scale_in
+    seen = []
 
     def watched(cluster: Cluster, instance_id: str) -> None:
         (host,) = (host for host in cluster.hosts if host.instance_id == instance_id)
@@ -111,8 +107,8 @@ def test_nomad_is_upgraded_without_a_lost_request(
         seen.append((host.instance.group, sum(voters), len(cluster.clients)))
         scale_in(cluster, instance_id)
 
-    monkeypatch.setattr(replacement, "scale_in", watched)
-    rehearse(nomad_cluster, nomad_settings, old, new, ())
+    monkeypatch.setattr("nomad_testkit.operations.replacement.scale_in", watched)
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(nomad_cluster, nomad_settings, old, new, ())
     assert seen == [("servers", 4, 2)] * 3 + [("clients", 3, 3)] * 2, "each successor was there first"
     nomad_cluster.require(RunsVersion("nomad", NEW))
     for group in scaling_groups(nomad_cluster.target.client("autoscaling"), nomad_cluster.run_id):
@@ -126,7 +122,7 @@ def test_an_interrupt_leaves_the_groups_as_they_were(
         raise KeyboardInterrupt
 
     before = state(nomad_cluster)
-    monkeypatch.setattr(new_hosts.HostWatch, "is_up", interrupt)
+    monkeypatch.setattr(HostWatch, "is_up", interrupt)
     with pytest.raises(KeyboardInterrupt):
         roll(nomad_cluster, ami=old, groups=["clients"])
     assert state(nomad_cluster) == before
@@ -135,8 +131,12 @@ def test_an_interrupt_leaves_the_groups_as_they_were(
 def test_a_rollout_without_a_drain_is_red_and_says_why(nomad_cluster: Cluster, old: str) -> None:
     for client in nomad_cluster.clients:  # the example's clients would drain themselves
         client.run("sed -i /^ExecStop=/d /etc/systemd/system/nomad.service && systemctl daemon-reload", sudo=True)
+    # It ends with the cluster: stopping it would wait until Nomad has missed the terminated clients.
+    job = prepare(nomad_cluster.nomad, "web.nomad.hcl", count=2)
+    nomad_cluster.nomad.register(job)
+    nomad_cluster.require(ServiceHealthy(job["Name"], 2), within=WITHIN)
     with (
-        pytest.raises(CheckFailed, match=r"clients-\d \(i-\w+\) was terminated without a drain while it ran probe"),
-        rehearsal(nomad_cluster, ami=old, groups=["clients"]),
+        pytest.raises(CheckFailed, match=r"clients-\d \(i-\w+\) was terminated without a drain while it ran web"),
+        rehearsal(nomad_cluster, ami=old, groups=["clients"], service=job["Name"]),
     ):
         roll(nomad_cluster, ami=old, groups=["clients"], batch=2, drain=False)

@@ -1,0 +1,51 @@
+"""The bundled test of a rollout, without a cluster: when it runs, and what its failure includes."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from nomad_testkit import Settings
+from nomad_testkit.errors import DeployError, HostError
+from nomad_testkit.suite import test_rollout as bundled
+
+
+@pytest.mark.parametrize(
+    ("selection", "outcome"), [("", {"skipped": 1}), ("rollout or audit", {"skipped": 1}), ("rollout", {"errors": 1})]
+)
+def test_without_an_old_ami_nothing_is_deployed(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, selection: str, outcome: dict[str, int]
+) -> None:
+    monkeypatch.delenv("NOMAD_TESTKIT_FROM_AMI", raising=False)
+    monkeypatch.setattr(bundled, "open_target", None)
+    pytester.makepyfile("from nomad_testkit.suite.test_rollout import *")
+    result = pytester.runpytest_inprocess("-m", selection, "-rsE")
+    assert result.parseoutcomes() == outcome
+    result.stdout.fnmatch_lines(["*--nomad-from-ami*"])
+
+
+@pytest.mark.parametrize(
+    ("diff", "note"), [("nomad 1 -> 2", "\nnomad 1 -> 2"), (HostError("no SSH"), "failed: no SSH")]
+)
+def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.MonkeyPatch, diff: Any, note: str) -> None:
+    def roll(*_: object, **__: object) -> None:
+        raise DeployError("stopped")
+
+    def diff_amis(_: Settings, *amis: str, **__: object) -> object:
+        assert amis == ("ami-1", "ami-2")
+        if isinstance(diff, Exception):
+            raise diff
+        return diff
+
+    fakes = {"roll": roll, "diff_amis": diff_amis, "rehearsal": lambda *_, **__: nullcontext()}
+    for name, fake in fakes.items():
+        monkeypatch.setattr(bundled, name, fake)
+    host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
+    cluster: Any = SimpleNamespace(hosts=[host], agents=(), has=lambda _: False, target=None, ssh_user="admin")
+    with pytest.raises(DeployError, match="stopped") as caught:
+        bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), "ami-1", "ami-2", ())
+    (added,) = caught.value.__notes__
+    assert ("nomad-testkit ami diff ami-1 ami-2" in added, added.endswith(note)) == (True, True)
