@@ -218,6 +218,17 @@ def test_a_risk_is_only_a_warning_if_it_is_allowed(deployed: Deployed) -> None:
     assert any(line.startswith("warning: Nomad: 2 of 3 servers") for line in deployed.said)
 
 
+def test_a_new_launch_template_that_replaces_no_host_is_reported(deployed: Deployed) -> None:
+    change = {"actions": ["update"], "before": {"image_id": "old"}, "after": {"image_id": "new"}}
+    planned = {"address": "aws_launch_template.client", "type": "aws_launch_template", "change": change}
+    (deployed.folder / "plan.json").write_text(json.dumps({"resource_changes": [planned]}))
+    note = deployed.again().note
+    assert re.match(
+        "the apply replaced no host, although it changed aws_launch_template.client.*instance_refresh", note
+    )
+    assert deployed.said[-1] == note
+
+
 def test_a_new_host_joins_the_group_of_its_predecessor_under_a_new_address(deployed: Deployed) -> None:
     old = deployed.servers[0]
     deployed.plans(0, name="voter")

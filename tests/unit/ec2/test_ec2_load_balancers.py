@@ -138,6 +138,17 @@ def test_group_replaces_unhealthy_members_only_after_their_grace_period(
     assert (len(lab.members), lab.state(sound)) == (2, "running")
 
 
+def test_instance_refresh_keeps_the_old_member_until_the_new_one_is_healthy(lab: Lab, proxy: FakeProxy) -> None:
+    lab.group(lab.template(), 1, TargetGroupARNs=[Web(lab).group], HealthCheckType="ELB", HealthCheckGracePeriod=3600)
+    (old,) = started(lab)
+    lab.autoscaling.start_instance_refresh(**GROUP, Preferences={"MinHealthyPercentage": 100, "InstanceWarmup": 0})
+    proxy.down = {member["InstanceId"] for member in lab.members} - {old}
+    started(lab)
+    assert [member["LifecycleState"] for member in lab.members] == ["InService", "InService"]
+    proxy.down = set()
+    eventually("the end of the old member", lambda: lab.state(old), "shutting-down".__eq__)
+
+
 def test_traffic_sources_attach_both_kinds_and_leave_other_targets_alone(lab: Lab, proxy: FakeProxy) -> None:
     elb, named = lab.client("elb"), {"LoadBalancerName": "old"}
     elb.create_load_balancer(**named, Listeners=[HTTP], Subnets=lab.three)
