@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import signal
+import stat
 import struct
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from eventually import eventually
 from image_forms import as_disk, as_oci, as_tar
 
 from nomad_testkit import programs
+from nomad_testkit.ec2.machines.container_storage import STORAGE
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.imported import ImportedImage, images_path, import_image, imported_images
@@ -191,6 +193,21 @@ def test_no_name_in_an_archive_leads_out_of_the_image(name: str, tmp_path: Path)
     with pytest.raises(UsageError, match="lacks systemd"):
         imports(damaged_tar(tmp_path / "a.tar", name))
     assert not Path("/etc/planted").exists()
+
+
+def test_image_on_which_docker_ran_keeps_its_container_images(root: Path) -> None:
+    docker = root / "srv/docker"
+    for name in ("image", "volumes", "overlay2/a/diff/replaced"):
+        (docker / name).mkdir(parents=True)
+    os.mknod(docker / "volumes/backingFsBlockDev", stat.S_IFBLK, os.makedev(0, 1))
+    os.mknod(docker / "overlay2/a/diff/deleted", stat.S_IFCHR, 0)
+    os.setxattr(docker / "overlay2/a/diff/replaced", "trusted.overlay.opaque", b"y")
+    (layer,) = imports(root).local().layers
+    moved = layer / (layer / "srv/docker").readlink().relative_to("/")
+    assert moved.parent.name == STORAGE
+    assert list((moved / "volumes").iterdir()) == []
+    assert (moved / "overlay2/a/diff/deleted").is_char_device()
+    assert os.getxattr(moved / "overlay2/a/diff/replaced", "user.overlay.opaque") == b"y"
 
 
 def test_a_program_that_this_machine_lacks_is_named(

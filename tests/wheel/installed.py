@@ -149,6 +149,7 @@ def test_every_file_is_in_it(in_wheel: set[str]) -> None:
         "nomad_testkit/faults/linearizability/gomod/main.go",
         "nomad_testkit/images/base_image.py",
         "nomad_testkit/_bundled/examples/nomad-consul-colocated-cluster/example.toml",
+        "nomad_testkit/_bundled/examples/nomad-consul-docker-cluster/example.toml",
         "nomad_testkit/_bundled/fixtures/jobs/web.nomad.hcl",
     } <= wanted
 

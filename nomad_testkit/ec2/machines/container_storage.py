@@ -8,7 +8,11 @@ be removed or moved, as scripts do that reset Docker or move it to a volume.
 
 from __future__ import annotations
 
+import contextlib
 import os
+import shutil
+import stat
+import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -19,6 +23,14 @@ from nomad_testkit.programs import run
 STORAGE = ".container-storage"
 """The name of the directory: in the root of a host, of its disk, and of each layer that is made of the host."""
 _DEFAULTS = ("var/lib/docker", "var/lib/containerd", "var/lib/containers")
+_SIGNS = (
+    {"image", "overlay2"},
+    {"containers", "volumes", "runtimes"},
+    {"io.containerd.snapshotter.v1.overlayfs"},
+    {"overlay", "overlay-images"},
+)
+"""The subdirectories of the directory of Docker, of Docker with containerd's images, of containerd, and of Podman."""
+_OPAQUE = "trusted.overlay.opaque"
 _SCRIPT = "usr/local/lib/embedded-ec2-storage"
 _TEXT = f"""\
 #!/bin/sh
@@ -90,9 +102,7 @@ def create(disk: Path, layers: Iterable[Path], root: ImageRoot, *, owner: int) -
     if owner and not _has_user_attributes(storage):
         storage.rmdir()
         return
-    # From the layer itself: the root's overlay hides the whiteouts of the runtimes' own layers.
-    if saved := next((layer / STORAGE for layer in layers if _is_directory(layer / STORAGE)), None):
-        _copy(saved, storage)
+    restore(layers, disk)
     root.make_folder(STORAGE)
     root.write(_SCRIPT, _TEXT, mode=0o755)
     for name, text in _FILES.items():
@@ -108,7 +118,45 @@ def save(storage: Path | str, layer: Path) -> None:
         root.remove(STORAGE)
     _copy(storage, saved)
     # It replaces the storage of the layers below.
-    os.setxattr(saved, "trusted.overlay.opaque", b"y")
+    os.setxattr(saved, _OPAQUE, b"y")
+
+
+def restore(layers: Iterable[Path], folder: Path) -> None:
+    """Copy the storage of an image into a folder, in place of any other. Raises ImageError and OSError.
+
+    It comes from a layer itself, because an overlay of the layers hides the whiteouts of the containers' images.
+    """
+    if saved := next((layer / STORAGE for layer in layers if _is_directory(layer / STORAGE)), None):
+        if _is_directory(folder / STORAGE):
+            shutil.rmtree(folder / STORAGE)
+        (folder / STORAGE).unlink(missing_ok=True)
+        _copy(saved, folder / STORAGE)
+
+
+def adopt(root: Path) -> None:
+    """Move the container images of a root that was made elsewhere into its storage, wherever they are."""
+    storage = root / STORAGE
+    if not _is_directory(storage):
+        storage.unlink(missing_ok=True)
+    for parent, directories, _ in os.walk(root):
+        path = Path(parent)
+        if path == storage:
+            directories.clear()
+        elif path != root and any(signs <= set(directories) for signs in _SIGNS):
+            directories.clear()
+            storage.mkdir(exist_ok=True)
+            storage.chmod(0o755)
+            moved = path.rename(tempfile.mkdtemp(prefix=f"{path.name}.", dir=storage))
+            path.symlink_to(f"/{STORAGE}/{moved.name}")
+    for parent, _, files in os.walk(storage):
+        # In a user namespace, overlayfs reads the user's attributes instead of the trusted ones.
+        with contextlib.suppress(OSError):
+            os.setxattr(parent, "user.overlay.opaque", os.getxattr(parent, _OPAQUE))
+        for file in (Path(parent, name) for name in files):
+            status = file.lstat()
+            # Docker leaves a node of its disk. A character device with the number 0 is a whiteout.
+            if stat.S_ISBLK(status.st_mode) or (stat.S_ISCHR(status.st_mode) and status.st_rdev):
+                file.unlink()
 
 
 def _copy(source: Path | str, target: Path) -> None:

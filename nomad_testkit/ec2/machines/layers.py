@@ -289,6 +289,7 @@ class ImageStore:
             run("mount", "-t", "overlay", "-o", options, image_id, merged, error=ImageError, cwd=Path(work))
             try:
                 copy_layer(merged, folder)
+                container_storage.restore(layers, folder)
             finally:
                 detach_mount(merged)
 

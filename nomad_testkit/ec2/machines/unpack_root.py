@@ -15,6 +15,7 @@ import subprocess
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.images.architecture import ON_EC2, elf_architecture, machine_architecture
@@ -107,6 +108,7 @@ def unpack(source: Path, folder: Path) -> None:
                 _copy(root, folder)
     finally:
         shutil.rmtree(work)
+    container_storage.adopt(folder)
     _remove_devices(source, folder)
 
 
@@ -148,6 +150,8 @@ def _remove_devices(source: Path, folder: Path) -> None:
         mode = path.lstat().st_mode
         if stat.S_ISBLK(mode) or stat.S_ISCHR(mode):
             name = path.relative_to(folder)
+            if name.parts[0] == container_storage.STORAGE:  # only whiteouts are left there
+                continue
             if name.parts[0] != "dev":
                 raise UsageError(f"{source}: found the device node {str(name)!r}; expected none outside dev/")
             path.unlink()
