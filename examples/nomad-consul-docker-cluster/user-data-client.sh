@@ -40,6 +40,8 @@ plugin "docker" {
 }
 
 client {
+  node_pool = "${node_pool}"
+
   options = {
     "driver.allowlist" = "${drivers// /,}"
   }
