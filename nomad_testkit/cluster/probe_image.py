@@ -18,6 +18,8 @@ from ipaddress import IPv4Address
 
 PORT = 8080
 """The port of the HTTP server inside its container."""
+LOG = "/alloc/logs/probe.stdout.0"
+"""The file to which Nomad copies the output of the task ``probe``."""
 _ANY = "0.0.0.0"  # noqa: S104 - in the container's own network namespace
 
 Call = tuple[str, *tuple[int | bytes, ...]]
@@ -36,6 +38,8 @@ class _Architecture:
     """Encodes a system call, given its number and arguments."""
     jump_back: Callable[[int], bytes]
     """Encodes a jump to so many bytes before itself."""
+    jump_back_if_zero: Callable[[int], bytes]
+    """The same, but only if the last call has returned 0."""
 
 
 def _call_amd64(number: int, arguments: Sequence[int]) -> bytes:
@@ -51,29 +55,33 @@ def _call_arm64(number: int, arguments: Sequence[int]) -> bytes:
     return struct.pack(f"<{len(words) + 1}I", *words, 0xD4000001)  # svc 0
 
 
-_NAMES = ("read", "write", "close", "socket", "bind", "listen", "accept", "sendto", "nanosleep", "exit")
+_NAMES = ("read", "write", "close", "socket", "bind", "listen", "accept", "sendto", "nanosleep", "exit", "openat")
 ARCHITECTURES = {
     "amd64": _Architecture(
         62,
-        dict(zip(_NAMES, (0, 1, 3, 41, 49, 50, 43, 44, 35, 60), strict=True)),
+        dict(zip(_NAMES, (0, 1, 3, 41, 49, 50, 43, 44, 35, 60, 257), strict=True)),
         _call_amd64,
         lambda distance: b"\xe9" + struct.pack("<i", -distance - 5),  # jmp
+        lambda distance: b"\x85\xc0\x0f\x84" + struct.pack("<i", -distance - 8),  # test eax, eax; jz
     ),
     "arm64": _Architecture(
         183,
-        dict(zip(_NAMES, (63, 64, 57, 198, 200, 201, 202, 206, 101, 93), strict=True)),
+        dict(zip(_NAMES, (63, 64, 57, 198, 200, 201, 202, 206, 101, 93, 56), strict=True)),
         _call_arm64,
         lambda distance: struct.pack("<I", 0x14000000 | (-distance >> 2) & 0x3FFFFFF),  # b
+        lambda distance: struct.pack("<I", 0xB4000000 | ((-distance >> 2) & 0x7FFFF) << 5),  # cbz x0
     ),
 }
 """By Nomad's attribute cpu.arch."""
 
 
-def _calls(kind: str, line: bytes, ip: str, port: int) -> tuple[list[Call], list[Call]]:
+def _calls(kind: str, line: bytes, ip: str, port: int, log: str) -> tuple[list[Call], list[Call]]:
     """Return the calls that a probe makes once, and those that it repeats."""
     say: Call = ("write", 1, line, len(line))
     if kind == "batch":
-        return [say], [("exit", 0)]
+        # On a busy client, Nomad loses the output of a container that exits at once. Without the file, `read` fails.
+        opened: Call = ("openat", 0, f"{log}\0".encode(), 0)
+        return [say, opened], [("nanosleep", struct.pack("<qq", 0, 50_000_000), 0), ("read", 3, bytes(1), 1)]
     if kind == "service":
         return [say], [("nanosleep", struct.pack("<qq", 3600, 0), 0)]
     page = b"HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(line), line)
@@ -90,8 +98,11 @@ def _calls(kind: str, line: bytes, ip: str, port: int) -> tuple[list[Call], list
     )
 
 
-def program(kind: str, message: str, architecture: str, *, ip: str = _ANY, port: int = PORT) -> bytes:
-    """Return an ELF executable that prints `message`, then exits (batch), sleeps (service) or serves it (http)."""
+def program(kind: str, message: str, architecture: str, *, ip: str = _ANY, port: int = PORT, log: str = LOG) -> bytes:
+    """Return an ELF executable that prints `message`, then exits (batch), sleeps (service) or serves it (http).
+
+    A batch probe does not exit while the file `log` is empty.
+    """
     target, data = ARCHITECTURES[architecture], bytearray()
 
     def value_of(argument: int | bytes) -> int:
@@ -104,9 +115,13 @@ def program(kind: str, message: str, architecture: str, *, ip: str = _ANY, port:
     # Registers start as 0, so arguments after the fourth are 0.
     once, repeated = (
         b"".join(target.call(target.numbers[name], [*map(value_of, arguments)]) for name, *arguments in calls)
-        for calls in _calls(kind, f"{message}\n".encode(), ip, port)
+        for calls in _calls(kind, f"{message}\n".encode(), ip, port, log)
     )
-    body = bytes(data) + once + repeated + target.jump_back(len(repeated))
+    if kind == "batch":
+        end = target.jump_back_if_zero(len(repeated)) + target.call(target.numbers["exit"], [0])
+    else:
+        end = target.jump_back(len(repeated))
+    body = bytes(data) + once + repeated + end
     entry, size = _BASE + _HEADERS + len(data), _HEADERS + len(body)
     # elf(5): a 64-bit little-endian executable with one segment, which is readable, writable and executable.
     header = struct.pack("<7s9xHHIQQQIHHH6x", b"\x7fELF\2\1\1", 2, target.machine, 1, entry, 64, 0, 0, 64, 56, 1)

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from eventually import SECONDS
+from eventually import SECONDS, eventually
 
 from nomad_testkit.cluster.probe_image import program
 from nomad_testkit.cluster.probe_jobs import probe_job
@@ -108,7 +108,8 @@ def test_bad_options_are_refused(options: Json, error: str) -> None:
 @contextmanager
 def running(kind: str, folder: Path) -> Iterator[subprocess.Popen[str]]:
     """Start the image's program, and read its message."""
-    (file := folder / "probe").write_bytes(program(kind, "grüß dich", machine_architecture(), ip="127.0.0.1", port=0))
+    made = program(kind, "grüß dich", machine_architecture(), ip="127.0.0.1", port=0, log=str(folder / "log"))
+    (file := folder / "probe").write_bytes(made)
     file.chmod(0o755)
     with subprocess.Popen([file], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, encoding="utf-8") as process:
         try:
@@ -121,6 +122,22 @@ def running(kind: str, folder: Path) -> Iterator[subprocess.Popen[str]]:
 
 def test_the_batch_program_exits(tmp_path: Path) -> None:
     with running("batch", tmp_path) as process:
+        assert process.wait(SECONDS) == 0
+
+
+def test_the_batch_program_waits_until_its_output_is_logged(tmp_path: Path) -> None:
+    (tmp_path / "log").touch()
+    with running("batch", tmp_path) as process:
+
+        def sleeps() -> int:
+            assert process.poll() is None
+            return int(
+                Path(f"/proc/{process.pid}/status").read_text().partition("\nvoluntary_ctxt_switches:")[2].split()[0]
+            )
+
+        first = sleeps()
+        eventually("more looks at the log", sleeps, lambda count: count > first + 2)
+        (tmp_path / "log").write_text("logged")
         assert process.wait(SECONDS) == 0
 
 
