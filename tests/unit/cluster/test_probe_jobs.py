@@ -131,9 +131,8 @@ def test_the_batch_program_waits_until_its_output_is_logged(tmp_path: Path) -> N
 
         def sleeps() -> int:
             assert process.poll() is None
-            return int(
-                Path(f"/proc/{process.pid}/status").read_text().partition("\nvoluntary_ctxt_switches:")[2].split()[0]
-            )
+            status = Path(f"/proc/{process.pid}/status").read_text()
+            return int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
 
         first = sleeps()
         eventually("more looks at the log", sleeps, lambda count: count > first + 2)
