@@ -221,7 +221,6 @@ def host_rows(cluster: ClusterRecord) -> Iterator[tuple[str, str, str, str, str,
         words = [", ".join(facts.get("roles", ()))]
         words += [f"{agent} leader" for agent in facts.get("leads", ()) if instance_id in last]
         words += [f"{agent} {facts[agent.lower()]}" for agent in ("Consul", "Nomad") if facts.get(agent.lower())]
-        words += [sighted.get(instance_id, {}).get("image_id", "")]
         words += ["gone in the end"] if cluster.states and instance_id not in last else []
         entered = deployed.get(instance_id, {}).get("entered", {})
         came = ", ".join(
