@@ -15,10 +15,10 @@ jobs:
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
       - name: Install what a release is made with
@@ -34,7 +34,8 @@ jobs:
         run: .github/name-repository
       - name: Build twice, and compare
         run: |
-          export SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
+          SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
+          export SOURCE_DATE_EPOCH
           tools/bin/python -m build --outdir dist
           tools/bin/python -m build --outdir again
           diff --recursive dist again
@@ -45,12 +46,12 @@ jobs:
           installed/bin/pip install dist/*.whl
           tools/bin/cyclonedx-py environment --pyproject pyproject.toml --output-reproducible \
             --output-file nomad-testkit.cdx.json installed/bin/python
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
           if-no-files-found: error
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: sbom
           path: nomad-testkit.cdx.json
@@ -65,7 +66,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist

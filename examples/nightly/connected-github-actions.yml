@@ -23,10 +23,10 @@ jobs:
       CONSUL_HTTP_ADDR: ${{ vars.CONSUL_HTTP_ADDR }}
       CONSUL_HTTP_TOKEN: ${{ secrets.CONSUL_HTTP_TOKEN }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
           cache: pip
@@ -37,7 +37,7 @@ jobs:
       - run: >-
           pytest --pyargs nomad_testkit.suite -m "connected or audit" --nomad-attach staging -ra
           --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: nomad-staging

@@ -1,114 +1,60 @@
-# .gitlab-ci.yml: the embedded suites on every push, the AWS suites in the pipelines of a schedule, and a sweep in those
-# of another schedule, which sets the variable SWEEP to "only".
-workflow:
-  rules:
-    - if: $CI_PIPELINE_SOURCE == "push"
-    - if: $CI_PIPELINE_SOURCE == "schedule"
-    - if: $CI_PIPELINE_SOURCE == "web"
-
-variables:
-  # Your own example's folder, or the name of a bundled one; left out, each suite deploys its own.
-  # NOMAD_TESTKIT_EXAMPLE: my-cluster
-  NOMAD_TESTKIT_ARTIFACTS: nomad-artifacts
-
-.suite:
+# .gitlab-ci.yml: build the AMI, test it and its cluster, and rehearse the rollout from the last good AMI.
+# It all runs on the runner, without an AWS account. The settings are pytest's: nomad_example and nomad_template.
+# Create a pipeline schedule for the nights.
+nomad-embedded:
   image: debian:12
+  # A runner with a virtual machine of its own, or Docker's executor with `privileged = true`.
+  tags: [privileged]
+  timeout: 60 minutes
+  rules:
+    # Only a night that passes changes the last good AMI.
+    - if: $CI_PIPELINE_SOURCE == "push"
+      variables:
+        CACHE_POLICY: pull
+    - if: ($CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web") && $SWEEP != "only"
+  variables:
+    TOOLS: packer/1.9.5 terraform/1.9.8
+    # Agents, the base image and the last good AMI. Only root can keep their files' owners, hence one archive.
+    KEPT: /var/cache/nomad-testkit
+    NOMAD_TESTKIT_CACHE: /var/cache/nomad-testkit/cache
+    NOMAD_TESTKIT_STATE: /var/cache/nomad-testkit/state
+    CACHE_POLICY: pull-push
+  cache:
+    key: nomad-testkit-$CI_COMMIT_REF_SLUG
+    fallback_keys: [nomad-testkit-$CI_DEFAULT_BRANCH]
+    paths: [nomad-testkit.tar.zst]
+    policy: $CACHE_POLICY
   before_script:
     - apt-get -q update
-    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates git zstd
+    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates curl git unzip zstd
     - python3 -m venv .venv
     - .venv/bin/pip install --requirement requirements.txt
+    - |
+      for tool in $TOOLS; do
+        name=${tool%/*} version=${tool#*/} zip=${tool/\//_}_linux_$(dpkg --print-architecture).zip
+        curl -fsSL --retry 3 --output "$zip" "https://releases.hashicorp.com/$tool/$zip"
+        curl -fsSL --retry 3 "https://releases.hashicorp.com/$tool/${name}_${version}_SHA256SUMS" |
+          sha256sum --check --ignore-missing
+        unzip -o "$zip" "$name" -d .venv/bin
+        rm "$zip"
+      done
+  script:
+    - |
+      mkdir -p "$KEPT"
+      if [ -e nomad-testkit.tar.zst ]; then
+        tar --extract --zstd --numeric-owner --xattrs --xattrs-include='*' -f nomad-testkit.tar.zst -C "$KEPT"
+        rm nomad-testkit.tar.zst
+      fi
+    - export PATH="$PWD/.venv/bin:$PATH"
+    - python -m nomad_testkit.setup --install haproxy slirp4netns
+    - nomad-testkit doctor --fix
+    - nomad-testkit nightly
+    - tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.tar.zst -C "$KEPT" .
   artifacts:
-    # A green night too: GitLab compares its tests with the next one's, and shows the failures in a merge request.
+    # A green night too: GitLab compares its tests with the next one's.
     when: always
-    paths:
-      - $NOMAD_TESTKIT_ARTIFACTS
+    paths: [nomad-artifacts]
     reports:
       junit: nomad-artifacts/junit.xml
     expire_in: 1 week
     access: developer
-
-embedded:
-  extends: .suite
-  rules:
-    - if: $CI_PIPELINE_SOURCE == "push"
-  # A runner with a virtual machine of its own, or Docker's executor with `privileged = true`: see README.md.
-  tags: [privileged]
-  parallel:
-    matrix:
-      # ami too, where Packer is: python3 -m nomad_testkit.setup --install packer
-      - SUITE: [colocated, separate, encrypted]
-  timeout: 30 minutes
-  interruptible: true
-  variables:
-    # The cache has whole root filesystems in it, whose files' owners and modes only root can keep: hence one archive.
-    CACHE_ARCHIVE: nomad-testkit-cache.tar.zst
-  cache:
-    key:
-      files: [requirements.txt]
-      prefix: nomad-testkit
-    paths:
-      - $CACHE_ARCHIVE
-  script:
-    - mkdir -p ~/.cache
-    - |
-      if [ -e "$CACHE_ARCHIVE" ]; then
-        tar --extract --zstd --numeric-owner --xattrs --xattrs-include='*' --file "$CACHE_ARCHIVE" -C ~/.cache
-      fi
-    - export PATH="$PWD/.venv/bin:$PATH"
-    - >-
-      python3 -m nomad_testkit.setup pytest --pyargs nomad_testkit.suite -m "$SUITE" -ra
-      --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
-    - tar --create --zstd --numeric-owner --xattrs --file "$CACHE_ARCHIVE" -C ~/.cache nomad-testkit
-
-.aws:
-  extends: .suite
-  timeout: 55 minutes
-  # One night's run at a time.
-  resource_group: nomad-nightly
-  environment:
-    name: nomad-nightly
-    action: access
-  id_tokens:
-    # The role trusts this audience and this branch alone: see README.md.
-    AWS_ID_TOKEN:
-      aud: https://gitlab.com
-  variables:
-    # boto3 takes the role AWS_ROLE_ARN, a variable of the project, with the token in this file.
-    AWS_WEB_IDENTITY_TOKEN_FILE: /run/aws-id-token
-    AWS_ROLE_SESSION_NAME: nomad-nightly-$CI_PIPELINE_ID
-
-aws:
-  extends: .aws
-  rules:
-    - if: $CI_PIPELINE_SOURCE != "push" && $SWEEP != "only"
-  parallel:
-    matrix:
-      - SUITE: [colocated, separate, encrypted, ami, audit]
-  variables:
-    # GitLab skips after_script once the job's time is up, and by default gives it five minutes.
-    RUNNER_SCRIPT_TIMEOUT: 40m
-    RUNNER_AFTER_SCRIPT_TIMEOUT: 10m
-    # A deployment that is estimated to cost more is refused; one that lives longer (seconds) is ended and destroyed.
-    NOMAD_TESTKIT_AWS_BUDGET: "5"
-    NOMAD_TESTKIT_AWS_MAX_TIME: "2100"
-  script:
-    # Nothing is created in any other account, whatever credentials are found.
-    - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
-    - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
-    - >-
-      .venv/bin/pytest --pyargs nomad_testkit.suite -m "$SUITE" -ra --nomad-target aws --nomad-timeout 900
-      --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
-  # Whatever ended the tests: nothing of theirs stays in the account.
-  after_script:
-    - .venv/bin/python -m nomad_testkit sweep
-
-# A job that loses its runner does not reach its after_script.
-sweep:
-  extends: .aws
-  rules:
-    - if: $CI_PIPELINE_SOURCE != "push" && $SWEEP == "only"
-  script:
-    - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
-    - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
-    - .venv/bin/python -m nomad_testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"

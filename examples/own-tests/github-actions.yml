@@ -12,10 +12,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
       - name: Install nomad-testkit
@@ -32,7 +32,7 @@ jobs:
       - name: Let the next step read the evidence
         if: failure()
         run: if [ -d nomad-artifacts ]; then sudo chown -R "$USER" nomad-artifacts; fi
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: nomad-artifacts

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shlex
 import shutil
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,11 +16,24 @@ from nomad_testkit.cli.own_requirement import own_requirement
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 
+if TYPE_CHECKING:
+    from nomad_testkit.cli.repository_settings import RepositorySettings
+
 CI = {
     "github": ("github-actions.yml", ".github/workflows/nomad.yml"),
     "gitlab": ("gitlab-ci.yml", ".gitlab-ci.yml"),
 }
-"""Each workflow's file in the bundled folder own-tests, and its place in a repository."""
+"""Each workflow's file in the bundled folders own-tests and nightly, and its place in a repository."""
+_NIGHTLY = "nomad-testkit nightly"
+_PYTEST = {
+    **dict.fromkeys(("pytest.ini", ".pytest.ini", "pytest.toml", ".pytest.toml"), ""),
+    "pyproject.toml": r"\[tool\.pytest",
+    "tox.ini": r"\[pytest\]",
+    "setup.cfg": r"\[tool:pytest\]",
+}
+"""The files from which pytest reads its configuration, if they match their pattern."""
+_OWN_INI, _INCLUDED = "nomad-testkit.ini", ".gitlab/nomad.yml"
+"""The places of the settings and of GitLab's job, if the usual ones are taken."""
 _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
 
@@ -41,23 +57,64 @@ _SIZES = "num_servers=1, num_clients=2"
 )
 @json_option
 def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
-    """Create the files for your own tests in FOLDER, by default the current one.
+    """Create the files for your own tests in FOLDER, by default the current one. Nothing is overwritten.
 
-    These are a copy of a bundled example in my-cluster, a conftest.py that deploys it with one server and two clients,
-    a test and a CI workflow. If one of them exists, nothing is written. Unless FOLDER has a requirements.txt, it gets
-    one with the source that this copy of nomad-testkit was installed from.
+    If FOLDER has Terraform or Packer files for AWS, and there is no --example, these are a pytest.ini that names them
+    and a workflow that runs `nomad-testkit nightly`. Otherwise they are a copy of a bundled example in my-cluster, a
+    conftest.py that deploys it with one server and two clients, a test and a workflow. Unless FOLDER has a
+    requirements.txt, it gets one with the source that this copy of nomad-testkit was installed from.
     """
-    written = scaffold(folder, example, ci)
+    from nomad_testkit.cli.repository_settings import RepositorySettings
+
+    chosen = click.get_current_context().get_parameter_source("example") != click.core.ParameterSource.DEFAULT
+    found = None if chosen else RepositorySettings.find(folder.resolve())
+    written, command = adopt(folder, found, ci) if found else (scaffold(folder, example, ci), "pytest")
     names = [str(path.relative_to(folder)) for path in written]
     text = [f"created in {folder.resolve()}:", *(f"  {name}" for name in names)]
     requirement = own_requirement()
+    facts: dict[str, object] = {"folder": str(folder.resolve()), "files": names, "requirement": requirement.line}
+    if found:
+        facts |= {"example": found.example, "template": found.template, "notes": found.notes}
+        text += [f"{key}: {facts[key]}" for key in ("example", "template") if facts[key]]
+        text += [f"note: {note}" for note in found.notes]
     if "requirements.txt" not in names:
         text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
     if requirement.warning:
         click.echo(f"warning: requirements.txt: {requirement.warning}", err=True)
-    text += [f"next: cd {shlex.quote(str(folder))} && pytest" if folder != Path() else "next: pytest"]
-    facts = {"folder": str(folder.resolve()), "files": names, "requirement": requirement.line}
+    text += [f"next: cd {shlex.quote(str(folder))} && {command}" if folder != Path() else f"next: {command}"]
     answer(facts, "\n".join(text), as_json=as_json)
+
+
+def adopt(folder: Path, found: RepositorySettings, ci: str) -> tuple[list[Path], str]:
+    """Write the settings and the nightly workflow of a repository; list them, and return the command that they run."""
+    from nomad_testkit.modules.bundle import examples_dir
+
+    # A pytest.ini would hide the repository's own configuration of pytest.
+    configured = any(re.search(_PYTEST[name], text) for name, text in _existing(folder, *_PYTEST))
+    ours = [name for name, text in _existing(folder, *_PYTEST) if re.search(r"(?m)^nomad_(example|template)\b", text)]
+    files, command = {}, _NIGHTLY
+    if ours:
+        found.notes.append(f"{ours[0]} has settings already, which apply instead of these")
+    elif configured:
+        files[folder / _OWN_INI], command = found.text(), f"{_NIGHTLY} -- -c {_OWN_INI}"
+    else:
+        files[folder / "pytest.ini"] = found.text()
+    if ci != "none":
+        name, place = CI[ci]
+        if ci == "gitlab" and any(_NIGHTLY not in text for _, text in _existing(folder, place)):
+            found.notes.append(f"add this to {place}: include: [{{local: {_INCLUDED}}}]")
+            place = _INCLUDED
+        workflow = (examples_dir() / "nightly" / name).read_text()
+        files[folder / place] = re.sub(rf"(?m){_NIGHTLY}$", command, workflow)
+    return _write(folder, files), command
+
+
+def _existing(folder: Path, *names: str) -> list[tuple[str, str]]:
+    """Return the names and texts of those of some files that exist."""
+    try:
+        return [(name, (folder / name).read_text(errors="replace")) for name in names if (folder / name).is_file()]
+    except OSError as error:
+        raise TestkitError(f"{error.filename} cannot be read: {error.strerror}; nothing was written") from error
 
 
 def scaffold(folder: Path, example: str, ci: str) -> list[Path]:
@@ -77,16 +134,22 @@ def scaffold(folder: Path, example: str, ci: str) -> list[Path]:
     if ci != "none":
         name, place = CI[ci]
         files[folder / place] = (own / name).read_text()
+    return _write(folder, files, bundled[example])
+
+
+def _write(folder: Path, files: dict[Path, str], example: Path | None = None) -> list[Path]:
+    """Write some files, a missing requirements.txt and a copy of an example: all of them or none."""
     cluster = folder / "my-cluster"
-    if taken := [path for path in (*files, cluster) if path.exists()]:
+    if taken := [path for path in (*files, *([cluster] if example else [])) if os.path.lexists(path)]:
         raise UsageError(f"found {', '.join(map(str, taken))}, expected a folder without these; nothing was written")
     written: list[Path] = []
     made = [place for place in (folder, *folder.parents) if not place.exists()]
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        written.append(cluster)
-        shutil.copytree(bundled[example], cluster)
-        if not (folder / "requirements.txt").exists():
+        if example:
+            written.append(cluster)
+            shutil.copytree(example, cluster)
+        if not os.path.lexists(folder / "requirements.txt"):
             files[folder / "requirements.txt"] = own_requirement().text()
         for path, text in files.items():
             path.parent.mkdir(parents=True, exist_ok=True)

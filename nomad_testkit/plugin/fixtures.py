@@ -128,9 +128,12 @@ def nomad_fault_replay(request: pytest.FixtureRequest, nomad_settings: Settings,
 
 
 @pytest.fixture(scope="session")
-def nomad_template() -> Path | None:
-    """The Packer template that nomad_ami is built from; None selects the bundled template."""
-    return None
+def nomad_template(pytestconfig: pytest.Config) -> Path | None:
+    """The Packer template of nomad_ami: that of the ini key of this name, or None for the bundled one."""
+    from nomad_testkit.plugin.template_hooks import recipe_of
+
+    with _refused_without_traceback():
+        return recipe_of(pytestconfig).template
 
 
 @pytest.fixture(scope="session")
@@ -139,12 +142,15 @@ def nomad_ami(
 ) -> Iterator[str]:
     """The AMI id from --nomad-ami; without it, Packer builds an AMI that is deleted after the session."""
     from nomad_testkit.plugin import xdist_cluster
+    from nomad_testkit.plugin.template_hooks import Recipe, recipe_of
 
     workers, progress = join_workers(pytestconfig), progress_of(pytestconfig)
+    if (recipe := recipe_of(pytestconfig)).template != nomad_template:
+        recipe = Recipe(nomad_template)
     with (
         _refused_without_traceback(),
         _interrupted(pytestconfig),
-        xdist_cluster.ami(workers, nomad_settings, nomad_template, nomad_target, progress) as ami,
+        xdist_cluster.ami(workers, nomad_settings, recipe, nomad_target, progress) as ami,
     ):
         yield ami
 

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import asdict, replace
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.deployment.interrupts import termination_raises, time_limit
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
+    from nomad_testkit.plugin.template_hooks import Recipe
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets import Target
@@ -94,18 +94,16 @@ def _current_cluster(description: Mapping[str, Any], opened: Target, example: Ex
 
 
 @contextmanager
-def ami(
-    workers: WorkerGroup, settings: Settings, template: Path | None, opened: Target, progress: Progress
-) -> Iterator[str]:
+def ami(workers: WorkerGroup, settings: Settings, recipe: Recipe, opened: Target, progress: Progress) -> Iterator[str]:
     """Build an AMI with Packer, or use another worker's, or that of the setting `ami`."""
-    from nomad_testkit.deployment.amis import BuiltAmi, built
+    from nomad_testkit.deployment.amis import BuiltAmi
 
     if settings.ami:
         yield settings.ami
         return
     with workers.shared(
         "ami",
-        lambda: built(settings, target=opened, progress=progress, template=template),
+        lambda: recipe.built(settings, target=opened, progress=progress),
         describe=asdict,
         attach=lambda description: nullcontext(BuiltAmi(**description)),
         inherit=partial(_inherit, settings=settings, opened=opened, progress=progress),

@@ -1,70 +1,85 @@
-"""The definitions for CIs: they are what those CIs take, and name only what the project has."""
+"""The workflows: their shell steps work, with stand-ins for the programs, and they name only what the project has."""
 
-import itertools
+import hashlib
 import os
 import re
 import shlex
 import subprocess
-from collections.abc import Iterator
+import zipfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
+from command_line import call
+from workflows import Runner, commands, load, write_program
 
-from nomad_testkit import plugin
 from nomad_testkit.cli import main
 from nomad_testkit.modules.bundle import examples_dir
-from nomad_testkit.settings import TARGETS, Settings, table
+from nomad_testkit.programs import PACKAGES
+from nomad_testkit.settings import Settings, table
 
 FOLDER = examples_dir() / "nightly"
+WORKFLOWS = sorted([*examples_dir().glob("*/*.yml"), *Path(__file__).parents[2].glob(".github/workflows/*.yml")])
 OPTIONS = {setting.option: setting for setting in table()}
-VARIABLES = {setting.variable for setting in table()} | {"NOMAD_TESTKIT_CACHE"}
-MARKERS = {name for name in plugin._MARKERS if "(" not in name}
-# YAML 1.1 reads the key `on` as true.
-GITHUB: dict[str, Any] = yaml.safe_load(re.sub(r"(?m)^on:", '"on":', (FOLDER / "github-actions.yml").read_text()))
-GITLAB: dict[str, Any] = yaml.safe_load((FOLDER / "gitlab-ci.yml").read_text())
+VARIABLES = {setting.variable for setting in table()} | {"NOMAD_TESTKIT_CACHE", "NOMAD_TESTKIT_STATE"}
+GITHUB, GITLAB = load(FOLDER / "aws-github-actions.yml"), load(FOLDER / "aws-gitlab-ci.yml")
 DEFINITIONS = pytest.mark.parametrize("definition", [GITHUB, GITLAB], ids=["github", "gitlab"])
+NODE_24 = {"checkout": 5, "setup-python": 6, "upload-artifact": 6, "download-artifact": 7, "cache": 5}
+NODE_24 |= {"configure-aws-credentials": 6}
+"""The first major version of each action that does not run on Node 20."""
+NIGHT = """#!/bin/sh
+[ "$1" = nightly ] || exit 0
+mkdir -p "$NOMAD_TESTKIT_STATE" nomad-artifacts
+echo "from: $(cat "$NOMAD_TESTKIT_STATE/good")"
+echo "$TONIGHT" > "$NOMAD_TESTKIT_STATE/good"
+[ "$TONIGHT" != red ]
+"""
 
 
-def commands(definition: Any) -> Iterator[str]:
-    """List every command of a definition, wherever it is."""
-    if isinstance(definition, dict):
-        for key, value in definition.items():
-            if key in ("run", "script", "before_script", "after_script"):
-                yield from [value] if isinstance(value, str) else value
-            else:
-                yield from commands(value)
-    elif isinstance(definition, list):
-        for one in definition:
-            yield from commands(one)
+@pytest.mark.parametrize("ci", ["github", "gitlab"])
+def test_only_a_night_that_passes_is_kept_for_the_next(ci: str, tmp_path: Path) -> None:
+    (repository := tmp_path / "repository").mkdir()
+    (repository / "main.tf").write_text('resource "aws_instance" "nomad" {}')
+    assert call("init", str(repository), "--ci", ci).exit_code == 0
+    write_program(tmp_path / "venv/bin/nomad-testkit", NIGHT)
+    write_program(tmp_path / "venv/bin/python", "#!/bin/sh\n")
+    nights = []
+    for event, tonight in [("schedule", "one"), ("schedule", "red"), ("push", "pushed"), ("schedule", "two")]:
+        runner = Runner(repository, tmp_path / "machine", {"TONIGHT": tonight}, tmp_path / "venv")
+        nights.append((runner.night(ci, event), *re.findall("from: (.*)", runner.output)))
+    assert nights == [(True, ""), (False, "one"), (True, "one"), (True, "one")]
 
 
-@DEFINITIONS
-def test_commands_name_what_there_is(definition: dict[str, Any]) -> None:
-    found = [shlex.split(command) for command in commands(definition)]
-    tests = [words for words in found if any(word.endswith("pytest") for word in words)]
-    assert len(tests) == 2
-    for words in tests:
-        assert words[words.index("--pyargs") + 1] == "nomad_testkit.suite"
-        assert words[words.index("-m", words.index("--pyargs")) + 1] == "$SUITE"
-        for option, value in itertools.pairwise(words):
-            if option == "--nomad-target":
-                assert value == "aws"
-            elif option.startswith("--nomad-"):
-                OPTIONS[option].parse(value)
-    assert ["--nomad-target" in words for words in tests] == [False, True]
-    after, scheduled = (words[words.index("sweep") + 1 :] for words in found if "sweep" in words)
-    assert after == []
-    assert scheduled == ["--expired", "--region", "$NOMAD_TESTKIT_REGION"]
-    main.commands["sweep"].make_context("sweep", scheduled)  # its options exist
+@pytest.mark.parametrize("intact", [True, False])
+def test_a_tool_is_installed_only_if_it_matches_its_checksum(intact: bool, tmp_path: Path) -> None:
+    (script,) = {one.strip() for path in WORKFLOWS for one in commands(load(path)) if "$TOOLS" in one}
+    (site := tmp_path / "site").mkdir()
+    with zipfile.ZipFile(archive := site / "packer_1.9.5_linux_amd64.zip", "w") as file:
+        file.writestr("packer", "the program")
+    digest = hashlib.sha256(archive.read_bytes() if intact else b"").hexdigest()
+    (site / "packer_1.9.5_SHA256SUMS").write_text(f"{digest}  {archive.name}\n{digest}  packer_1.9.5_darwin.zip\n")
+    stand_ins = """
+    dpkg() { echo amd64; }
+    curl() { url=${*: -1}; file=site/${url#https://releases.hashicorp.com/packer/1.9.5/}
+      if [ "$4" = --output ]; then cp "$file" "$5"; else cat "$file"; fi; }
+    mkdir .venv; TOOLS=packer/1.9.5
+    """
+    done = subprocess.run(["bash", "-ec", stand_ins + script], cwd=tmp_path, capture_output=True, check=False)
+    assert (done.returncode == 0, (tmp_path / ".venv/bin/packer").exists()) == (intact, intact), done.stderr
 
 
-@pytest.mark.parametrize("name", ["github-actions.yml", "gitlab-ci.yml"])
-def test_variables_are_those_of_settings(name: str) -> None:
-    found = set(re.findall(r"\bNOMAD_TESTKIT_[A-Z_]+", (FOLDER / name).read_text()))
-    assert found - VARIABLES == set()
-    assert "NOMAD_TESTKIT_ARTIFACTS" in found
+@pytest.mark.parametrize("path", WORKFLOWS, ids=lambda path: f"{path.parent.name}/{path.name}")
+def test_a_workflow_names_what_there_is(path: Path) -> None:
+    text = path.read_text()
+    assert set(re.findall(r"\bNOMAD_TESTKIT_[A-Z_]+", text)) - VARIABLES == set()
+    for action, version in re.findall(r"uses: [\w-]+/([\w-]+)\S*@v(\d+)", text):
+        assert int(version) >= NODE_24[action], action
+    assert text.count("actions/checkout") == text.count("persist-credentials: false")
+    for command in commands(load(path)):
+        for name, arguments in re.findall(r"nomad-testkit (doctor|nightly|sweep)(.*)", command):
+            main.commands[name].make_context(name, shlex.split(arguments))
+        assert {name for names in re.findall("--install (.*)", command) for name in names.split()} <= set(PACKAGES)
 
 
 @pytest.mark.parametrize("name", ["connected-github-actions.yml", "connected-gitlab-ci.yml"])
@@ -80,61 +95,35 @@ def test_a_cluster_that_is_there_is_connected_checked_and_tested(name: str) -> N
     assert connect[2] == check[-1] == OPTIONS["--nomad-attach"].parse(test[test.index("--nomad-attach") + 1])
 
 
-def test_suites_are_marks_of_tests() -> None:
-    for name in ("embedded", "aws"):
-        suites = GITHUB["jobs"][name]["strategy"]["matrix"]["suite"]
-        assert set(suites) <= MARKERS
-        assert GITLAB[name]["parallel"]["matrix"] == [{"SUITE": suites}]
-
-
 def test_the_token_can_do_the_least() -> None:
+    assert load(FOLDER / "github-actions.yml")["permissions"] == {"contents": "read"}
     assert GITHUB["permissions"] == {}
-    jobs = GITHUB["jobs"]
-    assert jobs["embedded"]["permissions"] == {"contents": "read"}
-    assert jobs["aws"]["permissions"] == jobs["sweep"]["permissions"] == {"contents": "read", "id-token": "write"}
-    checkouts = [step for job in jobs.values() for step in job["steps"] if "checkout" in step.get("uses", "")]
-    assert [step["with"] for step in checkouts] == [{"persist-credentials": False}] * 3
+    assert [job["permissions"] for job in GITHUB["jobs"].values()] == [{"contents": "read", "id-token": "write"}] * 2
 
 
-def test_every_job_has_a_time_out_and_keeps_evidence_of_failures() -> None:
-    for job in GITHUB["jobs"].values():
-        assert 0 < job["timeout-minutes"] < 60  # as long as the role can be held
-        uploads = [step["if"] for step in job["steps"] if "upload-artifact" in step.get("uses", "")]
-        assert uploads == ([] if job is GITHUB["jobs"]["sweep"] else ["failure()"])
-    assert [GITLAB[name]["timeout"] for name in ("embedded", ".aws")] == ["30 minutes", "55 minutes"]
-    # Otherwise GitLab skips after_script when the job's time is up.
-    limits = [GITLAB["aws"]["variables"][f"RUNNER_{name}_TIMEOUT"] for name in ("SCRIPT", "AFTER_SCRIPT")]
-    assert sum(int(limit.removesuffix("m")) for limit in limits) < 55
-    artifacts = GITLAB[".suite"]["artifacts"]
-    assert (artifacts["when"], artifacts["reports"]) == ("always", {"junit": "nomad-artifacts/junit.xml"})
-    for definition in (GITHUB, GITLAB):
-        runs = [command for command in commands(definition) if "--pyargs" in command]
-        assert all("--junitxml nomad-artifacts/junit.xml" in command for command in runs)
-        assert all("--nomad-report nomad-artifacts/report.html" in command for command in runs)
+def test_a_night_on_aws_leaves_time_for_its_teardown_and_sweep() -> None:
+    job, other = GITHUB["jobs"]["aws"], GITLAB["nomad-aws"]["variables"]
+    night, sweep = (step["timeout-minutes"] for step in job["steps"] if "timeout-minutes" in step)
+    (role,) = (step["with"]["role-duration-seconds"] for step in job["steps"] if step.get("name") == "Take the role")
+    assert night + sweep < job["timeout-minutes"] < role / 60
+    assert [other[f"RUNNER_{name}_TIMEOUT"] for name in ("SCRIPT", "AFTER_SCRIPT")] == [f"{night}m", f"{sweep}m"]
+    assert GITLAB[".nomad-aws"]["timeout"] == f"{job['timeout-minutes']} minutes"
+    for variables in (job["env"], other):
+        settings = Settings.load(environ={name: value for name, value in variables.items() if "$" not in value})
+        assert (settings.target, settings.aws_budget) == ("aws", 5)
+        assert settings.aws_max_time < night * 60
 
 
 def test_a_scheduled_sweep_follows_the_nights() -> None:
     """It is the only one that a lost runner cannot prevent."""
     jobs = GITHUB["jobs"]
     night, later = (one["cron"] for one in GITHUB["on"]["schedule"])
-    assert jobs["sweep"]["if"] == f"github.event.schedule == '{later}'"
-    assert jobs["aws"]["if"].endswith(f"github.event.schedule != '{later}'")
+    assert [jobs[name]["if"] for name in jobs] == [f"github.event.schedule {sign} '{later}'" for sign in ("!=", "==")]
     minutes = [int(hour) * 60 + int(minute) for minute, hour, *_ in (one.split() for one in (night, later))]
-    assert minutes[1] - minutes[0] > len(jobs["aws"]["strategy"]["matrix"]["suite"]) * jobs["aws"]["timeout-minutes"]
-    assert [GITLAB[name]["rules"][0]["if"].split(" && ")[1] for name in ("aws", "sweep")] == [
-        '$SWEEP != "only"',
-        '$SWEEP == "only"',
-    ]
-
-
-def test_aws_is_a_target_and_the_nights_bound_what_they_may_do_there() -> None:
-    assert "aws" in TARGETS
-    for variables in (GITHUB["jobs"]["aws"]["env"], GITLAB["aws"]["variables"]):
-        given = {name: value for name, value in variables.items() if "NOMAD_TESTKIT_AWS_" in name}
-        settings = Settings.load(environ=given)
-        # Before the time-out of the step, which would end the run without its teardown.
-        assert 0 < settings.aws_max_time < 40 * 60
-        assert settings.aws_budget == 5
+    expiry = int(jobs["aws"]["env"]["NOMAD_TESTKIT_AWS_MAX_TIME"]) / 60
+    assert minutes[1] - minutes[0] > jobs["aws"]["timeout-minutes"] + expiry
+    rules = [GITLAB[name]["rules"][0]["if"].split(" && ")[1] for name in ("nomad-aws", "nomad-sweep")]
+    assert rules == ['$SWEEP != "only"', '$SWEEP == "only"']
 
 
 @DEFINITIONS

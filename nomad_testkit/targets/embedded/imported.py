@@ -8,9 +8,9 @@ import re
 import secrets
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +20,7 @@ from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.errors import ImageError, TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.locks import FileLock, locked_folder
+from nomad_testkit.files.private import replace_private
 from nomad_testkit.runs.run import Run, state_path
 
 if TYPE_CHECKING:
@@ -165,6 +166,16 @@ def _require_free(name: str, owner: str) -> None:
             raise UsageError(
                 f"--name: {name!r} is {other.ami_id} already; `ami delete {other.ami_id}` makes room for it"
             )
+
+
+def tag_image(ami_id: str, tags: Sequence[Mapping[str, str]]) -> None:
+    """Add tags to a stored image; embedded EC2s that start from now on show them. Raise ImageError."""
+    image = _read(images_path() / ami_id)
+    tagged = replace(image, attributes={**image.attributes, "Tags": [*image.attributes.get("Tags", ()), *tags]})
+    try:
+        replace_private(image.folder / _FACTS, json.dumps(numbered(asdict(tagged))))
+    except OSError as error:
+        raise ImageError(f"{ami_id} cannot be tagged: {error}") from error
 
 
 def delete_image(image: ImportedImage) -> bool:

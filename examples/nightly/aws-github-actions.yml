@@ -1,0 +1,122 @@
+# .github/workflows/nomad-aws.yml: the whole night in an AWS account, and a sweep after it.
+name: nomad-aws
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+    - cron: "47 7 * * *" # the job `sweep` alone
+  workflow_dispatch:
+
+# No job's token can do anything that the job does not ask for below.
+permissions: {}
+
+# A night has resources in the account; it is never cancelled by another.
+concurrency: nomad-aws
+
+jobs:
+  aws:
+    if: github.event.schedule != '47 7 * * *'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 175
+    # The role trusts this environment alone: see README.md.
+    environment: nomad-nightly
+    permissions:
+      contents: read
+      id-token: write
+    env:
+      TOOLS: packer/1.9.5 terraform/1.9.8
+      NOMAD_TESTKIT_TARGET: aws
+      NOMAD_TESTKIT_REGION: ${{ vars.NOMAD_TESTKIT_REGION }}
+      NOMAD_TESTKIT_TIMEOUT: "900"
+      # A deployment that is estimated to cost more is refused. Remove this line for an example in Terraform.
+      NOMAD_TESTKIT_AWS_BUDGET: "5"
+      # An instance or a cluster that lives longer (seconds) is destroyed.
+      NOMAD_TESTKIT_AWS_MAX_TIME: "7200"
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.12"
+          cache: pip
+      - name: Install nomad-testkit
+        run: |
+          python -m venv .venv
+          .venv/bin/pip install --requirement requirements.txt
+      - name: Install Packer and Terraform
+        run: |
+          for tool in $TOOLS; do
+            name=${tool%/*} version=${tool#*/} zip=${tool/\//_}_linux_$(dpkg --print-architecture).zip
+            curl -fsSL --retry 3 --output "$zip" "https://releases.hashicorp.com/$tool/$zip"
+            curl -fsSL --retry 3 "https://releases.hashicorp.com/$tool/${name}_${version}_SHA256SUMS" |
+              sha256sum --check --ignore-missing
+            unzip -o "$zip" "$name" -d .venv/bin
+            rm "$zip"
+          done
+      - name: Take the role
+        uses: aws-actions/configure-aws-credentials@v6
+        with:
+          role-to-assume: ${{ vars.NOMAD_NIGHTLY_ROLE_ARN }}
+          aws-region: ${{ vars.NOMAD_TESTKIT_REGION }}
+          role-session-name: nomad-nightly-${{ github.run_id }}
+          role-duration-seconds: 10800
+      # Nothing is changed in any other account, whatever credentials are found.
+      - name: Name the role's account
+        env:
+          ROLE_ARN: ${{ vars.NOMAD_NIGHTLY_ROLE_ARN }}
+        run: echo "NOMAD_TESTKIT_AWS_ACCOUNT=$(cut -d ':' -f 5 <<< "$ROLE_ARN")" >> "$GITHUB_ENV"
+      # The last good AMI is in the account, with a tag of this name.
+      - name: Build, test and roll out
+        timeout-minutes: 150
+        run: PATH="$PWD/.venv/bin:$PATH" nomad-testkit nightly --name "$GITHUB_REPOSITORY"
+      # Whatever ended the tests: none of their hosts stays in the account.
+      - name: Destroy what is left
+        if: always()
+        timeout-minutes: 15
+        run: PATH="$PWD/.venv/bin:$PATH" nomad-testkit sweep
+      - uses: actions/upload-artifact@v7
+        if: always()
+        with:
+          name: nomad-artifacts
+          path: nomad-artifacts
+          if-no-files-found: ignore
+          retention-days: 7
+
+  # A job that is cancelled, or loses its runner, does not reach its last steps.
+  sweep:
+    if: github.event.schedule == '47 7 * * *'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    environment: nomad-nightly
+    permissions:
+      contents: read
+      id-token: write
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.12"
+          cache: pip
+      - name: Install nomad-testkit
+        run: |
+          python -m venv .venv
+          .venv/bin/pip install --requirement requirements.txt
+      - name: Take the role
+        uses: aws-actions/configure-aws-credentials@v6
+        with:
+          role-to-assume: ${{ vars.NOMAD_NIGHTLY_ROLE_ARN }}
+          aws-region: ${{ vars.NOMAD_TESTKIT_REGION }}
+          role-session-name: nomad-sweep-${{ github.run_id }}
+          role-duration-seconds: 3600
+      # Nothing is changed in any other account, whatever credentials are found.
+      - name: Name the role's account
+        env:
+          ROLE_ARN: ${{ vars.NOMAD_NIGHTLY_ROLE_ARN }}
+        run: echo "NOMAD_TESTKIT_AWS_ACCOUNT=$(cut -d ':' -f 5 <<< "$ROLE_ARN")" >> "$GITHUB_ENV"
+      - name: Destroy what lost jobs left
+        env:
+          NOMAD_TESTKIT_REGION: ${{ vars.NOMAD_TESTKIT_REGION }}
+        run: .venv/bin/nomad-testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"

@@ -1,0 +1,76 @@
+# Jobs for .gitlab-ci.yml: the whole night in an AWS account, in the pipelines of a schedule, and a sweep in those of
+# another schedule, which sets the variable SWEEP to "only".
+.nomad-aws:
+  image: debian:12
+  timeout: 175 minutes
+  # One night at a time.
+  resource_group: nomad-nightly
+  environment:
+    name: nomad-nightly
+    action: access
+  id_tokens:
+    # The role trusts this audience and this branch alone: see README.md.
+    AWS_ID_TOKEN:
+      aud: https://gitlab.com
+  variables:
+    TOOLS: packer/1.9.5 terraform/1.9.8
+    # boto3 takes the role AWS_ROLE_ARN, a variable of the project, with the token in this file.
+    AWS_WEB_IDENTITY_TOKEN_FILE: /run/aws-id-token
+    AWS_ROLE_SESSION_NAME: nomad-nightly-$CI_PIPELINE_ID
+  before_script:
+    - apt-get -q update
+    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates curl git unzip zstd
+    - python3 -m venv .venv
+    - .venv/bin/pip install --requirement requirements.txt
+    - |
+      for tool in $TOOLS; do
+        name=${tool%/*} version=${tool#*/} zip=${tool/\//_}_linux_$(dpkg --print-architecture).zip
+        curl -fsSL --retry 3 --output "$zip" "https://releases.hashicorp.com/$tool/$zip"
+        curl -fsSL --retry 3 "https://releases.hashicorp.com/$tool/${name}_${version}_SHA256SUMS" |
+          sha256sum --check --ignore-missing
+        unzip -o "$zip" "$name" -d .venv/bin
+        rm "$zip"
+      done
+
+nomad-aws:
+  extends: .nomad-aws
+  rules:
+    - if: ($CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web") && $SWEEP != "only"
+  variables:
+    # GitLab skips after_script once the job's time is up, and by default gives it five minutes.
+    RUNNER_SCRIPT_TIMEOUT: 150m
+    RUNNER_AFTER_SCRIPT_TIMEOUT: 15m
+    NOMAD_TESTKIT_TARGET: aws
+    NOMAD_TESTKIT_TIMEOUT: "900"
+    # A deployment that is estimated to cost more is refused. Remove this line for an example in Terraform.
+    NOMAD_TESTKIT_AWS_BUDGET: "5"
+    # An instance or a cluster that lives longer (seconds) is destroyed.
+    NOMAD_TESTKIT_AWS_MAX_TIME: "7200"
+  script:
+    # Nothing is changed in any other account, whatever credentials are found.
+    - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
+    - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
+    # The last good AMI is in the account, with a tag of this name.
+    - PATH="$PWD/.venv/bin:$PATH" nomad-testkit nightly --name "$CI_PROJECT_PATH"
+  # Whatever ended the tests: none of their hosts stays in the account.
+  after_script:
+    - PATH="$PWD/.venv/bin:$PATH" nomad-testkit sweep
+  artifacts:
+    # A green night too: GitLab compares its tests with the next one's.
+    when: always
+    paths: [nomad-artifacts]
+    reports:
+      junit: nomad-artifacts/junit.xml
+    expire_in: 1 week
+    access: developer
+
+# A job that loses its runner does not reach its after_script.
+nomad-sweep:
+  extends: .nomad-aws
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "schedule" && $SWEEP == "only"
+  script:
+    # Nothing is changed in any other account, whatever credentials are found.
+    - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
+    - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
+    - .venv/bin/nomad-testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"

@@ -1,0 +1,160 @@
+"""A whole night: build the AMI, test it and its cluster, and rehearse the rollout from the last good AMI."""
+
+from __future__ import annotations
+
+import pkgutil
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from nomad_testkit.cli.group import FAILED, answer, json_option, main, say
+from nomad_testkit.cli.options import settings_options
+from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.files.orphans import terminated_if_orphaned
+from nomad_testkit.settings import DEPLOYING, Settings
+
+if TYPE_CHECKING:
+    from nomad_testkit.deployment.nightly_amis import NightlyAmi, NightlyAmis
+
+_SUITE = "nomad_testkit.suite"
+_FIRST = ("test_ami", "test_rollout")
+"""The rollout has its own cluster, which must be gone before the session's: a configuration may have fixed names."""
+_NAME = re.compile(r"[\w .:/=+@-]{1,128}")
+"""What the value of a tag may have in every service of AWS."""
+_STDERR = 2
+
+
+@main.command(short_help="Build the AMI, test it, and rehearse its rollout.")
+@click.argument("pytest_options", nargs=-1, metavar="[-- PYTEST_OPTION...]")
+@click.option("--name", help="The name under which AMIs are kept (default: that of the current directory).")
+@click.option("--suite", "suites", multiple=True, metavar="MARK", help="Run only this suite; can be repeated.")
+@settings_options(*DEPLOYING, "example", "timeout", "artifacts")
+@json_option
+def nightly(
+    pytest_options: tuple[str, ...], name: str | None, suites: tuple[str, ...], as_json: bool, **given: Any
+) -> None:
+    """Build the project's AMI, and run the suites ami, rollout, audit and that of its cluster, with one report.
+
+    The settings are those of pytest in this directory, such as nomad_example and nomad_template in pytest.ini. The
+    rollout starts from the AMI of the last night that passed; the first night has none. Only that AMI and tonight's are
+    kept. With --ami, nothing is built, kept or deleted.
+    """
+    from nomad_testkit.deployment.nightly_amis import NightlyAmis
+    from nomad_testkit.plugin.asking import configuration
+    from nomad_testkit.plugin.session import load_settings
+    from nomad_testkit.plugin.template_hooks import recipe_of
+
+    if name is not None and not _NAME.fullmatch(name):
+        raise UsageError(f"--name: found {name!r}, expected 1 to 128 letters, digits, spaces and _.:/=+@-")
+    name = name or "".join(_NAME.findall(Path.cwd().name))[:128] or "default"
+    options = [*_as_options(given), *pytest_options]
+    with redirect_stdout(sys.stderr):
+        config = configuration("--pyargs", _SUITE, *options)
+    settings, recipe = load_settings(config), recipe_of(config)
+    for moot in ("attach", "keep"):
+        if getattr(settings, moot):
+            raise UsageError(f"{settings.source(moot)}: a nightly run deploys and destroys its clusters; leave it out")
+    plugins = config.pluginmanager.list_name_plugin()
+    overridden = any(file.endswith("conftest.py") and hasattr(plugin, "nomad_example") for file, plugin in plugins)
+    marks = _marks(settings, has_cluster=bool(settings.example or overridden or not recipe.template))
+
+    amis = NightlyAmis.of(settings, name, say)
+    earlier = amis.every()
+    good = earlier[-1] if earlier and earlier[-1].passed else None
+    if old := settings.from_ami or (good.ami_id if good and good.ami_id != settings.ami else None):
+        options.insert(0, f"--nomad-from-ami={old}")
+    else:
+        say(f"no rollout: no other AMI has passed a night of {name!r} yet; --from-ami names one to start from")
+    report = settings.report or settings.artifacts / "report.html"
+    options[:0] = ["-m", " or ".join(suites or marks), "-ra", f"--nomad-report={report}"]
+    options.insert(0, f"--junitxml={settings.artifacts / 'junit.xml'}")
+    if settings.ami:
+        say(f"no build: {settings.source('ami')} names the AMI to test")
+        new, passed = settings.ami, run_suites(options, quiet=as_json)
+        outcome = new
+    else:
+        built = amis.build(recipe.built)
+        new, passed = built.ami_id, _judge(amis, built, options, quiet=as_json)
+        for ami in earlier:
+            if ami.ami_id != settings.from_ami and (passed or ami != good):
+                amis.delete(ami)
+        outcome = f"{new} is the last good AMI of {name!r}" if passed else f"{new} is kept until the next night"
+    lines = [f"{'passed' if passed else 'failed'}: {outcome}", f"report: {report}"]
+    if old and not passed:
+        lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
+    facts = {"passed": passed, "ami": new, "from_ami": old, "suites": suites or marks, "report": str(report)}
+    answer(facts, "\n".join(lines), as_json=as_json)
+    click.get_current_context().exit(0 if passed else FAILED)
+
+
+def _as_options(given: Mapping[str, Any]) -> list[str]:
+    """Turn this command's options into pytest's."""
+    return [
+        f"--nomad-{name.replace('_', '-')}" + ("" if value is True else f"={value}")
+        for name, values in given.items()
+        for value in (values if isinstance(values, tuple) else (values,))
+        if value
+    ]
+
+
+def _marks(settings: Settings, *, has_cluster: bool) -> list[str]:
+    """Choose the suites that fit the example, and refuse one that cannot be deployed before an AMI is built."""
+    from nomad_testkit.deployment.terraform.preflight import preflight
+    from nomad_testkit.examples.settings import chosen_example
+    from nomad_testkit.plugin.topologies import DEFAULT, TOPOLOGIES, mark_for
+
+    if not has_cluster:
+        say("only the AMI is tested: the bundled cluster may not fit it, and nomad_example names no other")
+        return ["ami"]
+    example = chosen_example(settings, TOPOLOGIES[DEFAULT])
+    example.preflight(settings.terraform)
+    preflight(example, settings)
+    return ["ami", "rollout", "audit", mark_for(example) if example.security.lacking else "encrypted"]
+
+
+def _judge(amis: NightlyAmis, new: NightlyAmi, options: Sequence[str], *, quiet: bool) -> bool:
+    """Run the suites on a new AMI and mark it if they pass; delete it if they come to no verdict."""
+    from nomad_testkit.deployment.interrupts import deferred
+
+    try:
+        passed = run_suites([f"--nomad-ami={new.ami_id}", *options], quiet=quiet)
+    except BaseException:
+        with deferred(say):
+            amis.delete(new)
+        raise
+    if passed:
+        amis.mark_good(new)
+    return passed
+
+
+def run_suites(options: Sequence[str], *, quiet: bool) -> bool:
+    """Run the bundled suites in one session of pytest, and return whether they pass; `quiet` spares standard output.
+
+    Raise TestkitError if it comes to no verdict, and KeyboardInterrupt once it has cleaned up.
+    """
+    from nomad_testkit import suite
+
+    modules = [module.name for module in pkgutil.iter_modules(suite.__path__) if module.name.startswith("test_")]
+    modules.sort(key=lambda module: module not in _FIRST)
+    command = [sys.executable, "-m", "pytest", "--pyargs", *(f"{_SUITE}.{module}" for module in modules), *options]
+    with (
+        # In its own session, so that Ctrl-C reaches it once, from here.
+        subprocess.Popen(command, stdout=_STDERR if quiet else None, start_new_session=True) as process,
+        terminated_if_orphaned(process.pid),
+    ):
+        try:
+            status = process.wait()
+        except KeyboardInterrupt:
+            process.send_signal(signal.SIGINT)
+            process.wait()
+            raise
+    if status not in (0, FAILED):
+        raise TestkitError(f"pytest exited with status {status}, expected passed or failed tests; see above")
+    return status == 0

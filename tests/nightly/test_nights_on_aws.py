@@ -1,0 +1,99 @@
+"""The target `aws`, with an embedded EC2 in place of the account and only the permissions of the bundled policies."""
+
+import json
+import shutil
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from pytest_runs import Project
+
+from nomad_testkit.ec2.handle import EmbeddedEc2
+from nomad_testkit.images.agents import get_agents
+from nomad_testkit.images.cache import Cache
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets.aws.policy import policy_file
+from nomad_testkit.targets.embedded import image_builder
+
+SECONDS = 1800
+TEMPLATE = """
+variable "ec2_endpoint" { default = "" }
+variable "tags" {
+  type    = map(string)
+  default = {}
+}
+
+source "amazon-ebs" "node" {
+  region                  = "us-east-1"
+  source_ami              = "SOURCE"
+  instance_type           = "t3.micro"
+  ami_name                = "node-NIGHT"
+  ssh_username            = "admin"
+  run_tags                = var.tags
+  run_volume_tags         = var.tags
+  custom_endpoint_ec2     = var.ec2_endpoint
+  skip_region_validation  = true
+  skip_metadata_api_check = true
+}
+
+build {
+  sources = ["source.amazon-ebs.node"]
+  provisioner "shell" {
+    script = "install.sh"
+  }
+}
+"""
+
+
+@pytest.fixture
+def account(nomad_settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[EmbeddedEc2, str]]:
+    """A cloud and its AMI with the agents; the environment has the key of a user with the bundled policies."""
+    base = image_builder.base(Cache(), print)
+    agents = get_agents(nomad_settings, progress=print)
+    own = image_builder.agents_image(Cache(), base, agents, region="us-east-1", progress=print)
+    with EmbeddedEc2.start(region="us-east-1", images=[own, base]) as cloud:
+        iam = cloud.client("iam")
+        iam.create_user(UserName="nightly")
+        for policy in (policy_file(), policy_file("packer")):
+            iam.put_user_policy(UserName="nightly", PolicyName=policy.stem, PolicyDocument=policy.read_text())
+        key = iam.create_access_key(UserName="nightly")["AccessKey"]
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", key["AccessKeyId"])
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", key["SecretAccessKey"])
+        monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        for name in ("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"):
+            monkeypatch.setenv(name, "/dev/null")
+        yield cloud, own.image_id
+
+
+def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], project: Project) -> None:
+    cloud, source = account
+    where = ["--target=aws", "--region=us-east-1", "--aws-account=123456789012", "--timeout=900"]
+    where += [f"--aws-source-cidr={cloud.machine_address}/32", f"--aws-endpoint-url={cloud.endpoint_url}"]
+    project.write("[pytest]\nnomad_template = image/node.pkr.hcl\nnomad_template_cwd = image\n", "pytest.ini")
+    (project.folder / "conftest.py").unlink()
+
+    def command(*words: str, exits: int = 0) -> Any:
+        run = project.start_module("nomad_testkit", *words)
+        assert run.await_end(SECONDS) == exits, run.text
+        return json.loads(run.text[run.text.rindex("\n{\n") :]) if "--json" in words else run.text
+
+    def night(name: str, script: str, exits: int) -> Any:
+        shutil.rmtree(project.state, ignore_errors=True)  # a new runner
+        project.write(TEMPLATE.replace("SOURCE", source).replace("NIGHT", name), "image/node.pkr.hcl")
+        project.write(f"#!/bin/sh\ncloud-init status --wait\n{script}\n", "image/install.sh")
+        result = command("nightly", "--json", *where, "--", "-k", "credential_is_left", exits=exits)
+        for search in ([], ["--older-than=1s", "--region=us-east-1", f"--endpoint-url={cloud.endpoint_url}"]):
+            assert "there is nothing to destroy" in command("sweep", *search)
+        return result
+
+    def kept() -> set[str]:
+        images = cloud.client("ec2").describe_images(Filters=[{"Name": "name", "Values": ["node-*"]}])["Images"]
+        return {image["ImageId"] for image in images}
+
+    first = night("first", "true", 0)
+    red = night("red", "echo 'token = \"7d1f3c52-9a64-4be8-b0c7-52e6a1f4d903\"' | sudo tee /etc/app.conf >/dev/null", 1)
+    assert (first["from_ami"], red["from_ami"], kept()) == (None, first["ami"], {first["ami"], red["ami"]})
+    found = command("ami", "diff", first["ami"], red["ami"], "--json", *where)
+    assert [(one["path"], one["lines"]) for one in found["files"]] == [("/etc/app.conf", ['+ token = "(hidden)"'])]
+    green = night("green", "true", 0)
+    assert (green["from_ami"], kept()) == (first["ami"], {green["ami"]})

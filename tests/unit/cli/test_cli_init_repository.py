@@ -1,0 +1,92 @@
+"""`init` in a repository that has Terraform or Packer files."""
+
+import json
+from pathlib import Path
+
+import pytest
+from command_line import call, json_answer
+
+from nomad_testkit.plugin.session import load_settings
+from nomad_testkit.plugin.template_hooks import Recipe, recipe_of
+
+HOSTS = 'resource "aws_instance" "nomad" {}\n'
+PACKER = 'source "amazon-ebs" "node" {}\nbuild {\n  provisioner "shell" {\n    script = "install.sh"\n  }\n}\n'
+JSON = json.dumps({"builders": [{"type": "amazon-ebs", "name": name} for name in ("ubuntu", "debian")]})
+
+
+def write(folder: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+
+
+def content(folder: Path) -> dict[str, str]:
+    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("odd", ["infra", "a b #c ;d", "$(touch x) ${{ y }} %(z)s '\"", " [ä]\\", "consul-cluster"])
+def test_pytest_reads_back_what_was_found(odd: str, pytester: pytest.Pytester) -> None:
+    root = pytester.path
+    write(root, {f"{odd}/main.tf": HOSTS, f"{odd}/node.pkr.hcl": PACKER, f"{odd}/install.sh": ""})
+    assert json_answer("init")["files"] == [".github/workflows/nomad.yml", "pytest.ini", "requirements.txt"]
+    config = pytester.parseconfig()
+    assert Path(load_settings(config).example or "") == root / odd
+    assert recipe_of(config) == Recipe(root / odd / "node.pkr.hcl", cwd=root / odd)
+
+
+@pytest.mark.parametrize(
+    ("files", "example", "template"),
+    [
+        ({"main.tf": 'module "a" {\n source = "./m"\n}', "m/main.tf": HOSTS}, ".", None),
+        ({"main.tf": HOSTS, "examples/a/main.tf": 'module "a" {\n source = "../.."\n}'}, "./examples/a", None),
+        (
+            {"a/main.tf": 'resource "aws_vpc" "a" {}', "b/c/main.tf": HOSTS, ".terraform/m/main.tf": HOSTS},
+            "./b/c",
+            None,
+        ),
+        (
+            {"azure/main.tf": 'resource "azurerm_vm" "nomad" {}', "i/a.json": JSON, "i/b.json": "[1]"},
+            None,
+            "./i/a.json",
+        ),
+        ({"i/a.pkr.hcl": PACKER, "i/variables.pkr.hcl": "", "main.tf": HOSTS + "{{{"}, ".", "./i"),
+        ({"i/a.pkr.hcl": PACKER.replace("amazon-ebs", "docker"), "i/b.pkr.hcl": PACKER}, None, "./i/b.pkr.hcl"),
+    ],
+    ids=["root module", "a module's example", "with hosts", "only Packer", "variables apart", "another builder"],
+)
+def test_the_likeliest_is_chosen(
+    files: dict[str, str], example: str | None, template: str | None, tmp_path: Path
+) -> None:
+    write(tmp_path, files)
+    found = json_answer("init", str(tmp_path))
+    assert (found["example"], found["template"]) == (example, template)
+
+
+def test_what_the_first_run_needs_is_named(tmp_path: Path) -> None:
+    write(tmp_path, {"main.tf": HOSTS + 'variable "domain" {}', "prod.tfvars": 'domain = "a"', "image.json": JSON})
+    said = call("init", str(tmp_path)).stdout
+    assert "found no value for 1 required variable:\n  - domain" in said
+    lines = (tmp_path / "pytest.ini").read_text().splitlines()
+    assert {"# nomad_var_file = ./prod.tfvars", "nomad_template_only = debian"} <= set(lines)
+
+
+def test_the_repositorys_own_files_stay_and_apply(tmp_path: Path) -> None:
+    own = {"main.tf": HOSTS, "tox.ini": "[pytest]\n", ".gitlab-ci.yml": "lint: {}\n", "requirements.txt": "boto3\n"}
+    write(tmp_path, own)
+    assert json_answer("init", str(tmp_path), "--ci", "gitlab")["files"] == [".gitlab/nomad.yml", "nomad-testkit.ini"]
+    after = content(tmp_path)
+    assert after.items() >= own.items()
+    assert "- nomad-testkit nightly -- -c nomad-testkit.ini\n" in after[".gitlab/nomad.yml"]
+    assert call("init", str(tmp_path), "--ci", "gitlab").exit_code == 2
+    assert content(tmp_path) == after
+
+
+def test_a_path_that_an_ini_file_cannot_have_is_refused(tmp_path: Path) -> None:
+    write(tmp_path, files := {"a\naddopts = -p x/main.tf": HOSTS})
+    result = call("init", str(tmp_path))
+    assert (result.exit_code, "without control characters" in result.stderr, content(tmp_path)) == (2, True, files)
+
+
+def test_an_example_that_is_asked_for_is_copied_all_the_same(tmp_path: Path) -> None:
+    write(tmp_path, {"main.tf": HOSTS})
+    assert "my-cluster" in json_answer("init", str(tmp_path), "--example", "consul-cluster")["files"]

@@ -1,0 +1,110 @@
+"""Which AMIs `nightly` keeps in an account, and which suites it runs; neither Packer nor pytest runs here."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from command_line import call, json_answer
+from moto_account import launch, moto_account, snapshots
+
+from nomad_testkit.cli import nightly
+from nomad_testkit.deployment import nightly_amis
+from nomad_testkit.deployment.amis import BuiltAmi
+from nomad_testkit.plugin.template_hooks import Recipe
+from nomad_testkit.runs.run import Run
+
+
+class Nights:
+    """An account, and the verdict of the next night."""
+
+    def __init__(self, client: Any) -> None:
+        self.client, self.ec2 = client, client("ec2")
+        (self.instance,) = launch(client)
+        self.others = self.amis()
+        self.verdict: bool | BaseException = True
+        self.options: Sequence[str] = ()
+
+    def amis(self) -> set[str]:
+        return {image["ImageId"] for image in self.ec2.describe_images(Owners=["self"])["Images"]}
+
+    @contextmanager
+    def built(self, *args: Any, **kwargs: Any) -> Iterator[BuiltAmi]:
+        run = Run.new("")
+        run.note({"target": {"name": "aws"}})
+        yield BuiltAmi(self.ec2.create_image(InstanceId=self.instance, Name=run.run_id)["ImageId"], run.run_id)
+
+    def run_suites(self, options: Sequence[str], *, quiet: bool) -> bool:
+        self.options = options
+        if isinstance(self.verdict, BaseException):
+            raise self.verdict
+        return self.verdict
+
+    def night(self, passes: bool, *options: str) -> Any:
+        self.verdict = passes
+        return json_answer("nightly", "--target", "aws", *options, exits=0 if passes else 1)
+
+
+@pytest.fixture
+def nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nights]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
+    with moto_account(monkeypatch) as client:
+        made = Nights(client)
+        monkeypatch.setattr(nightly_amis, "open_target", lambda *_, **__: nullcontext(SimpleNamespace(client=client)))
+        monkeypatch.setattr(Recipe, "built", made.built)
+        monkeypatch.setattr(nightly, "run_suites", made.run_suites)
+        yield made
+
+
+def test_a_rollout_starts_from_the_last_night_that_passed(nights: Nights) -> None:
+    before = len(snapshots(nights.client))
+    assert nights.night(False)["from_ami"] is None
+    first = nights.night(True)
+    assert (first["from_ami"], nights.amis() - nights.others) == (None, {first["ami"]})
+    red = nights.night(False)
+    assert {f"--nomad-from-ami={first['ami']}", f"--nomad-ami={red['ami']}"} <= set(nights.options)
+    assert nights.amis() - nights.others == {first["ami"], red["ami"]}
+    green = nights.night(True)
+    assert (green["from_ami"], nights.amis() - nights.others) == (first["ami"], {green["ami"]})
+    assert len(snapshots(nights.client)) == before + 1
+    assert Run.every() == []  # or `sweep` would delete the AMI
+
+
+def test_amis_that_others_need_stay(nights: Nights) -> None:
+    other, used = nights.night(True, "--name", "other")["ami"], nights.night(True)["ami"]
+    nights.ec2.run_instances(ImageId=used, MinCount=1, MaxCount=1)
+    latest = nights.night(True)["ami"]
+    assert nights.night(False, "--ami", other)["from_ami"] == latest
+    assert nights.amis() - nights.others == {other, used, latest}
+
+
+def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
+    nights.verdict = KeyboardInterrupt()
+    assert call("nightly", "--target", "aws").exit_code == 130
+    assert nights.amis() == nights.others
+
+
+@pytest.mark.parametrize(
+    ("ini", "suites"),
+    [
+        ("", "ami or rollout or audit or colocated"),
+        ("nomad_example = nomad-consul-separate-cluster", "ami or rollout or audit or separate"),
+        ("nomad_example = nomad-consul-encrypted-cluster", "ami or rollout or audit or encrypted"),
+        ("nomad_template = .", "ami"),
+    ],
+)
+def test_the_suites_fit_the_example(ini: str, suites: str, nights: Nights) -> None:
+    Path("pytest.ini").write_text(f"[pytest]\n{ini}\n")
+    nights.night(True)
+    assert suites in nights.options
+
+
+@pytest.mark.parametrize("key", ["nomad_example", "nomad_template", "nomad_template_var_file"])
+def test_a_wrong_path_is_refused_before_the_build(key: str, nights: Nights) -> None:
+    Path("pytest.ini").write_text(f"[pytest]\n{key} = ./absent\n")
+    result = call("nightly", "--target", "aws")
+    assert (result.exit_code, f"{key} in pytest.ini" in result.stderr) == (2, True), result.output
+    assert nights.amis() == nights.others
