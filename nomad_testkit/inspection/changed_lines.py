@@ -12,9 +12,11 @@ _SECRET_FILE = re.compile(
     r"|credentials?|creds|netrc|pgpass|gossip|licen[cs]e|hclic|private)([._-]\w+)?$|/(secrets?|private|keys|tokens)/"
 )
 _OPAQUE = re.compile(
-    r"\b[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b|\b[0-9a-fA-F]{32,}\b|[\w+/-]{22,}={1,2}(?![\w\"'/$])"
-    r"|[A-Za-z0-9+/]{22,}={1,2}(?=[\"'](\W|$))|(?=[\w+]*\d)(?=[\w+]*[a-z])(?=[\w+]*[A-Z])(?<![\w+])[\w+]{20,}",
-    re.ASCII,
+    r"""(?xa) \b[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b | \b[0-9a-fA-F]{32,}\b
+    | (?<![\w+/-]) (?=[\w+/-]*[a-z]) (?=[\w+/-]*[A-Z]) [\w+/-]{22,} ={1,2} (?=["']?(\s|$|[,;)\]}]))  # padded base64
+    | (?<![\w+/]) (?=[\w+/]*\d) (?=[\w+/]*[a-z]) (?=[\w+/]*[A-Z]) [A-Za-z0-9+/]{40,}
+    | (?<![\w+]) (?=[\w+]*\d) (?=[\w+]*[a-z]) (?=[\w+]*[A-Z]) [\w+]{20,}
+    """
 )
 """Tokens and keys by their form: under a harmless name, as in `KEY=...`, the redactor cannot recognize them."""
 

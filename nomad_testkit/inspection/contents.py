@@ -97,7 +97,7 @@ def files(host: Host, launched: float, of_agents: Sequence[str]) -> dict[str, Fi
     find = f"LC_ALL=C find -H {shlex.join([*_ROOTS, *of_agents])} -xdev \\( {pruned} \\) -prune -o"
     listing = f"date +%s; {find} \\( -type f -o -type l \\) -printf '%p\\0%m\\0%u:%g\\0%s\\0%l\\0%T@\\0'"
     now, _, listed = _search(host, listing).partition("\n")
-    digests = _digests(_search(host, f"{find} -type f -exec sha256sum {{}} +"))
+    digests = _digests(_search(host, f"{find} -type f -print0 | LC_ALL=C sort -zu | LC_ALL=C xargs -0 sha256sum"))
     values = iter(listed.split("\0"))
     found = {}
     for path, mode, owner, size, link, changed in zip(*[values] * 6, strict=False):

@@ -19,6 +19,7 @@ SECRETS = {
     "gossip key": ('encrypt = "{}"', KEYS),
     "under a harmless name": ("KEY={}", KEYS),
     "quoted argument": ('consul keyring -install "{}"', KEYS),
+    "without padding": ("aws configure set x {}", ("wJalrXUtnFEMI/K7MDENG/bPxRfiCY0123456789", KEYS[1][:40])),
     "alone": ("{}", UUIDS),
     "block of tokens": ('acl {{\n  tokens {{\n    agent = "{}"\n  }}\n}}', WORDS),
     "password in a URL": ("proxy = http://me:{}@proxy:3128", WORDS),
