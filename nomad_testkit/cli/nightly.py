@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pkgutil
 import re
 import signal
 import subprocess
@@ -24,8 +23,6 @@ if TYPE_CHECKING:
     from nomad_testkit.deployment.nightly_amis import NightlyAmi, NightlyAmis
 
 _SUITE = "nomad_testkit.suite"
-_FIRST = ("test_ami", "test_rollout")
-"""The rollout has its own cluster, which must be gone before the session's: a configuration may have fixed names."""
 _NAME = re.compile(r"[\w .:/=+@-]{1,128}")
 """What the value of a tag may have in every service of AWS."""
 _STDERR = 2
@@ -139,11 +136,7 @@ def run_suites(options: Sequence[str], *, quiet: bool) -> bool:
 
     Raise TestkitError if it comes to no verdict, and KeyboardInterrupt once it has cleaned up.
     """
-    from nomad_testkit import suite
-
-    modules = [module.name for module in pkgutil.iter_modules(suite.__path__) if module.name.startswith("test_")]
-    modules.sort(key=lambda module: module not in _FIRST)
-    command = [sys.executable, "-m", "pytest", "--pyargs", *(f"{_SUITE}.{module}" for module in modules), *options]
+    command = [sys.executable, "-m", "pytest", "--pyargs", _SUITE, *options]
     with (
         # In its own session, so that Ctrl-C reaches it once, from here.
         subprocess.Popen(command, stdout=_STDERR if quiet else None, start_new_session=True) as process,

@@ -35,7 +35,7 @@ def test_the_second_night_rolls_out_from_the_first(tmp_path: Path) -> None:
     for ci in ("github", "gitlab"):
         assert call("init", str(repository), "--ci", ci).exit_code == 0
     with (repository / "pytest.ini").open("a") as ini:
-        ini.write("nomad_servers = 1\nnomad_clients = 2\nnomad_timeout = 900\n")
+        ini.write("nomad_servers = 3\nnomad_clients = 1\nnomad_timeout = 900\n")
     environment = {"NOMAD_TESTKIT_CACHE": str(Cache().root), "HOME": str(Path.home())}
     runner = Runner(repository, tmp_path / "m", environment)
     try:

@@ -108,3 +108,10 @@ def test_a_wrong_path_is_refused_before_the_build(key: str, nights: Nights) -> N
     result = call("nightly", "--target", "aws")
     assert (result.exit_code, f"{key} in pytest.ini" in result.stderr) == (2, True), result.output
     assert nights.amis() == nights.others
+
+
+def test_the_rollout_ends_before_the_sessions_cluster_is_deployed(pytester: pytest.Pytester) -> None:
+    _, run = pytester.inline_genitems("--pyargs", "nomad_testkit.suite", "-m", "ami or rollout or audit or colocated")
+    items = run.getcall("pytest_collection_finish").session.items
+    modules = list(dict.fromkeys(item.path.stem for item in items))
+    assert modules[:3] == ["test_ami", "test_rollout", "test_audit"]
