@@ -35,8 +35,8 @@ from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 log = logging.getLogger(__name__)
 
-SHUTDOWN_GRACE = 20.0
-"""Seconds that a host may take to shut down before it is killed."""
+SHUTDOWN_GRACE = 240.0
+"""Seconds that a host may take to shut down before it is killed: as on EC2, enough for a unit that drains."""
 REACHABLE_GRACE = 180.0
 """Seconds after which a host fails its status checks if its sshd has not answered."""
 _CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
