@@ -6,17 +6,19 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.launch_failures import LaunchFailures
+from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import draining, note_hosts, step
 from nomad_testkit.deployment.terraform.groups import Group
 from nomad_testkit.deployment.terraform.regrouping import tag_at_once
-from nomad_testkit.errors import AgentApiError, TestkitError
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
@@ -26,6 +28,8 @@ logger = logging.getLogger(__name__)
 
 INTERVAL = 1.5
 """Seconds between two looks."""
+_ANSWER_SECONDS = 5.0
+"""A server that is booting or shutting down must not hold up a look; the next one asks it again."""
 _REFRESHING = ("Pending", "InProgress", "Baking", "Cancelling", "RollbackInProgress")
 _CHANGING = ("pending", "shutting-down", "stopping")
 
@@ -44,13 +48,13 @@ class RolloutWatch:
         self._seen = dict(self.before)
         self._tagged: set[Group] = set()
         self._steps: dict[tuple[str, str], ExitStack] = {}
-        self._voters: dict[AgentName, list[str]] = {}
+        self._with_leader: dict[AgentName, Host | None] = {}
         self._launches = LaunchFailures(cluster.target.client, cluster.run_id, time.monotonic)
         self._scaling: Any = cluster.target.client("autoscaling")
         self._earlier = {self._refresh(group.asg_name).get("InstanceRefreshId") for group in groups() if group.asg_name}
 
     def __enter__(self) -> RolloutWatch:
-        self._check_quorum()
+        note_hosts(self.cluster, leaders=True)  # the elections in a server's journal go with the server
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -88,8 +92,8 @@ class RolloutWatch:
         described = [one for page in (pages if names else ()) for one in page["AutoScalingGroups"]]
         states = {one["InstanceId"]: one["LifecycleState"] for group in described for one in group["Instances"]}
         self.cluster.refresh()
-        self._follow(states)
         self._check_quorum()
+        self._follow(states)
         waits = [
             f"{self._name(one.instance_id)} is {one.state}" for one in self.cluster.stopped if one.state in _CHANGING
         ]
@@ -171,28 +175,31 @@ class RolloutWatch:
                 self._progress(f"{self._seen.pop(instance_id)} is gone")
 
     def _draining(self) -> list[Host]:
-        addresses = set()
-        if self.cluster.nomad_servers:
-            with suppress(AgentApiError):
-                addresses = {node["Address"] for node in self.cluster.nomad.nodes() if node.get("Drain")}
-        return [host for host in self._seen.values() if host.private_ip in addresses]
+        server = self._with_leader.get("nomad")
+        answers, _ = ask_within(_ANSWER_SECONDS, {server.instance_id: lambda: server.nomad.nodes()} if server else {})
+        addresses = {node["Address"] for nodes in answers.values() for node in nodes if node.get("Drain")}
+        return [host for host in self._seen.values() if addresses & host.addresses]
 
     def _check_quorum(self) -> None:
         """Note a quorum that is lost: no leader, and most voters gone. An election alone says nothing, however long."""
         for agent in self.cluster.agents:
-            servers = servers_of(self.cluster, agent)
-            leader = self.cluster.leader(agent)
-            for server in [leader] if leader else servers:
-                with suppress(AgentApiError):
-                    raft = server.api(agent).get("/v1/operator/raft/configuration", stale="")
-                    if voters := [
-                        peer["Address"].rpartition(":")[0] for peer in raft["Servers"] or () if peer["Voter"]
-                    ]:
-                        self._voters[agent] = voters
-                        break
-            voters = self._voters.get(agent, [])
-            running = [voter for voter in voters if any(voter in server.addresses for server in servers)]
-            if not leader and voters and len(running) <= len(voters) // 2 and agent not in self.quorum_lost:
-                seen = f"{agent.title()} has lost its quorum: {len(running)} of its {len(voters)} voters run"
-                self.quorum_lost[agent] = seen
-                self._progress(seen)
+            servers = {server.instance_id: server for server in servers_of(self.cluster, agent)}
+            answers, _ = ask_within(
+                _ANSWER_SECONDS, {name: partial(_voters, one, agent) for name, one in servers.items()}
+            )
+            led = [name for name, voters in answers.items() if any(voters.values())]
+            self._with_leader[agent] = servers[led[0]] if led else None
+            addresses = {address for host in self.cluster.hosts for address in host.addresses}
+            # A server that has not joined yet knows no voters.
+            counts = [(len(addresses & voters.keys()), len(voters)) for voters in answers.values() if voters]
+            lost = not led and counts and all(running <= total // 2 for running, total in counts)
+            if (lost or not servers) and agent not in self.quorum_lost:
+                seen = "{} of its {} voters run".format(*counts[0]) if counts else "none of its servers runs"
+                self.quorum_lost[agent] = f"{agent.title()} has lost its quorum: {seen}"
+                self._progress(self.quorum_lost[agent])
+
+
+def _voters(server: Host, agent: AgentName) -> dict[str, bool]:
+    """Return the addresses of the voters that a server knows, each with whether it leads."""
+    peers = server.api(agent).get("/v1/operator/raft/configuration", stale="")["Servers"] or ()
+    return {peer["Address"].rpartition(":")[0]: peer["Leader"] for peer in peers if peer["Voter"]}

@@ -29,6 +29,11 @@ from nomad_testkit.operations.health import WITHIN, require_healthy
 from nomad_testkit.targets.aws.errors import probe_aws
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
+_TOO_FAST = (
+    "Servers went before their replacements could vote. If the new ones are sound, give them more time: a longer "
+    "instance_warmup, or a launch lifecycle hook"
+)
+
 
 def settle(
     watch: RolloutWatch,
@@ -52,7 +57,9 @@ def settle(
 
     def probe() -> Ok[None] | Pending | Broken:
         verdict = watch.look()
-        return Broken("; ".join(watch.quorum_lost.values())) if watch.quorum_lost and not allow_quorum_loss else verdict
+        if allow_quorum_loss or not watch.quorum_lost:
+            return verdict
+        return Broken(f"{'; '.join(watch.quorum_lost.values())}. {_TOO_FAST}")
 
     try:
         with step(cluster, "wait for the groups to settle"):

@@ -286,8 +286,9 @@ def test_a_refresh_is_awaited_with_its_hook_and_its_cancellation_is_a_failure(de
 def test_an_election_is_no_lost_quorum(
     deployed: Deployed, monkeypatch: pytest.MonkeyPatch, gone: int, lost: bool
 ) -> None:
-    raft = {"Servers": [{"Address": f"{host.private_ip}:4647", "Voter": True} for host in deployed.cluster.servers]}
-    monkeypatch.setattr(Host, "api", lambda *_: SimpleNamespace(leader=lambda: "", get=lambda path, stale: raft))
+    peers = [{"Address": f"{one.private_ip}:4647", "Voter": True, "Leader": False} for one in deployed.cluster.servers]
+    monkeypatch.setattr(rollout_watch, "_ANSWER_SECONDS", 600.0)
+    monkeypatch.setattr(Host, "api", lambda *_: SimpleNamespace(get=lambda path, stale: {"Servers": peers}))
     deployed.plans(0)
 
     def end() -> None:
