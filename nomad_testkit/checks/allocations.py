@@ -155,12 +155,18 @@ _CAUSES = (
 """Events that say what went wrong; later ones only say that Nomad gives up."""
 
 
+def _is_cause(event: Mapping[str, Any]) -> bool:
+    """When Nomad gives up on a template or a Vault token, the error is in the event with which it kills the task."""
+    gave_up = str(event.get("DisplayMessage")).startswith(("Template failed", "Vault: "))
+    return (gave_up and event.get("Type") == "Killing") or str(event.get("Type")).startswith(_CAUSES)
+
+
 def _last_event(alloc: Mapping[str, Any], group: Mapping[str, Any]) -> str:
     """Pick the most useful event: a cause rather than its consequences, a failed task's rather than a waiting one's."""
     candidates = []
     for task, state in sorted((alloc.get("TaskStates") or {}).items()):
         events = state.get("Events") or []
-        causes = [event for event in events if str(event.get("Type")).startswith(_CAUSES)]
+        causes = [event for event in events if _is_cause(event)]
         if not events:
             continue
         last = (causes or events)[-1]

@@ -137,3 +137,13 @@ def test_a_template_that_waits_shows_the_error_in_the_clients_log(
     assert ("Code: 403. Errors: * 1 error occurred: * permission denied" in seen) is is_denied
     assert ("keep_id=True" in seen) is blames_id
     assert "keep_id" not in str(BatchCompleted(cluster.job).verdict(cluster))
+
+
+def test_the_error_of_a_failed_template_is_shown_instead_of_its_wait() -> None:
+    variable = "nomad.var.block(nomad/jobs/shop@default.global)"
+    cluster = with_event("batch-out-of-memory", "Template", f"Missing: {variable}")
+    killing = {"Type": "Killing", "DisplayMessage": f"Template failed: {variable}: Unexpected response code: 403"}
+    (path,) = (path for path in cluster.answers["nomad"] if "/allocations" in path)
+    cluster.answers["nomad"][path]["*"]["body"][0]["TaskStates"]["t"]["Events"].append(killing)
+    renamed = Job(cluster.job.nomad, cluster.job.spec, original_id="shop")
+    assert BatchCompleted(renamed).verdict(cluster) == broken("response code: 403", "keep_id=True")
