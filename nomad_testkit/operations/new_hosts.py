@@ -112,11 +112,12 @@ def await_new_hosts(
                 new.append(host)
                 watch.add(host)
                 note_hosts(cluster)
-            if ended := [one for one in cluster.stopped if one.instance_id in states and one.state != "pending"]:
-                console = cluster.target.console(ended[0])[-1500:].strip()
-                return Broken(f"{ended[0].instance_id} is {ended[0].state}; its console ends with:\n{console}")
+            if dead := [one for one in cluster.stopped if one.instance_id in states and one.state != "pending"]:
+                console = cluster.target.console(dead[0])[-1500:].strip()
+                return Broken(f"{dead[0].instance_id} is {dead[0].state}; its console ends with:\n{console}")
             why = launches.why([name]) if len(states) < count else ""
-            return (Broken if why and retries.passed else Pending)(f"{len(new)} of {count} new hosts run{why}")
+            seen = f"{len(new)} of {count} new hosts run{why}"
+            return Broken(seen) if why and retries.passed else Pending(seen)
         if down := [str(host) for host in new if not watch.is_up(host)]:
             return Pending(f"SSH does not answer on {', '.join(down)}")
         verdict = all_of([HostsJoined(tuple(new), tuple(sorted(drivers))).verdict(cluster)])

@@ -71,6 +71,7 @@ def state(cluster: Cluster) -> dict[str, Any]:
 
 def test_bad_input_changes_nothing(nomad_cluster: Cluster, new: str) -> None:
     before = state(nomad_cluster)
+    arguments: dict[str, Any]
     for arguments, message in (
         ({"ami": "ami-00000000000000000"}, "found no AMI ami-00000000000000000 in us-east-1"),
         ({"ami": new, "groups": ["client"]}, "did you mean clients"),
@@ -99,7 +100,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
     nomad_cluster: Cluster, nomad_settings: Settings, old: str, new: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nomad_cluster.require(RunsVersion("nomad", OLD))
-    seen = []
+    seen: list[tuple[str, int, int]] = []
 
     def watched(cluster: Cluster, instance_id: str) -> None:
         (host,) = (host for host in cluster.hosts if host.instance_id == instance_id)

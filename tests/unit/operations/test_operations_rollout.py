@@ -251,7 +251,7 @@ def test_a_refusal_comes_before_any_change(
     scene.group("servers", servers)
     if prepare:
         prepare(scene)
-    cluster, calls = scene.cluster(), []
+    cluster, calls = scene.cluster(), list[str]()
     for client in map(scene.target.client, ("ec2", "autoscaling")):
         client.meta.events.register("before-call", lambda model, **_: calls.append(model.name))
     with pytest.raises(UsageError, match=message):
