@@ -250,7 +250,7 @@ class Traffic:
 
     def _finish(self) -> None:
         self._threads[0].join()
-        for _ in self._endpoints or [None]:  # the state in which the block left each instance counts too
+        for _ in range(len(self._endpoints) or 1):  # the state in which the block left each instance counts too
             self._launch(always=True)
         for request in self._in_flight:
             request.thread.join()
