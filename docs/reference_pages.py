@@ -145,6 +145,7 @@ def _settings() -> str:
         "`nomad-testkit` commands that deploy take the same options without the prefix, such as `--clients`, and read "
         "the same environment variables.",
         _table(["option, ini key, environment variable", "default", "description"], rows),
+        "The `nomad_template` keys exist only in the ini file; see [nightly runs](../how-to/nightly.md).",
         "## Other environment variables",
         _table(["variable", "description"], others),
     )

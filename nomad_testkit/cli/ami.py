@@ -39,7 +39,7 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
 @click.option(
     "--template",
     type=click.Path(exists=True, path_type=Path),
-    help="A Packer template in HCL2 or JSON, or its folder (default: the bundled nomad-consul-ami).",
+    help="A Packer template in HCL2 or JSON, or its directory (default: the bundled nomad-consul-ami).",
 )
 @click.option("--only", metavar="GLOB", help="The build to run, if the template has several (default: *.debian-12).")
 @click.option(
@@ -48,14 +48,14 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
     metavar="NAME=VALUE",
     multiple=True,
     callback=_assignments,
-    help="Set a variable of the template; can be repeated.",
+    help="Set a template variable; can be repeated.",
 )
 @click.option(
     "--var-file",
     "var_files",
     multiple=True,
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="A file with variables of the template, in HCL2 or JSON; can be repeated.",
+    help="Read template variables from an HCL2 or JSON file; can be repeated.",
 )
 @settings_options("target", "region", "machine_ports", "egress", "cached_releases", "unlimited", *AGENTS)
 @json_option
@@ -69,7 +69,7 @@ def build(
 ) -> None:
     """Build an AMI with Packer, and print its id for `nomad-testkit up EXAMPLE --ami ID`.
 
-    On the embedded target the AMI is stored on this machine, and every embedded EC2 has it until
+    On the embedded target, the AMI is stored on this machine and is available in every embedded EC2 until
     `nomad-testkit ami delete ID`.
     """
     from nomad_testkit.deployment.amis import built
@@ -100,19 +100,19 @@ def build(
     answer({"ami": made.ami_id, "run_id": made.run_id}, made.ami_id, as_json=as_json)
 
 
-@ami.command("import", short_help="Make an AMI of a folder, an archive or a disk.")
+@ami.command("import", short_help="Create an AMI from a directory, archive or disk.")
 @click.argument("source", type=click.Path(path_type=Path))
 @click.option("--name", required=True, help="The AMI's name in DescribeImages.")
-@click.option("--owner", default="", metavar="ACCOUNT", help="The account that owns the AMI (default: the EC2's).")
+@click.option("--owner", default="", metavar="ACCOUNT", help="The account that owns the AMI (default: the EC2's own).")
 @click.option(
-    "--user", default="admin", show_default=True, help="The login: the user for whom cloud-init installs the key pair."
+    "--user", default="admin", show_default=True, help="The SSH user that cloud-init installs the key pair for."
 )
 @json_option
 def import_(source: Path, name: str, owner: str, user: str, as_json: bool) -> None:
     """Import SOURCE, an image with systemd, sshd and cloud-init, and print the id of the AMI.
 
-    SOURCE is a root folder, a tar, an OCI layout or archive, or a raw or qcow2 disk, whose root partition is imported.
-    Every embedded EC2 has the AMI, also those that are running, until `nomad-testkit ami delete ID`.
+    SOURCE is a root directory, a tar archive, an OCI layout or archive, or a raw or qcow2 disk with a root partition.
+    The AMI is available in every embedded EC2, including running ones, until `nomad-testkit ami delete ID`.
     """
     from nomad_testkit.targets.embedded.imported import describe_image, import_image
 

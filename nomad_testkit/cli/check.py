@@ -45,15 +45,15 @@ def _every_name() -> Sequence[str]:
     metavar="SECONDS",
     default=DEFAULT_WITHIN,
     show_default=True,
-    help="How long to wait until all checks hold at the same time; 0 looks once.",
+    help="How long to wait for all checks to pass at the same time; 0 checks once.",
 )
 @click.option(
     "--against",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="Fail only for checks that held in FILE, which `check --json > FILE` wrote before a change.",
+    help="Fail only for checks that passed in FILE, saved with `check --json > FILE` before a change.",
 )
-@click.option("--list", "as_list", is_flag=True, help="List the checks, and run none.")
+@click.option("--list", "as_list", is_flag=True, help="List the checks without running them.")
 @watch_option
 @json_option
 @click.pass_context
@@ -67,15 +67,14 @@ def check(
     watch: bool,
     as_json: bool,
 ) -> None:
-    """Run each CHECK, or all of them, and print what was seen, and what was wanted instead.
+    """Run each CHECK, or all checks, and print what was observed and what was expected.
 
-    A summary comes first, then the checks that failed, causes before their consequences. Faults that a killed process
-    left on the cluster are undone and listed. The exit code is 1 if a check fails, or if such a fault cannot be undone.
-    Checks that cannot be made from here, as those that need SSH on a cluster without it, count neither way; the last
-    lines name them. If no other is left, the exit code is 1 too.
+    A summary comes first, then the failed checks, with causes before their consequences. Faults left by a killed
+    process are undone and listed. Checks that cannot run from this machine, for example without SSH, are skipped and
+    listed at the end.
 
-    With --against, the checks of FILE are run again. The exit code is 1 if one that held there fails now, and 0 if only
-    others fail.
+    The exit code is 1 if a check fails, if all checks are skipped, or if a fault cannot be undone. With --against, the
+    checks in FILE are rerun, and only those that passed there count as failures.
     """
     every = _every_name()
     if unknown := [word for word in checks if word not in every]:

@@ -1,4 +1,4 @@
-"""Show the settings in force and their sources."""
+"""Show the effective settings and their sources."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ def config() -> None:
     """Show the settings."""
 
 
-@config.command(short_help="Show the settings in force and their sources.")
+@config.command(short_help="Show the effective settings and their sources.")
 @click.option("--all", "with_defaults", is_flag=True, help="Include the defaults.")
 @json_option
 def show(with_defaults: bool, as_json: bool) -> None:
-    """Show the settings of pytest in this folder, and the source of each value.
+    """Show the settings that pytest would use in this directory, and the source of each value.
 
-    An environment variable overrides the ini file, and an option, as in its addopts, overrides both. Secrets are not
+    An environment variable overrides the ini file, and an option in addopts overrides both. Secrets are not
     shown.
     """
     from nomad_testkit.plugin.asking import ask_pytest

@@ -42,7 +42,7 @@ _LOOK = "awk '/MemTotal|MemAvailable/ {print $2}' /proc/meminfo; df -Pk / | tail
 def describe(host: str, name: str | None, as_json: bool) -> None:
     """Show a host's instance, units, memory and disk, its Nomad node and allocations, and its Consul services.
 
-    HOST is named as for `ssh`. It may be stopped or terminated.
+    HOST is a host name, instance id or address. The host may be stopped or terminated.
     """
     run = chosen_run(name)
     with opened_cluster(run) as cluster:

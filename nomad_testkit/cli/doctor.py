@@ -25,16 +25,16 @@ _OPTIONAL = {"packer": "`nomad-testkit ami build`, and tests of AMIs", "ssh": "`
 
 @main.command(short_help="Show what is missing, and install it.")
 @click.option("--fix", is_flag=True, help="Install what is missing, and build what the first deployment would build.")
-@click.option("--optional", "with_optional", is_flag=True, help="With --fix: install optional programs too.")
+@click.option("--optional", "with_optional", is_flag=True, help="With --fix: install optional tools too.")
 @click.option("--quiet", is_flag=True, help="List only the requirements that are missing.")
 @settings_options("target", "region", "terraform", *AGENTS)
 @json_option
 def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: Any) -> None:
-    """Show what a deployment needs, whether it is there, and how to fix what is not.
+    """Check the requirements of a deployment, and show how to fix those that are not met.
 
-    If nothing is missing, one host of the embedded EC2 boots and runs a task, to prove that this machine can do it.
+    If nothing is missing, the command boots one embedded host and runs a task on it, as a test of this machine.
 
-    The exit code is 1 if something is missing that is not optional.
+    The exit code is 1 if anything required is missing.
     """
     settings = settings_of(given)
     needs = findings(settings)

@@ -36,13 +36,13 @@ class LoggedEvent(NamedTuple):
 
 @main.command(short_help="Show what happened to the cluster.")
 @named_run
-@click.option("--since", type=Age(), metavar="AGE", help="Show only events of the last AGE, such as 10m or 2h.")
-@click.option("-f", "--follow", is_flag=True, help="Show new events until Ctrl-C.")
+@click.option("--since", type=Age(), metavar="AGE", help="Show only events newer than AGE, such as 10m or 2h.")
+@click.option("-f", "--follow", is_flag=True, help="Follow new events until Ctrl-C.")
 @json_option
 def events(name: str | None, since: float | None, follow: bool, as_json: bool) -> None:
     """Show the events of instances, auto scaling groups, Nomad nodes, evaluations and tasks, sorted by time.
 
-    Times are UTC. Nomad forgets evaluations and allocations some hours after their end.
+    Times are UTC. Nomad garbage-collects evaluations and allocations a few hours after they finish.
     """
     run = chosen_run(name)
     with opened_cluster(run) as cluster:

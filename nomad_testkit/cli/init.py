@@ -38,7 +38,7 @@ _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
 
 
-@main.command(short_help="Create a folder for your own tests.")
+@main.command(short_help="Set up your own tests and a CI workflow.")
 @click.argument("folder", type=click.Path(path_type=Path, file_okay=False), default=Path())
 @click.option(
     "--example",
@@ -53,16 +53,19 @@ _SIZES = "num_servers=1, num_clients=2"
     type=click.Choice([*CI, "none"]),
     default="github",
     show_default=True,
-    help="Whose workflow.",
+    help="The CI system to write a workflow for.",
 )
 @json_option
 def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
-    """Create the files for your own tests in FOLDER, by default the current one. Nothing is overwritten.
+    """Set up your own tests in FOLDER, by default the current directory. Nothing is overwritten.
 
-    If FOLDER has Terraform or Packer files for AWS, and there is no --example, these are a pytest.ini that names them
-    and a workflow that runs `nomad-testkit nightly`. Otherwise they are a copy of a bundled example in my-cluster, a
-    conftest.py that deploys it with one server and two clients, a test and a workflow. Unless FOLDER has a
-    requirements.txt, it gets one with the source that this copy of nomad-testkit was installed from.
+    If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
+    points to them, and a workflow that runs `nomad-testkit nightly`.
+
+    Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
+    one server and two clients.
+
+    If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
     from nomad_testkit.cli.repository_settings import RepositorySettings
 

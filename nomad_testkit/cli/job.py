@@ -66,7 +66,7 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
     "var_files",
     multiple=True,
     type=click.Path(exists=True, dir_okay=False),
-    help="Read variables from a file in HCL or JSON; can be repeated, and the last one wins.",
+    help="Read variables from an HCL or JSON file; can be repeated, and the last one wins.",
 )
 @click.option(
     "--timeout",
@@ -80,7 +80,7 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
 @click.option(
     "--force",
     is_flag=True,
-    help="On a connected cluster, allow it to replace or preempt a job of others, or to join their service.",
+    help="On a connected cluster, allow replacing or preempting another job, or joining an existing service.",
 )
 @json_option
 def run(
@@ -96,7 +96,7 @@ def run(
 ) -> None:
     """Submit the job in FILE, and wait until it is deployed, or until a batch job is complete.
 
-    FILE is in HCL, or in JSON as `nomad job inspect` and `nomad job run -output` print it, or the name of a bundled
+    FILE is an HCL file, a JSON file as printed by `nomad job inspect` or `nomad job run -output`, or a bundled
     job. If the job cannot be placed, its deployment fails or needs a promotion, or a task fails, Nomad's reasons are
     shown and the exit code is 1. The job stays registered, as with `nomad job run`.
 
@@ -180,13 +180,13 @@ def status(ctx: click.Context, job_id: str | None, name: str | None, namespace: 
 @click.option("--task", metavar="TASK", help="Show only this task.")
 @click.option("--stderr", is_flag=True, help="Show standard error instead of standard output.")
 @click.option(
-    "-n", "--lines", type=Whole(min=0), default=100, show_default=True, help="How many lines to show of each task."
+    "-n", "--lines", type=Whole(min=0), default=100, show_default=True, help="Number of lines to show per task."
 )
 @json_option
 def logs(
     job_id: str, name: str | None, namespace: str | None, task: str | None, stderr: bool, lines: int, as_json: bool
 ) -> None:
-    """Show the last output of JOB's tasks, with the allocation's name before each line if there are several."""
+    """Show the latest output of JOB's tasks, prefixed with the allocation's name if there are several."""
     stream = "stderr" if stderr else "stdout"
     with opened_cluster(chosen_run(name)) as cluster:
         cluster.refresh()
@@ -278,7 +278,7 @@ def _reasons(state: JobState) -> list[str]:
 @click.option("--purge", is_flag=True, help="Also remove the job from Nomad's state.")
 @json_option
 def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_json: bool) -> None:
-    """Stop JOB and its child jobs, and wait until their allocations have ended."""
+    """Stop JOB and its child jobs, and wait until their allocations have stopped."""
     with opened_cluster(chosen_run(name)) as cluster:
         cluster.refresh()
         found = find_job(cluster.nomad, job_id, namespace, to_change=True)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from nomad_testkit.nodes.clients.nomad import NomadClient
 
 namespace_option = click.option(
-    "--namespace", metavar="NAMESPACE", help="The job's namespace; on a connected cluster the connection's by default."
+    "--namespace", metavar="NAMESPACE", help="The job's namespace; a connected cluster defaults to the connection's."
 )
 
 

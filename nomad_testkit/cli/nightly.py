@@ -30,16 +30,16 @@ _STDERR = 2
 
 @main.command(short_help="Build the AMI, test it, and rehearse its rollout.")
 @click.argument("pytest_options", nargs=-1, metavar="[-- PYTEST_OPTION...]")
-@click.option("--name", help="The name under which AMIs are kept (default: that of the current directory).")
+@click.option("--name", help="The name under which AMIs are kept (default: the current directory's name).")
 @click.option("--suite", "suites", multiple=True, metavar="MARK", help="Run only this suite; can be repeated.")
 @settings_options(*DEPLOYING, "example", "timeout", "artifacts")
 @json_option
 def nightly(
     pytest_options: tuple[str, ...], name: str | None, suites: tuple[str, ...], as_json: bool, **given: Any
 ) -> None:
-    """Build the project's AMI, and run the suites ami, rollout, audit and that of its cluster, with one report.
+    """Build the project's AMI, run the ami, rollout, audit and cluster suites, and write one report.
 
-    The settings are those of pytest in this directory, such as nomad_example and nomad_template in pytest.ini. The
+    Settings come from pytest's configuration here, such as nomad_example and nomad_template in pytest.ini. The
     rollout starts from the AMI of the last night that passed; the first night has none. Only that AMI and tonight's are
     kept. With --ami, nothing is built, kept or deleted.
     """

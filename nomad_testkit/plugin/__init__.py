@@ -49,17 +49,17 @@ packages."""
 
 _MARKERS = {
     "colocated": "the main job: a cluster with Nomad and Consul servers on the same hosts, or Nomad alone",
-    "separate": "a cluster with Nomad and Consul servers on hosts of their own",
+    "separate": "a cluster with Nomad and Consul servers on separate hosts",
     "encrypted": "a cluster with TLS, encrypted gossip and ACLs on both agents",
     "ami": "an AMI, tested on one instance",
-    "faults": "a cluster that has to heal after faults of its agents, instances and network",
-    "linearizability": "a cluster whose Consul KV has to stay linearizable under a sequence of faults",
+    "faults": "a cluster that must recover from agent, instance and network faults",
+    "linearizability": "a cluster whose Consul KV must stay linearizable under a sequence of faults",
     "operations": "a cluster that is drained, scaled, replaced and restored while it runs",
     "rollout": "a cluster whose hosts are replaced under traffic, from --nomad-from-ami to --nomad-ami",
-    "connected": "a cluster that `nomad-testkit connect` found; run these with --nomad-attach NAME",
-    "audit": "the rules of the audit, on any cluster; the bundled ones run only if -m mentions this marker",
+    "connected": "an existing cluster from `nomad-testkit connect`; run these with --nomad-attach NAME",
+    "audit": "the audit rules, on any cluster; the bundled ones run only if -m mentions this marker",
     "nomad_topology(name, ...)": "run the test with a cluster of each topology: colocated, separate or encrypted",
-    "nomad_needs(need, ...)": "skip the test unless its cluster has these, such as consul, shell or driver:docker",
+    "nomad_needs(need, ...)": "skip the test unless its cluster meets these needs, such as shell or driver:docker",
 }
 
 
@@ -67,7 +67,7 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     """Load the other parts of the plugin, and add an option and an ini key for every setting."""
     for name in PARTS:
         pluginmanager.import_plugin(name)
-    group = parser.getgroup("nomad_testkit", "nomad_testkit: clusters of Nomad and Consul")
+    group = parser.getgroup("nomad_testkit", "nomad_testkit: Nomad and Consul clusters")
     for setting in table():
         how: dict[str, Any] = {"metavar": setting.metavar, "action": "append" if setting.repeatable else "store"}
         if setting.metavar is None:

@@ -237,7 +237,7 @@ class Settings:
         "Terraform providers and provisioners that may act outside the target, such as vault,local-exec",
     )
     audit_strict: bool = setting_field(False, read.switch, None, "treat audit warnings as errors")
-    from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that the tests marked rollout start from")
+    from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that rollout tests start from")
 
     def __post_init__(self) -> None:
         if self.var:

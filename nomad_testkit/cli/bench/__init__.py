@@ -41,17 +41,17 @@ def _earlier(_: click.Context, __: click.Parameter, value: str | None) -> list[M
 
 
 @bench.command(short_help="Deploy an example several times, and time each phase.")
-@click.option("--runs", type=Whole(min=1), default=3, show_default=True, help="How many times to deploy.")
+@click.option("--runs", type=Whole(min=1), default=3, show_default=True, help="Number of deployments.")
 @click.option(
     "--example",
     metavar="EXAMPLE",
-    help=f"A bundled example's name, or a folder with an example.toml (default: {DEFAULT_EXAMPLE}).",
+    help=f"A bundled example's name, or a directory with an example.toml (default: {DEFAULT_EXAMPLE}).",
 )
 @click.option(
     "--scale",
     metavar="HOSTS,...",
     callback=_numbers,
-    help="Deploy these numbers of hosts, such as 9,20,43, by the number of Nomad clients; show how the figures grow.",
+    help="Compare these host counts, such as 9,20,43, by varying the number of Nomad clients.",
 )
 @click.option(
     "--save", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False), help="Write the figures to FILE."
@@ -60,7 +60,7 @@ def _earlier(_: click.Context, __: click.Parameter, value: str | None) -> list[M
     "--compare",
     metavar="FILE",
     callback=_earlier,
-    help="Compare with what --save wrote; end with status 1 if a figure is a tenth above its worst run there.",
+    help="Compare with a file from --save; exit with 1 if a figure is 10% above its worst run there.",
 )
 @json_option
 def deploy(
@@ -100,13 +100,13 @@ def deploy(
 
 @bench.command("soak", short_help="Kill deployments, and check that nothing is left.")
 @click.option("--runs", type=Whole(min=1), default=200, show_default=True, help="How many deployments to kill.")
-@click.option("--seed", type=int, default=1, show_default=True, help="Chooses the moments.")
+@click.option("--seed", type=int, default=1, show_default=True, help="Seed for the kill times.")
 @json_option
 def bench_soak(runs: int, seed: int, as_json: bool) -> None:
-    """Deploy one server again and again, kill each deployment at a random moment, and check that nothing is left.
+    """Repeatedly deploy one server, kill each deployment at a random moment, and check that nothing is left.
 
-    The whole machine is compared with its state before, so nothing else may start clusters, containers or servers
-    meanwhile.
+    The whole machine is compared with its initial state, so do not start other clusters, containers or servers in
+    the meantime.
     """
     from nomad_testkit.cli.bench.soak import run_soak, summary
 
