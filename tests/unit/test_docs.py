@@ -26,7 +26,7 @@ from nomad_testkit.settings import table
 
 PACKAGE = Path(nomad_testkit.__file__).parent
 ALL = [block for page in pages() for block in blocks(page)]
-VALUES = {"$ami": "ami-0123456789abcdef0"}
+VALUES = dict.fromkeys(("$ami", "$OLD", "$NEW"), "ami-0123456789abcdef0")
 """What a variable of a page's shell holds."""
 
 
