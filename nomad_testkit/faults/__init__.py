@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import UsageError
-from nomad_testkit.faults import agents, changes, clock, disk, instances, network, scaling, traffic
+from nomad_testkit.faults import agent_config, agents, changes, clock, disk, instances, network, scaling, traffic
 from nomad_testkit.faults.fault import Fault, checked_hosts
 from nomad_testkit.faults.repairs import raise_left
 from nomad_testkit.nodes.agents import AgentName
@@ -28,6 +28,7 @@ __all__ = [
     "FaultStep",
     "Faults",
     "Workload",
+    "agent_config",
     "changes",
     "check_kv",
     "get_checker",

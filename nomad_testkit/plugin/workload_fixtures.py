@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import pytest
@@ -10,6 +11,8 @@ from nomad_testkit.plugin.fixtures import _refused_without_traceback
 from nomad_testkit.plugin.session import progress_of
 
 if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.operations.vault import Vault
     from nomad_testkit.targets import Target
     from nomad_testkit.targets.embedded.registry import Registry
 
@@ -21,3 +24,12 @@ def nomad_registry(nomad_target: Target, pytestconfig: pytest.Config) -> Registr
 
     with _refused_without_traceback():
         return Registry(nomad_target, progress_of(pytestconfig))
+
+
+@pytest.fixture
+def nomad_vault(nomad_cluster: Cluster, pytestconfig: pytest.Config) -> Iterator[Vault]:
+    """An empty Vault dev server for one test, from which the cluster's jobs read by workload identity."""
+    from nomad_testkit.operations.vault import dev_vault
+
+    with _refused_without_traceback(), dev_vault(nomad_cluster, progress=progress_of(pytestconfig)) as vault:
+        yield vault

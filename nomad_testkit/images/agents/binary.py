@@ -15,6 +15,8 @@ from nomad_testkit.images.architecture import machine_architecture as machine_ar
 from nomad_testkit.programs import run
 
 AgentName = Literal["consul", "nomad"]
+Product = Literal[AgentName, "vault"]
+"""What the release site and conda-forge are asked for."""
 Source = Literal["given", "release", "conda-forge", "build"]
 
 _SECONDS = 60.0

@@ -11,7 +11,7 @@ from pathlib import Path
 from nomad_testkit.downloads import run_download
 from nomad_testkit.errors import AgentSourceError
 from nomad_testkit.events import Progress
-from nomad_testkit.images.agents.binary import AgentName, machine_architecture
+from nomad_testkit.images.agents.binary import Product, machine_architecture
 from nomad_testkit.images.agents.versions import known, licence
 from nomad_testkit.programs import run
 
@@ -26,13 +26,13 @@ class PackageUnavailable(AgentSourceError):
     """conda-forge is unreachable or lacks this version, so another source may have it."""
 
 
-def has_package(name: AgentName, version: str) -> bool:
+def has_package(name: Product, version: str) -> bool:
     """Return whether conda-forge has a package of a known version for this machine."""
     facts = known(name, version)
     return facts is not None and machine_architecture() in facts.packages
 
 
-def install(name: AgentName, version: str, folder: Path, progress: Progress) -> Path:
+def install(name: Product, version: str, folder: Path, progress: Progress) -> Path:
     """Install the package's binary into `folder` and return its path.
 
     It is done by micromamba, mamba or conda where there is one, else by py-rattler in an environment of its own. Each
@@ -50,7 +50,7 @@ def install(name: AgentName, version: str, folder: Path, progress: Progress) -> 
             raise PackageUnavailable(f"the package {name} {version} of {CHANNEL} has no bin/{name}") from error
 
 
-def find(name: AgentName, version: str) -> None:
+def find(name: Product, version: str) -> None:
     """Raise PackageUnavailable unless conda-forge has the package; this takes some seconds."""
     with tempfile.TemporaryDirectory(prefix="nomad-testkit-package-") as scratch:
         install_package(name, version, None, Path(scratch), sha256=_sha256(name, version))
@@ -72,7 +72,7 @@ def install_package(name: str, version: str, prefix: Path | None, scratch: Path,
         _run(python, _SCRIPT, CHANNEL, name, spec, *([prefix] if prefix else []), packages=packages)
 
 
-def _sha256(name: AgentName, version: str) -> str:
+def _sha256(name: Product, version: str) -> str:
     facts = known(name, version)
     return facts.packages.get(machine_architecture(), "") if facts else ""
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, TypeVar
 from nomad_testkit.downloads import ATTEMPTS
 from nomad_testkit.errors import AgentSourceError, WaitTimeout, root_cause
 from nomad_testkit.events import Progress
-from nomad_testkit.images.agents.binary import AgentName, sha256_of
+from nomad_testkit.images.agents.binary import Product, sha256_of
 from nomad_testkit.images.agents.versions import licence, newest
 from nomad_testkit.images.architecture import machine_architecture
 from nomad_testkit.modules.bundle import host_scripts
@@ -62,7 +62,7 @@ def site() -> str:
     return (os.environ.get(SITE_VARIABLE) or OFFICIAL_SITE).rstrip("/")
 
 
-def published_sha256(name: AgentName, version: str) -> str:
+def published_sha256(name: Product, version: str) -> str:
     """Return the checksum of a release's zip from NAME/VERSION/NAME_VERSION_SHA256SUMS on the release site.
 
     Raises ReleaseUnavailable if the site is unreachable (after about 3 s) or lacks the release, and AgentSourceError if
@@ -81,7 +81,7 @@ def published_sha256(name: AgentName, version: str) -> str:
     raise ReleaseUnavailable(f"{url} lists no {wanted}")
 
 
-def newest_version(name: AgentName) -> str:
+def newest_version(name: Product) -> str:
     """Return the newest version that the release site has, without previews and other editions.
 
     Raises AgentSourceError if the site does not say it.
@@ -120,7 +120,7 @@ def _signature(urls: list[str]) -> bytes:
     return _fetch(urls[-1], _content, reached=True)
 
 
-def download(name: AgentName, version: str, sha256: str, folder: Path, progress: Progress) -> Path:
+def download(name: Product, version: str, sha256: str, folder: Path, progress: Progress) -> Path:
     """Download the release's binary into `folder` and return its path.
 
     Raises AgentSourceError if the zip's checksum is not `sha256` or the zip lacks the binary, and ReleaseUnavailable if
@@ -159,7 +159,7 @@ def download(name: AgentName, version: str, sha256: str, folder: Path, progress:
     return folder / name
 
 
-def zip_name(name: AgentName, version: str) -> str:
+def zip_name(name: Product, version: str) -> str:
     """Return the name of a release's file for this machine."""
     return f"{name}_{version}_linux_{machine_architecture()}.zip"
 

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 
 from packaging.version import Version
 
-from nomad_testkit.images.agents.binary import AgentName
+from nomad_testkit.images.agents.binary import AgentName, Product
 
-_BUSINESS_SOURCE_LICENCE: dict[AgentName, tuple[int, int]] = {"consul": (1, 17), "nomad": (1, 7)}
+_BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, int]] = {"consul": (1, 17), "nomad": (1, 7), "vault": (1, 15)}
 
 _LAST_OF_1: dict[AgentName, int] = {"consul": 22, "nomad": 11}
 """The last minor version before 2.0."""
@@ -46,14 +46,17 @@ KNOWN: dict[AgentName, dict[str, Known]] = {
     },
 }
 """Only versions under the MPL are built; the newer ones come as their makers or conda-forge publish them."""
+VAULT_VERSION = "1.21.4"
+"""The version of the dev server, unless PATH has a Vault."""
+_VAULT = {VAULT_VERSION: Known(packages={"amd64": "bf36e0d86fe7df75851955037453084268d7209286ed57fb0f19c5c53b6dc1e4"})}
 
 
-def known(name: AgentName, version: str) -> Known | None:
+def known(name: Product, version: str) -> Known | None:
     """Return what is known of a version; None if it is not tested."""
-    return KNOWN[name].get(version)
+    return (_VAULT if name == "vault" else KNOWN[name]).get(version)
 
 
-def licence(name: AgentName, version: str) -> str:
+def licence(name: Product, version: str) -> str:
     """Return the SPDX id of a version's licence.
 
     >>> licence("nomad", "1.6.1"), licence("nomad", "1.11.3")

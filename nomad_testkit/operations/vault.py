@@ -1,0 +1,174 @@
+"""Give a cluster a Vault dev server, at which its tasks log in with their workload identity.
+
+The setup is that of https://developer.hashicorp.com/nomad/docs/integrations/vault/acl .
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.errors import AgentApiError, UsageError
+from nomad_testkit.events import Progress
+from nomad_testkit.faults.agent_config import add_config, config_files
+from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.images.agents.vault import get_vault
+from nomad_testkit.images.agents.versions import is_newer
+from nomad_testkit.operations.drain import node_ids_of
+from nomad_testkit.operations.health import WITHIN, await_leader, once_started
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+if TYPE_CHECKING:
+    from nomad_testkit.targets.embedded.vault_server import VaultApi
+
+_FIRST_NOMAD = "1.7.0"
+_AUTH, _ROLE, _AUDIENCE = "jwt-nomad", "nomad-workloads", "vault.io"
+_MOUNTS = ("secret", "kv")
+"""HashiCorp's documentation uses the first, and its tutorial the second."""
+_FILE = "zz-nomad-testkit-vault.hcl"
+"""Nomad reads a directory in the order of the names, and the last setting wins."""
+_CONFIG = """\
+vault {{
+  enabled               = true
+  address               = "{address}"
+  jwt_auth_backend_path = "{auth}"
+  default_identity {{
+    aud = ["{audience}"]
+    ttl = "1h"
+  }}
+}}
+"""
+_SECRET = re.compile(rf"({'|'.join(_MOUNTS)})/data/[^?]*[^?/]")
+
+
+class Vault:
+    """A Vault dev server that a cluster uses; the fixture `nomad_vault` is one of these.
+
+    A job may read ``secret/data/NAMESPACE/JOB`` and everything below it, and the same in ``kv``.
+
+    >>> nomad_vault.write("secret/data/default/shop/config", password="pineapple")  # doctest: +SKIP
+    """
+
+    def __init__(self, api: VaultApi, address: str) -> None:
+        self._api = api
+        self._readable: list[str] = []
+        self.address = address
+        """The URL at which hosts reach it."""
+
+    def write(self, path: str, /, **values: object) -> None:
+        """Write a secret at the path that a template reads. Raises UsageError and AgentApiError."""
+        if not _SECRET.fullmatch(path):
+            raise UsageError(
+                f"found the path {path!r}, expected one below secret/data/ or kv/data/, as a template names it, such "
+                "as secret/data/default/JOB/config"
+            )
+        if not values:
+            raise UsageError(f'found no value for {path}, expected at least one, such as password="…"')
+        self.request("POST", path, {"data": values})
+
+    def allow(self, *paths: str) -> None:
+        """Let all jobs read more paths, which may end with ``*``. Raises AgentApiError."""
+        readable = [*self._readable, *paths]
+        policy = {"path": {path: {"capabilities": ["read"]} for path in readable}}
+        self.request("PUT", f"sys/policies/acl/{_ROLE}", {"policy": json.dumps(policy)})
+        self._readable = readable
+
+    def request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
+        """Send any request to a path below /v1/ as root, and return the response's JSON. Raises AgentApiError."""
+        return self._api.request(method, path, body)
+
+
+@contextmanager
+def dev_vault(cluster: Cluster, *, progress: Progress = lambda line: None) -> Iterator[Vault]:
+    """Start Vault for a block, and configure the cluster's Nomad agents for it, which restarts them before and after.
+
+    Raises Lacking unless the cluster is on the embedded target, and UsageError for a Nomad before 1.7; nothing is
+    changed then. If this process is killed, Vault ends with it, and the next user of the cluster restores the agents.
+    """
+    from nomad_testkit.targets.embedded.vault_server import ADDRESS, cloud_of, dev_server
+
+    cloud = cloud_of(cluster.target)
+    cluster.needs("nomad", "shell")
+    if is_newer(_FIRST_NOMAD, (version := once_started(lambda: cluster.nomad.version())).partition("+")[0]):
+        raise UsageError(f"Vault by workload identity needs Nomad {_FIRST_NOMAD} or newer, found {version}")
+    servers = cluster.nomad_servers
+    clients = [host for host in cluster.nomad_clients if host not in servers]
+    files = config_files([*servers, *clients], "nomad", _FILE)
+    config = _CONFIG.format(address=ADDRESS, auth=_AUTH, audience=_AUDIENCE)
+    with dev_server(cloud, get_vault(progress=progress)) as api, Repairs() as repairs:
+        vault = Vault(api, ADDRESS)
+        _trust(vault, once_started(lambda: cluster.nomad.get("/.well-known/jwks.json"))["keys"])
+        repairs.add("wait for Nomad", lambda: _await_agents(cluster, with_vault=False))
+        for hosts in filter(None, (servers, clients)):
+            add_config(cluster, hosts, files, config, repairs)
+            await_leader(cluster, "nomad")
+        _await_agents(cluster, with_vault=True)
+        yield vault
+
+
+def _trust(vault: Vault, keys: Sequence[Mapping[str, str]]) -> None:
+    """Let Vault accept the identities that Nomad signs with these keys."""
+    vault.request("POST", "sys/mounts/kv", {"type": "kv", "options": {"version": "2"}})
+    vault.request("POST", f"sys/auth/{_AUTH}", {"type": "jwt"})
+    # Not by their URL, which may need a client certificate.
+    pems = [_pem(key) for key in keys if key["kty"] == "RSA"]
+    vault.request("POST", f"auth/{_AUTH}/config", {"jwt_validation_pubkeys": pems, "default_role": _ROLE})
+    role = {
+        "role_type": "jwt",
+        "bound_audiences": [_AUDIENCE],
+        "user_claim": "/nomad_job_id",
+        "user_claim_json_pointer": True,
+        "claim_mappings": {claim: claim for claim in ("nomad_namespace", "nomad_job_id", "nomad_task")},
+        "token_policies": [_ROLE],
+        "token_period": "30m",
+    }
+    vault.request("POST", f"auth/{_AUTH}/role/{_ROLE}", role)
+    accessor = vault.request("GET", "sys/auth")["data"][f"{_AUTH}/"]["accessor"]
+    own = "/".join(
+        f"{{{{identity.entity.aliases.{accessor}.metadata.nomad_{part}}}}}" for part in ("namespace", "job_id")
+    )
+    vault.allow(*(f"{mount}/data/{own}{below}" for mount in _MOUNTS for below in ("", "/*")))
+
+    def upgraded() -> Ok[None] | Pending:
+        try:
+            vault.request("GET", "kv/config")
+        except AgentApiError as error:  # a new mount refuses requests for a moment
+            return Pending(str(error))
+        return Ok(None)
+
+    wait_until("Vault to mount kv", upgraded, deadline=Deadline.after(WITHIN))
+
+
+def _pem(key: Mapping[str, str]) -> str:
+    """Convert an RSA key from JWK."""
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
+    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+    exponent, modulus = (int.from_bytes(base64.urlsafe_b64decode(f"{key[part]}==")) for part in "en")
+    public = RSAPublicNumbers(exponent, modulus).public_key()
+    return public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+
+
+def _await_agents(cluster: Cluster, *, with_vault: bool) -> None:
+    """Wait until the restarted clients are ready, and have reported whether they reach Vault."""
+
+    def probe() -> Ok[None] | Pending:
+        try:
+            for host, node_id in zip(cluster.nomad_clients, node_ids_of(cluster, cluster.nomad_clients), strict=True):
+                host.nomad.version()
+                node = cluster.nomad.node(node_id)
+                if node["Status"] != "ready":
+                    return Pending(f"{host} is {node['Status']}")
+                if with_vault and "vault.version" not in node["Attributes"]:
+                    return Pending(f"{host} has not reached Vault; its security groups must allow outbound TCP 8200")
+        except AgentApiError as error:
+            return Pending(str(error))
+        return Ok(None)
+
+    await_leader(cluster, "nomad")
+    wait_until("Nomad's clients after their restart", probe, deadline=Deadline.after(WITHIN), where=cluster.run_id)
