@@ -41,7 +41,6 @@ PARTS = (
     "nomad_testkit.plugin.report_hooks",
     "nomad_testkit.plugin.rollout_order",
     "nomad_testkit.plugin.template_hooks",
-    "nomad_testkit.plugin.workload_fixtures",
     "nomad_testkit.plugin.xdist_hooks",
 )
 """Modules that are plugins too. For each name in `pytest_plugins` pytest would read the entry points of all installed

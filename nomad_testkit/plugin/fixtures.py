@@ -23,8 +23,10 @@ if TYPE_CHECKING:
     from nomad_testkit.examples.example import Example
     from nomad_testkit.faults import Faults
     from nomad_testkit.nodes.clients import ConsulClient, NomadClient
+    from nomad_testkit.operations.vault import Vault
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets import Target
+    from nomad_testkit.targets.embedded.registry import Registry
 
 
 @pytest.fixture(scope="session")
@@ -182,6 +184,24 @@ def nomad_api(nomad_cluster: Cluster) -> NomadClient:
 def consul_api(nomad_cluster: Cluster) -> ConsulClient:
     """An API client for the cluster's Consul leader."""
     return nomad_cluster.consul
+
+
+@pytest.fixture(scope="session")
+def nomad_registry(nomad_target: Target, pytestconfig: pytest.Config) -> Registry:
+    """The container registry of the embedded EC2: hosts pull what ``load`` puts there."""
+    from nomad_testkit.targets.embedded.registry import Registry
+
+    with _refused_without_traceback():
+        return Registry(nomad_target, progress_of(pytestconfig))
+
+
+@pytest.fixture
+def nomad_vault(nomad_cluster: Cluster, pytestconfig: pytest.Config) -> Iterator[Vault]:
+    """An empty Vault dev server for one test, from which the cluster's jobs read by workload identity."""
+    from nomad_testkit.operations.vault import dev_vault
+
+    with _refused_without_traceback(), dev_vault(nomad_cluster, progress=progress_of(pytestconfig)) as vault:
+        yield vault
 
 
 @contextmanager
