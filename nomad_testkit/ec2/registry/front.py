@@ -17,8 +17,9 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 
 from werkzeug.wrappers import Request, Response
 
+from nomad_testkit import programs
 from nomad_testkit.ec2.registry.reference import Reference
-from nomad_testkit.ec2.registry.store import LOADED, Store, section_of
+from nomad_testkit.ec2.registry.store import LOADED, PROGRAMS, Store, section_of
 from nomad_testkit.ec2.vpc.names import is_api_name
 from nomad_testkit.errors import TestkitError, UsageError
 
@@ -53,7 +54,10 @@ class RegistryFront:
 
     def serves(self, host: str) -> bool:
         """Return whether a host name is that of a registry."""
-        return bool(_KNOWN.fullmatch(host)) or any(image.host == host for image in self.loaded)
+        if _KNOWN.fullmatch(host):
+            # On a machine that cannot pull for them, hosts with egress go to the real registry.
+            return not (self._store.can_pull and programs.missing(*PROGRAMS))
+        return any(image.host == host for image in self.loaded)
 
     def publish(self, name: str) -> None:
         """Offer the hosts an image that was copied into the store. Raises TestkitError."""

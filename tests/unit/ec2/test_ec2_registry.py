@@ -93,3 +93,9 @@ def test_missing_program_names_the_remedy(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(programs, "find", lambda name: None)
     with pytest.raises(Ec2Error, match=r"need docker-registry and skopeo.*doctor --fix"):
         require_programs()
+
+
+@pytest.mark.parametrize("egress", [False, True])
+def test_without_programs_hosts_with_egress_pull_by_themselves(monkeypatch: pytest.MonkeyPatch, egress: bool) -> None:
+    monkeypatch.setattr(programs, "find", lambda name: None)
+    assert RegistryFront(Mock(can_pull=egress), Mock(), Mock()).serves("ghcr.io") is not egress
