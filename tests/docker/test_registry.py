@@ -184,7 +184,7 @@ def test_private_image_needs_the_hosts_login(with_egress: tuple[Box, Box], upstr
     assert one.run(f"docker run --rm --network none {image}") == image
     refusal = other.run(f"docker pull {image} 2>&1 || true")
     assert f"could not pull {image}" in refusal
-    assert "authentication required" in refusal
+    assert "unauthorized" in refusal
 
 
 def test_registry_starts_at_first_use_and_dies_with_the_cloud(tmp_path: Path) -> None:
