@@ -121,7 +121,7 @@ def test_job_run_loads_the_image(
     try:
         ran = call("job", "run", str(tmp_path / "job.hcl"), "--timeout", "240", *at)
         assert ran.exit_code == 0, ran.output
-        assert image in call("job", "logs", source, *at).stdout
+        assert {"engine": "from this machine's Podman", "registry": "from docker.io"}[source] in ran.stderr
     finally:
         call("job", "stop", "--purge", source, *at)
 

@@ -1,5 +1,6 @@
 """Jobs read from a real Vault with their workload identity, and nothing of it stays."""
 
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,9 +11,9 @@ from container_images import busybox_archive
 from eventually import eventually
 from pytest_runs import alive, descendants
 
-from nomad_testkit import Cluster
+from nomad_testkit import Cluster, Job
 from nomad_testkit.checks import BatchCompleted
-from nomad_testkit.errors import CheckFailed
+from nomad_testkit.errors import CheckFailed, WaitTimeout
 from nomad_testkit.faults.recovery import recover
 from nomad_testkit.operations import require_healthy
 from nomad_testkit.operations.vault import Vault
@@ -20,6 +21,7 @@ from nomad_testkit.targets.embedded.registry import Registry
 
 JOB = """
 variable "path" { type = string }
+variable "word" { type = string }
 
 job "shop" {
   type = "batch"
@@ -31,7 +33,7 @@ job "shop" {
       vault {}
       config {
         image = "busybox:1"
-        args  = ["sh", "-c", "echo the word is $WORD"]
+        args  = ["sh", "-c", "test x$WORD = x${var.word}"]
       }
       template {
         data        = "WORD={{ with secret \\"${var.path}\\" }}{{ .Data.data.word }}{{ end }}"
@@ -58,6 +60,12 @@ def configured(cluster: Cluster) -> list[bool]:
     return [bool(host.nomad.get("/v1/agent/self")["config"]["Vaults"][0]["Enabled"]) for host in cluster.hosts]
 
 
+def failure(cluster: Cluster, job: Job) -> str:
+    with pytest.raises((CheckFailed, WaitTimeout)) as raised:
+        cluster.require(BatchCompleted(job), within=1)
+    return str(raised.value)
+
+
 @pytest.fixture
 def restored(nomad_cluster: Cluster) -> Iterator[None]:
     yield
@@ -69,15 +77,16 @@ def test_job_reads_only_what_it_may(
     restored: None, nomad_cluster: Cluster, nomad_registry: Registry, nomad_vault: Vault, tmp_path: Path
 ) -> None:
     def read(path: str, word: str) -> None:
-        with nomad_cluster.submitted(JOB, keep_id=True, path=path) as job:
-            nomad_cluster.require(BatchCompleted(job, output=f"the word is {word}"), within=240)
+        with nomad_cluster.submitted(JOB, keep_id=True, path=path, word=word) as job:
+            nomad_cluster.require(BatchCompleted(job), within=240)
 
     nomad_registry.load(busybox_archive(tmp_path, "busybox:1"))
     nomad_vault.write("kv/data/default/shop/config", word="pineapple")
     nomad_vault.write("secret/data/default/bank/config", word="mango")
     read("kv/data/default/shop/config", "pineapple")
-    with pytest.raises(CheckFailed, match=r"(?s)secret/data/default/bank/config.*403"):
-        read("secret/data/default/bank/config", "mango")
+    with nomad_cluster.submitted(JOB, keep_id=True, path="secret/data/default/bank/config", word="mango") as job:
+        denied = re.compile(r"secret/data/default/bank/config.*403.*permission denied")
+        eventually("the verdict to show the denial", lambda: failure(nomad_cluster, job), denied.search)
     nomad_vault.allow("secret/data/default/bank/*")
     read("secret/data/default/bank/config", "mango")
 
