@@ -87,4 +87,5 @@ def with_new_image(
     """Put the AMI of the settings also into the variables that were given by name, which a run would leave alone."""
     values = Values(replace(example, given={}), Module.read(example.folder), settings, bool(target.own_image))
     images = values.images(target)
-    return example.replace(**{name: images[name] for name in images if name in example.given and name not in besides})
+    named = {*example.given, "ami_id"} - {*besides}  # as with the setting `ami`, upstream's variable counts as given
+    return example.replace(**{name: image for name, image in images.items() if name in named})

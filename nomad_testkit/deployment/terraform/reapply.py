@@ -179,8 +179,10 @@ def reapply(
         kept=[host for host in cluster.hosts if host.instance_id in watch.before],
         quorum_lost=tuple(watch.quorum_lost),
     )
-    if result.note:
-        (logger.warning if progress == logger.info else say)(result.note)
+    if result.note and progress == logger.info:  # nobody reads the progress
+        logger.warning("%s", result.note)
+    elif result.note:
+        say(result.note)
     else:
         say(f"{len(result.replaced)} hosts are gone, {len(result.launched)} are new and {len(result.kept)} were kept")
     return result

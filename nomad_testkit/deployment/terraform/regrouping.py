@@ -56,7 +56,7 @@ def reshape(cluster: Cluster, **fields: object) -> None:
 
 def groups_by_address(cluster: Cluster, state: State) -> dict[str, str]:
     """Return the group of each instance and auto scaling group in a state that has one. Raise AWS_ERRORS."""
-    names = {}
+    names: dict[str, str] = {}
     for instance_id, facts in find_instances(
         cluster.target.client("ec2"), {f"tag:{RUN_TAG}": [cluster.run_id]}
     ).items():

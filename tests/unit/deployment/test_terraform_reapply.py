@@ -181,9 +181,10 @@ def test_inputs_stay_unless_they_are_changed(deployed: Deployed) -> None:
     assert deployed.again({"size": 2}).note == "the apply replaced no host: its plan was empty"
     assert deployed.values() == {**first, "size": 2}
     ami = deployed.lab.ec2.copy_image(Name="next", SourceImageId=AMI, SourceRegion=REGION)["ImageId"]
-    following = write(deployed.folder / "next", main=MAIN.replace('variable "size" { default = 1 }', ""))
+    following = write(deployed.folder / "next", main=MAIN.replace('"size" { default = 1', '"ami_id" { default = null'))
     deployed.again(ami=ami, directory=following)
-    assert deployed.values() == {**first, "golden": ami}
+    assert deployed.values() == {**first, "golden": ami, "ami_id": ami}
+    assert deployed.run.description()["example"]["variables"]["ami_id"] == ami
     assert Example.from_description(deployed.run.description()["example"]).folder == following
     assert [path.name for path in following.iterdir()] == ["main.tf"]
     assert SECRET in deployed.workspace.secrets

@@ -88,7 +88,7 @@ class Group:
 def test_batches_follow_the_healthy_percentages(
     lab: Lab, policy: dict[str, int] | None, preferences: dict[str, Any], serving: int, pending: int
 ) -> None:
-    group = Group(lab, 4, **({"InstanceMaintenancePolicy": policy} if policy else {}))
+    group = Group(lab, 4, "1", **({"InstanceMaintenancePolicy": policy} if policy else {}))
     group.start(**preferences)
     assert (len(group.ids()), len(group.ids("Pending"))) == (serving, pending)
     assert (group.status, group.refresh["InstancesToUpdate"]) == ("InProgress", 4)
