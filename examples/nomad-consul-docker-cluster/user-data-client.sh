@@ -65,7 +65,7 @@ END
     --cluster-tag-value "${cluster_tag_value}" \
     --environment GOGC=40 --environment CHECKPOINT_DISABLE=1
 
-  # At scale-in, allocations get 15 s to migrate: the embedded EC2 cuts the power after 20. Allow more in production.
+  # At scale-in, allocations get 15 s to migrate. Allow more in production.
   drain=--drain-at-scale-in=15
   [[ -e /opt/nomad/bin/drain_at_scale_in.py ]] || drain= # the image of an earlier release lacks this option
 
