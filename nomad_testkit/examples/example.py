@@ -122,7 +122,7 @@ class Example:
     @property
     def ami_id(self) -> str:
         """The AMI that the example names; empty for the target's own."""
-        return str(self.variables.get("ami_id", ""))
+        return str(self.variables.get("ami_id") or "")
 
     @property
     def groups(self) -> tuple[str, ...]:
