@@ -20,7 +20,7 @@ def body(cluster: RecordedCluster, part: str) -> Any:
     return next(by_host["*"]["body"] for path, by_host in cluster.answers["nomad"].items() if part in path)
 
 
-def second_node(cluster: RecordedCluster) -> Json:
+def second_node(cluster: RecordedCluster) -> Any:
     return next(node for node in body(cluster, "/v1/nodes?stale") if node["Name"] == cluster.clients[1].instance_id)
 
 

@@ -49,7 +49,11 @@ def checks_of(name: str, cluster: RecordedCluster) -> list[Check[Any]]:
     if name in CLUSTERS:
         return [make(AgentCounts(3, 3, 3)) for check, make in CHECKS.items() if check not in ON_HOSTS]
     job = cluster.job
-    of_services = [checks.ServiceHealthy(job.name), checks.ServiceResolves(job.name), checks.ServiceGone(job.name)]
+    of_services: list[Check[Any]] = [
+        checks.ServiceHealthy(job.name),
+        checks.ServiceResolves(job.name),
+        checks.ServiceGone(job.name),
+    ]
     of_job = checks.BatchCompleted if job.spec["Type"].endswith("batch") else checks.AllocationsRunning
     return [of_job(job), *of_services * (name == "web-running")]
 
