@@ -4,6 +4,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from pytest_runs import alive, descendants
 
 from nomad_testkit import Cluster, Job
 from nomad_testkit.checks import BatchCompleted
-from nomad_testkit.errors import CheckFailed, WaitTimeout
+from nomad_testkit.errors import AgentApiError, CheckFailed, WaitTimeout
 from nomad_testkit.faults.recovery import recover
 from nomad_testkit.operations import require_healthy
 from nomad_testkit.operations.vault import Vault
@@ -57,7 +58,13 @@ with opened_cluster(chosen_run(sys.argv[1])) as cluster, dev_vault(cluster):
 
 def configured(cluster: Cluster) -> list[bool]:
     """Return, for each running agent, whether it is configured for Vault."""
-    return [bool(host.nomad.get("/v1/agent/self")["config"]["Vaults"][0]["Enabled"]) for host in cluster.hosts]
+
+    def answers() -> list[bool]:
+        with suppress(AgentApiError):  # an agent that was just restarted
+            return [bool(host.nomad.get("/v1/agent/self")["config"]["Vaults"][0]["Enabled"]) for host in cluster.hosts]
+        return []
+
+    return eventually("all agents to answer", answers)
 
 
 def failure(cluster: Cluster, job: Job) -> str:
