@@ -131,7 +131,7 @@ def nomad_fault_replay(request: pytest.FixtureRequest, nomad_settings: Settings,
 
 @pytest.fixture(scope="session")
 def nomad_template(pytestconfig: pytest.Config) -> Path | None:
-    """The Packer template of nomad_ami: that of the ini key of this name, or None for the bundled one."""
+    """The Packer template for nomad_ami, from the ini key of the same name; None selects the bundled template."""
     from nomad_testkit.plugin.template_hooks import recipe_of
 
     with _refused_without_traceback():
@@ -188,7 +188,7 @@ def consul_api(nomad_cluster: Cluster) -> ConsulClient:
 
 @pytest.fixture(scope="session")
 def nomad_registry(nomad_target: Target, pytestconfig: pytest.Config) -> Registry:
-    """The container registry of the embedded EC2: hosts pull what ``load`` puts there."""
+    """The embedded EC2's container registry; hosts can pull the images that you ``load``."""
     from nomad_testkit.targets.embedded.registry import Registry
 
     with _refused_without_traceback():
@@ -197,7 +197,7 @@ def nomad_registry(nomad_target: Target, pytestconfig: pytest.Config) -> Registr
 
 @pytest.fixture
 def nomad_vault(nomad_cluster: Cluster, pytestconfig: pytest.Config) -> Iterator[Vault]:
-    """An empty Vault dev server for one test, from which the cluster's jobs read by workload identity."""
+    """An empty Vault dev server for one test, which the cluster's jobs log in to with workload identity."""
     from nomad_testkit.operations.vault import dev_vault
 
     with _refused_without_traceback(), dev_vault(nomad_cluster, progress=progress_of(pytestconfig)) as vault:

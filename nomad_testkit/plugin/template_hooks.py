@@ -45,9 +45,9 @@ class Recipe:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the ini keys. They have no options: `nomad-testkit ami build` builds any other template."""
-    parser.addini("nomad_template", "Packer template of the project's AMI: a file or its folder")
-    parser.addini("nomad_template_only", "glob for the build of nomad_template, if it has several")
-    parser.addini("nomad_template_var_file", "files with variables of nomad_template, one a line", type="linelist")
+    parser.addini("nomad_template", "Packer template of the project's AMI: a file or directory")
+    parser.addini("nomad_template_only", "glob that selects the build, if nomad_template has several")
+    parser.addini("nomad_template_var_file", "variable files for nomad_template, one per line", type="linelist")
     parser.addini("nomad_template_cwd", "directory in which Packer runs, if nomad_template has paths relative to it")
 
 
