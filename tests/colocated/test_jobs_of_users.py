@@ -52,11 +52,16 @@ def failure(cluster: Cluster, job: Job) -> str:
 def test_jobs_that_nomad_reschedules_are_not_dead(nomad_cluster: Cluster) -> None:
     """Five of them: for about a second after the failure Nomad calls such a job dead, and has no evaluation for it."""
     text = hcl(FAILS_ONCE, group=RESCHEDULED)
+
+    def runs_after_its_failure(job: Job) -> bool:
+        # The first allocation runs for a moment too.
+        has_failed = any(one["ClientStatus"] == "failed" for one in job.allocations())
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+        return has_failed
+
     with ExitStack() as stack, ThreadPoolExecutor(5) as pool:
         jobs = [stack.enter_context(nomad_cluster.submitted(text, name=f"again{number}")) for number in range(5)]
-        list(pool.map(lambda job: nomad_cluster.require(AllocationsRunning(job), within=SECONDS), jobs))
-        for job in jobs:
-            assert "failed" in {one["ClientStatus"] for one in job.allocations()}, "nothing was rescheduled"
+        list(pool.map(lambda job: eventually("a rescheduled allocation", lambda: runs_after_its_failure(job)), jobs))
 
 
 def test_a_batch_job_that_nomad_reschedules_is_not_dead_either(nomad_cluster: Cluster) -> None:
