@@ -13,7 +13,7 @@ def test_a_rollout_is_drawn() -> None:
     picture = changes(report.clusters[0], report.tests)
     assert picture is not None
     rows = {row.name: [(bar.name or bar.style, bar.start, bar.end) for bar in row.bars] for row in picture.line.rows}
-    assert rows["Steps"][0] == ("replace servers-0", 0, 20)
+    assert rows["Steps"][:1] == [("replace servers-0", 0, 20)]
     assert rows["servers-0"] == [(OLD_AMI, 0, 18)]
     assert rows["servers-3"] == [(NEW_AMI, 2, 110)]
     assert rows["clients-0"] == [(OLD_AMI, 0, 78), ("drain", 69, 76)]
