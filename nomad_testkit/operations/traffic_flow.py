@@ -181,7 +181,7 @@ class Traffic:
     def _launch(self, *, always: bool = False) -> None:
         """Send a request without waiting for earlier ones, as independent callers do.
 
-        An instance that falls behind gets only one request a second, or the traffic itself would overload a slow host.
+        An instance that falls behind gets ever fewer requests, or the traffic itself would overload a slow host.
         """
         self._hear(None)
         endpoints, now = self._endpoints, time.time()
@@ -191,7 +191,8 @@ class Traffic:
         endpoint = endpoints[next(self._turns) % len(endpoints)]
         self._in_flight = [one for one in self._in_flight if one.thread.is_alive()]
         waiting = [one.began for one in self._in_flight if one.endpoint == endpoint]
-        if always or len(waiting) < max(_BACKLOG, 0.5 / self._interval) or now - waiting[-1] >= 1.0:
+        excess = len(waiting) - max(_BACKLOG, 0.5 / self._interval)
+        if always or excess < 0 or now - waiting[-1] >= 2**excess:
             thread = self._spawn(partial(self._request, endpoint, now))
             self._in_flight.append(_InFlight(endpoint, now, thread))
 
@@ -293,7 +294,7 @@ def traffic(
     path: str = "/",
     headers: Mapping[str, str] | None = None,
     rate: float = 10.0,
-    timeout: float = 30.0,
+    timeout: float = 60.0,
     within: float = 120.0,
 ) -> Iterator[Traffic]:
     """Send `rate` GET requests a second to a service during a `with` block, and record which of them are lost.

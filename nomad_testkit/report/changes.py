@@ -48,7 +48,9 @@ def changes(cluster: ClusterRecord, tests: Sequence[TestRecord]) -> Changes | No
     if total <= 0:
         return None
     names, lives = host_names(cluster), _lives(cluster, began, total)
-    amis = dict.fromkeys(host["image_id"] for host, _, _ in sorted(lives, key=lambda life: life[1]))
+    amis = dict.fromkeys(
+        host["image_id"] for host, _, _ in sorted(lives, key=lambda life: (life[1], life[0]["launched"]))
+    )
     styles = {ami: f"ami-{number % _AMI_STYLES}" for number, ami in enumerate(filter(None, amis))}
     faults = [bar for test in tests for fault in test.faults for bar in fault_bars(fault, began)]
     drains = [step for step in cluster.steps if step.drain]
@@ -80,7 +82,10 @@ def _lives(cluster: ClusterRecord, began: float, total: float) -> list[tuple[Map
             start = lives[host["instance_id"]][1] if host["instance_id"] in lives else max(0.0, start)
             lives[host["instance_id"]] = (host, start, min(following, total))
     shown = [life for life in lives.values() if life[2] > life[1]]
-    return sorted(shown, key=lambda life: ("server" not in life[0]["group"], life[0]["group"], *life[1:]))
+    return sorted(
+        shown,
+        key=lambda life: ("server" not in life[0]["group"], life[0]["group"], life[1], life[0]["launched"], life[2]),
+    )
 
 
 def _step(step: StepEvent, began: float, names: Mapping[str, str]) -> Bar:

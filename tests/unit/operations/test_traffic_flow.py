@@ -144,16 +144,16 @@ def test_bad_arguments_are_refused(cluster: Cluster, service: Any, how: dict[str
         pass
 
 
-def test_an_instance_that_falls_behind_gets_one_request_a_second(
+def test_an_instance_that_falls_behind_gets_ever_fewer_requests(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     released, clock = threading.Event(), SimpleNamespace(time=lambda: 0.0)
     monkeypatch.setattr(traffic_flow, "time", clock)
     monkeypatch.setattr(Routes, "send", lambda *_: released.wait() and Outcome("ok"))
     requests = Traffic(cluster, "web", Request("127.0.0.1", 1), rate=10, timeout=SECONDS)
-    for tick in range(25):
+    for tick in range(70):
         clock.time = partial(float, tick / 8)
         requests._launch()
     began = [request.began * 8 for request in requests._in_flight]
     released.set()
-    assert began == [0, 1, 2, 3, 4, 12, 20]
+    assert began == [0, 1, 2, 3, 4, 12, 28, 60]
