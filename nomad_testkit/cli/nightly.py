@@ -26,6 +26,8 @@ _SUITE = "nomad_testkit.suite"
 _NAME = re.compile(r"[\w .:/=+@-]{1,128}")
 """What the value of a tag may have in every service of AWS."""
 _STDERR = 2
+_NARROWING = ("keyword", "lf", "collectonly", "setuponly", "setupplan")
+"""pytest's options with which a session passes without the whole job."""
 
 
 @main.command(short_help="Build the AMI, test it, and rehearse its rollout.")
@@ -79,10 +81,15 @@ def nightly(
     else:
         built = amis.build(recipe.built)
         new, passed = built.ami_id, _judge(amis, built, options, quiet=as_json)
+        narrowed = any(config.getoption(option, None) for option in _NARROWING)
+        partial = bool(suites) or narrowed or any(option.startswith("-m") for option in pytest_options)
+        outcome = f"{new} is kept until the next night" + (", since only some tests ran" if passed else "")
+        if passed and not partial:
+            amis.mark_good(built)
+            good, outcome = built, f"{new} is the last good AMI of {name!r}"
         for ami in earlier:
-            if ami.ami_id != settings.from_ami and (passed or ami != good):
+            if ami.ami_id != settings.from_ami and ami != good:
                 amis.delete(ami)
-        outcome = f"{new} is the last good AMI of {name!r}" if passed else f"{new} is kept until the next night"
     lines = [f"{'passed' if passed else 'failed'}: {outcome}", f"report: {report}"]
     if old and not passed:
         lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
@@ -117,18 +124,15 @@ def _marks(settings: Settings, *, has_cluster: bool) -> list[str]:
 
 
 def _judge(amis: NightlyAmis, new: NightlyAmi, options: Sequence[str], *, quiet: bool) -> bool:
-    """Run the suites on a new AMI and mark it if they pass; delete it if they come to no verdict."""
+    """Return whether the suites pass on a new AMI; delete it if they come to no verdict."""
     from nomad_testkit.deployment.interrupts import deferred
 
     try:
-        passed = run_suites([f"--nomad-ami={new.ami_id}", *options], quiet=quiet)
+        return run_suites([f"--nomad-ami={new.ami_id}", *options], quiet=quiet)
     except BaseException:
         with deferred(say):
             amis.delete(new)
         raise
-    if passed:
-        amis.mark_good(new)
-    return passed
 
 
 def run_suites(options: Sequence[str], *, quiet: bool) -> bool:

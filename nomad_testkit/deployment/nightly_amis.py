@@ -27,6 +27,8 @@ from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 NAME_TAG = "nomad-testkit-nightly"
 """The name of the nightly run that built an AMI."""
+ID_TAG = "nomad-testkit-nightly-ami"
+"""The AMI's own id: a copy with all tags, such as one for production, is not the nightly run's to delete."""
 PASSED_TAG = "nomad-testkit-passed"
 """When an AMI passed its night."""
 Build = Callable[..., AbstractContextManager[BuiltAmi]]
@@ -66,7 +68,7 @@ class NightlyAmis:
         """Build an AMI that outlives this process, and that no sweep deletes."""
         with self._target() as target:
             with build(self.settings, target=target, progress=self.progress) as made:
-                _tag(target, made.ami_id, {RUN_TAG: made.run_id, NAME_TAG: self.name})
+                _tag(target, made.ami_id, {RUN_TAG: made.run_id, NAME_TAG: self.name, ID_TAG: made.ami_id})
                 run = Run.find(made.run_id)
                 run.leave_up()
             run.forget()
@@ -94,7 +96,7 @@ class NightlyAmis:
         with self._target() as target:
             filters = [{"Name": "tag-key", "Values": [NAME_TAG]}]
             images = target.client("ec2").describe_images(Owners=["self"], Filters=filters)["Images"]
-        return {image["ImageId"]: image["Tags"] for image in images}
+        return {one["ImageId"]: one["Tags"] for one in images if tag_value(one["Tags"], ID_TAG) == one["ImageId"]}
 
     @contextmanager
     def _target(self) -> Iterator[Target]:

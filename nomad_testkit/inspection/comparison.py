@@ -98,7 +98,7 @@ def file_change(
             details.append(f"binary or large, {' -> '.join(str(file.size) for file in present)} bytes")
     elif (old_text or "") != (new_text or ""):
         # An agent's configuration is often private; the redactor knows its format, but not that of other programs.
-        private = not is_agents and any(not int(file.mode, 8) & 0o004 for file in present)
+        private = not is_agents and any(file.enclosed or not int(file.mode, 8) & 0o004 for file in present)
         if private or holds_only_secrets(path):
             details.append("content hidden" if len(present) == 1 else "content changed, hidden")
         else:

@@ -44,6 +44,8 @@ class File:
     """Never shown: a short secret can be guessed from it."""
     from_boot: bool = False
     """Whether the instance wrote it, so that the image has another content or none."""
+    enclosed: bool = False
+    """Whether a directory above it is closed to other users."""
 
 
 def agent_versions(host: Host) -> dict[str, str]:
@@ -97,6 +99,8 @@ def files(host: Host, launched: float, of_agents: Sequence[str]) -> dict[str, Fi
     find = f"LC_ALL=C find -H {shlex.join([*_ROOTS, *of_agents])} -xdev \\( {pruned} \\) -prune -o"
     listing = f"date +%s; {find} \\( -type f -o -type l \\) -printf '%p\\0%m\\0%u:%g\\0%s\\0%l\\0%T@\\0'"
     now, _, listed = _search(host, listing).partition("\n")
+    directories = f"{find} -type d ! -perm -o+x -print0"
+    closed = host.run(directories, sudo=True, check=False, timeout=SEARCH_SECONDS).stdout.split("\0")[:-1]
     digests = _digests(_search(host, f"{find} -type f -print0 | LC_ALL=C sort -zu | LC_ALL=C xargs -0 sha256sum"))
     values = iter(listed.split("\0"))
     found = {}
@@ -104,7 +108,7 @@ def files(host: Host, launched: float, of_agents: Sequence[str]) -> dict[str, Fi
         if not _NOISE.fullmatch(path):
             # An archive may have given a file of the image a date in the future.
             from_boot = int(launched) <= float(changed) <= int(now) + SEARCH_SECONDS
-            found[path] = File(mode, owner, int(size), link, digests.get(path, ""), from_boot)
+            found[path] = File(mode, owner, int(size), link, digests.get(path, ""), from_boot, is_below(path, closed))
     return found
 
 

@@ -28,6 +28,7 @@ systemctl disable discovery
 echo consul:{WORD} | chpasswd
 echo {WORD} | install -m 600 /dev/stdin '/etc/odd
 $(name)'
+mkdir -m 700 /opt/app && echo {WORD} > /opt/app/users.txt
 chmod 600 /etc/issue
 rm /etc/issue.net
 mkdir -p /tmp/probe/DEBIAN && cd /tmp/probe/DEBIAN
@@ -69,6 +70,7 @@ def test_every_change_is_shown_and_nothing_else(user: Project, image: str, nomad
         "/srv/scheduler.env": ("+ NOMAD_TOKEN=(hidden)",),
         "/etc/shadow": ("content changed, hidden",),
         "/etc/odd\n$(name)": ("content hidden",),
+        "/opt/app/users.txt": ("content hidden",),
         "/etc/issue": ("mode 644 -> 600",),
     }
     shown = json.dumps(found.describe()) + found.text(whole=True)

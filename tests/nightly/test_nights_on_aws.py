@@ -70,7 +70,9 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
     where = ["--target=aws", "--region=us-east-1", "--aws-account=123456789012", "--timeout=900"]
     where += [f"--aws-source-cidr={cloud.machine_address}/32", f"--aws-endpoint-url={cloud.endpoint_url}"]
     project.write("[pytest]\nnomad_template = image/node.pkr.hcl\nnomad_template_cwd = image\n", "pytest.ini")
-    (project.folder / "conftest.py").unlink()
+    # One test is enough here; with -k the night would count as partial.
+    only = 'def pytest_collection_modifyitems(items): items[:] = [i for i in items if "credential_is_left" in i.name]'
+    project.write(only, "conftest.py")
 
     def command(*words: str, exits: int = 0) -> Any:
         run = project.start_module("nomad_testkit", *words)
@@ -81,7 +83,7 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
         shutil.rmtree(project.state, ignore_errors=True)  # a new runner
         project.write(TEMPLATE.replace("SOURCE", source).replace("NIGHT", name), "image/node.pkr.hcl")
         project.write(f"#!/bin/sh\ncloud-init status --wait\n{script}\n", "image/install.sh")
-        result = command("nightly", "--json", *where, "--", "-k", "credential_is_left", exits=exits)
+        result = command("nightly", "--json", *where, exits=exits)
         for search in ([], ["--older-than=1s", "--region=us-east-1", f"--endpoint-url={cloud.endpoint_url}"]):
             assert "there is nothing to destroy" in command("sweep", *search)
         return result

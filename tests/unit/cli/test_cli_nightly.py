@@ -81,6 +81,20 @@ def test_amis_that_others_need_stay(nights: Nights) -> None:
     assert nights.amis() - nights.others == {other, used, latest}
 
 
+def test_a_copy_with_all_tags_stays(nights: Nights) -> None:
+    (image,) = nights.ec2.describe_images(ImageIds=[nights.night(True)["ami"]])["Images"]
+    copy = nights.ec2.create_image(InstanceId=nights.instance, Name="release")["ImageId"]
+    nights.ec2.create_tags(Resources=[copy], Tags=image["Tags"])
+    assert {nights.night(True)["ami"], copy} == nights.amis() - nights.others
+
+
+@pytest.mark.parametrize("options", ["--suite ami", "-- -k quorum", "-- -m ami", "-- --collect-only"])
+def test_a_part_of_a_night_does_not_replace_the_last_good_ami(options: str, nights: Nights) -> None:
+    good = nights.night(True)["ami"]
+    assert call("nightly", "--target", "aws", *options.split()).exit_code == 0
+    assert nights.night(False)["from_ami"] == good
+
+
 def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
     nights.verdict = KeyboardInterrupt()
     assert call("nightly", "--target", "aws").exit_code == 130

@@ -48,6 +48,7 @@ def test_a_setting_is_no_secret(line: str) -> None:
     [
         ("/etc/app.conf", OPEN, False, True),
         ("/etc/app.conf", PRIVATE, False, False),
+        ("/etc/app/users.txt", replace(OPEN, enclosed=True), False, False),
         ("/srv/n/server.hcl", PRIVATE, True, True),
         ("/srv/n/gossip.key", OPEN, True, False),
         ("/etc/vault-token", OPEN, False, False),

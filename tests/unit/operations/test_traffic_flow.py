@@ -68,7 +68,10 @@ def test_every_failed_request_is_reported_with_its_step_or_fault(cluster: Cluste
 
 
 def test_a_step_around_the_traffic_counts_and_so_does_the_state_at_the_end(cluster: Cluster, port: int) -> None:
-    with step(cluster, "outer"), traffic(cluster, f"http://127.0.0.1:{port}", **dict(HOW, rate=0.1)) as requests:
+    with (
+        step(cluster, "outer"),
+        traffic(cluster, f"http://127.0.0.1:{port}", rate=0.1, timeout=SECONDS, within=SECONDS) as requests,
+    ):
         Service.status = 500
     assert requests.losses[-1].step == "outer"
 
