@@ -6,7 +6,7 @@ from container_images import busybox_archive
 from ec2_box import Box, Launch
 from eventually import SECONDS
 
-from nomad_testkit import Example
+from nomad_testkit import Deadline, Example
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 MOVE_DOCKER = """#!/bin/sh
@@ -23,11 +23,16 @@ docker commit changing changed:local
 """
 
 
+def run(box: Box, command: str) -> str:
+    """Run a command once the host has booted; starting Docker takes long on a busy machine."""
+    box.ssh.ensure(Deadline.after(SECONDS))
+    return box.ssh.run(f"cloud-init status --wait > /dev/null; {command}", sudo=True, timeout=SECONDS).stdout
+
+
 def assert_has_image(box: Box) -> None:
-    box.await_user_data()
-    assert box.run("docker info --format '{{.Driver}}'") == "overlay2\n"
+    assert run(box, "docker info --format '{{.Driver}}'") == "overlay2\n"
     listed = "docker run --rm changed:local sh -c 'stat -c \"%n %u\" /etc/*ed'"
-    assert box.ssh.run(listed, sudo=True, timeout=SECONDS).stdout == "/etc/added 1000\n"
+    assert run(box, listed) == "/etc/added 1000\n"
 
 
 def test_images_survive_reboot_and_create_image(
@@ -35,10 +40,9 @@ def test_images_survive_reboot_and_create_image(
 ) -> None:
     launch = Launch(nomad_target.ec2, tmp_path, ImageId=nomad_target.image(nomad_example))
     with launch(UserData=MOVE_DOCKER) as first:
-        first.await_user_data()
-        assert first.run("docker info --format '{{.DockerRootDir}}'").endswith("/srv/moby\n")
+        assert run(first, "docker info --format '{{.DockerRootDir}}'").endswith("/srv/moby\n")
         first.ssh.put(busybox_archive(tmp_path, "tools:local", files={"etc/deleted": ""}), "tools.tar")
-        first.ssh.run(CHANGE_IMAGE, sudo=True, timeout=SECONDS)
+        run(first, CHANGE_IMAGE)
         first.api.stop_instances(InstanceIds=[first.instance_id])
         first.await_state("stopped")
         first.ssh.close()
