@@ -27,8 +27,22 @@ log = logging.getLogger(__name__)
 
 CONFIGURATION = Path(__file__).parent / "colocated"
 SECRET = "nobody-is-to-see-this"
-SUITE_SECONDS = 400.0
+SUITE_SECONDS = 2400.0
 SMALL = {"num_servers": 1, "num_clients": 1}
+ROLLOUT = """
+import pytest
+from nomad_testkit import reapply
+from nomad_testkit.errors import QuorumAtRisk
+
+@pytest.mark.colocated
+def test_the_instance_refresh_replaces_the_client(nomad_cluster):
+    with pytest.raises(QuorumAtRisk, match="module.servers.aws_autoscaling_group.hosts has an instance refresh"):
+        reapply(nomad_cluster, {"server_warmup": 0, "cluster_tag_key": "another"})
+    result = reapply(nomad_cluster, {"node_class": "second"}, progress=print)
+    names = [[host.name for host in hosts] for hosts in (result.replaced, result.launched, result.kept)]
+    assert names == [["clients-0"], ["clients-1"], ["servers-0"]]
+    assert [node["NodeClass"] for node in nomad_cluster.nomad.nodes() if node["Status"] == "ready"] == ["second"]
+"""
 IN_A_PROCESS = """
 import json, logging, sys
 from pathlib import Path
@@ -52,10 +66,11 @@ def _example() -> Example:
 
 def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool: Tool) -> None:
     (project.folder / "conftest.py").unlink()  # its nomad_example would take the place of the setting's
+    (project.folder / "test_rollout.py").write_text(ROLLOUT)
     run = project.start(
         # The policy for what Terraform made is in force in the other tests of this folder.
-        *("-p", "no:least_policy"),
-        *("--pyargs", "nomad_testkit.suite.test_cluster", "nomad_testkit.suite.test_terraform"),
+        *("-p", "no:least_policy", "-rP"),
+        *("--pyargs", "nomad_testkit.suite.test_cluster", "test_rollout.py", "nomad_testkit.suite.test_terraform"),
         *("-m", "colocated", "--nomad-example", str(CONFIGURATION)),
         *("--nomad-servers", "1", "--nomad-clients", "1", "--nomad-terraform", str(tool.path)),
         *("--nomad-var", "license=hidden-all-the-way"),
@@ -67,6 +82,7 @@ def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool
     assert found is not None, text
     assert int(found[1]) >= 8
     assert "skipped" not in found[2]
+    assert re.search(r"clients-0 .* is gone", text)
     assert f"applying {CONFIGURATION} with {tool}" in text
     (run_id,) = run.deployed
     assert f"destroyed {run_id} in" in text
