@@ -209,7 +209,13 @@ class Traffic:
         """Update the instances. While discovery fails, the last ones get the requests, as with most callers."""
         if self._discovery is None:
             return
-        began, found = time.time(), self._discovery.passing()
+        began = time.time()
+        try:
+            found = self._discovery.passing()
+        except AgentApiError as error:
+            if error.status is not None:  # every caller keeps its old instances, so requests to them are not late
+                self._listed = time.time()
+            raise
         self._results.delisted |= dict.fromkeys(set(self._endpoints) - set(found), self._listed)
         for endpoint in found:
             self._results.delisted.pop(endpoint, None)

@@ -2,13 +2,16 @@
 
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from eventually import SECONDS, eventually
+from fake_clock import Clock
 from local_server import QuietHandler, serving
 
 from nomad_testkit import Cluster, events
@@ -17,6 +20,7 @@ from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.operations import Traffic, traffic, traffic_flow
+from nomad_testkit.operations.traffic_discovery import Discovery, Endpoint
 from nomad_testkit.operations.traffic_routes import Routes
 from nomad_testkit.operations.traffic_senders import Outcome, Request
 
@@ -121,6 +125,24 @@ def test_a_failed_lookup_is_no_loss_and_an_empty_one_is(cluster: Cluster, monkey
         answers.append([])
         eventually("a loss", lambda: requests.lost)
     assert {loss.cause for loss in requests.losses} == {"no instance"}
+
+
+@pytest.mark.parametrize(("status", "excused"), [(500, False), (None, True)])
+def test_an_outage_of_discovery_excuses_no_loss(
+    status: int | None, excused: bool, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without a status it is this machine that cannot reach discovery."""
+    web, clock = Endpoint("192.0.2.1", 80), Clock()
+    monkeypatch.setattr(traffic_flow, "time", SimpleNamespace(time=clock))
+    monkeypatch.setattr(
+        Discovery, "passing", Mock(side_effect=[(web,), AgentApiError("consul", "url", status, ""), ()])
+    )
+    flow, began = Traffic(cluster, "web", Request("", 0, "/", {}), rate=1, timeout=1), clock.now
+    for _ in range(3):
+        with suppress(AgentApiError):
+            flow._look_up()
+        clock.sleep(20)
+    assert flow._results.delisted == {web: began if excused else began + 20}
 
 
 def test_an_unknown_service_gets_a_suggestion(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
