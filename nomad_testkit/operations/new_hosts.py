@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from nomad_testkit.checks import Check, ClusterView, Verdict
-from nomad_testkit.checks.per_agent import agents_of, all_of
+from nomad_testkit.checks import Check, ClusterView, Verdict, ask_every
+from nomad_testkit.checks.per_agent import agents_of, all_of, servers_of
 from nomad_testkit.cluster.check import explained, verdicts
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.delivery import deliver
@@ -20,7 +20,7 @@ from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
-from nomad_testkit.nodes.agents import healthy_drivers
+from nomad_testkit.nodes.agents import AgentName, healthy_drivers
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.targets.aws.errors import probe_aws
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
@@ -30,17 +30,18 @@ _INTERVAL = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """What the leaders know of a host; None for an agent that the host need not have."""
+    """What the servers know of a host."""
 
     host: str
-    in_consul: bool | None
+    absent: tuple[str, ...]
+    """The agents whose gossip should have it as an alive member, and does not."""
     node: Mapping[str, Any] | None
-    """Its Nomad client; empty if Nomad does not list one."""
+    """Its Nomad client; empty if Nomad does not list it, None if it need not have one."""
 
 
 @dataclass(frozen=True)
 class HostsJoined(Check[tuple[Membership, ...]]):
-    """Hosts are alive in Consul, and their Nomad clients are ready, whatever their versions are."""
+    """Hosts are alive in gossip, and their Nomad clients are ready, whatever their versions are."""
 
     hosts: tuple[Host, ...]
     drivers: tuple[str, ...] = ()
@@ -48,22 +49,26 @@ class HostsJoined(Check[tuple[Membership, ...]]):
 
     @property
     def wanted(self) -> str:
-        return f"{', '.join(host.name for host in self.hosts)} alive in Consul and ready in Nomad"
+        return f"{', '.join(host.name for host in self.hosts)} alive in gossip and ready in Nomad"
 
-    def observe(self, cluster: Any) -> tuple[Membership, ...]:
-        """Ask Consul's leader for its members, and Nomad's for its nodes."""
-        view: ClusterView = cluster
-        index, has_consul = HostIndex.of(cluster), "consul" in agents_of(view)
-        consul = index.current(cluster.consul.members()) if has_consul else {}
-        nodes = index.current(cluster.nomad.nodes()) if set(self.hosts) & set(view.nomad_clients) else {}
-        alive = {name for name, member in consul.items() if Listed.of(member).live}
+    def observe(self, cluster: ClusterView) -> tuple[Membership, ...]:
+        """Ask a server of each agent, if possible not one of these hosts, for its members and for Nomad's nodes."""
+        index, absent, nodes = HostIndex.of(cluster), {host: list[str]() for host in self.hosts}, dict[str, Any]()
+        for agent in agents_of(cluster):
+            server = sorted(servers_of(cluster, agent), key=self.hosts.__contains__)[:1]
+            listed = index.current(ask_every(server, partial(_members, agent=agent))[0].value)
+            for host in self.hosts if agent == "consul" else set(self.hosts) & set(cluster.nomad_servers):
+                if host.instance_id not in listed or not Listed.of(listed[host.instance_id]).live:
+                    absent[host].append(agent)
+            if agent == "nomad":
+                nodes = index.current(server[0].nomad.nodes())
         return tuple(
             Membership(
                 str(host),
-                host.instance_id in alive if has_consul else None,
-                nodes.get(host.instance_id, {}) if host in view.nomad_clients else None,
+                tuple(absent[host]),
+                nodes.get(host.instance_id, {}) if host in cluster.nomad_clients else None,
             )
-            for host in self.hosts
+            for host in (self.hosts if agents_of(cluster) else ())
         )
 
     def judge(self, observed: tuple[Membership, ...]) -> Verdict:
@@ -71,8 +76,8 @@ class HostsJoined(Check[tuple[Membership, ...]]):
         return Pending("; ".join(wrong)) if wrong else Ok(f"{len(observed)} hosts have joined")
 
     def _obstacle(self, one: Membership) -> str:
-        if one.in_consul is False:
-            return "is not an alive member of Consul"
+        if one.absent:
+            return f"is not an alive member of {' or '.join(map(str.title, one.absent))}"
         if one.node is None:
             return ""
         if one.node.get("Status") != "ready":
@@ -80,6 +85,10 @@ class HostsJoined(Check[tuple[Membership, ...]]):
         if missing := [name for name in self.drivers if name not in healthy_drivers(one.node)]:
             return f"has no healthy driver {', '.join(missing)}, which jobs on the old hosts use"
         return ""
+
+
+def _members(server: Host, agent: AgentName) -> list[dict[str, Any]]:
+    return server.api(agent).members()
 
 
 def await_new_hosts(

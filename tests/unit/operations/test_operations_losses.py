@@ -7,6 +7,7 @@ from typing import Any, cast
 
 import pytest
 from fault_lab import recording_hosts
+from recorded_cluster import recorded
 
 from nomad_testkit import Cluster
 from nomad_testkit.audit import Finding, Report
@@ -108,22 +109,27 @@ def test_a_finding_is_new_unless_only_its_hosts_and_numbers_differ(rule: str, fo
 
 
 @pytest.mark.parametrize(
-    ("in_consul", "node", "seen"),
+    ("absent", "node", "seen"),
     [
-        (False, None, "web-0 is not an alive member of Consul"),
-        (None, {}, "web-0 is not registered in Nomad"),
-        (True, {"Status": "initializing"}, "web-0 is initializing in Nomad"),
+        (("consul",), None, "web-0 is not an alive member of Consul"),
+        ((), {}, "web-0 is not registered in Nomad"),
+        ((), {"Status": "initializing"}, "web-0 is initializing in Nomad"),
         (
-            True,
+            (),
             {"Status": "ready", "Drivers": {}},
             "web-0 has no healthy driver docker, which jobs on the old hosts use",
         ),
     ],
 )
-def test_a_host_that_has_not_joined_says_why(in_consul: bool | None, node: Any, seen: str) -> None:
+def test_a_host_that_has_not_joined_says_why(absent: tuple[str, ...], node: Any, seen: str) -> None:
     assert HostsJoined(tuple(recording_hosts(1, 0)), ("docker",)).judge(
-        (Membership("web-0", in_consul, node),)
+        (Membership("web-0", absent, node),)
     ) == Pending(seen)
+
+
+def test_the_hosts_of_a_recorded_cluster_have_joined() -> None:
+    cluster: Any = recorded("healthy")
+    assert HostsJoined(tuple(cluster.hosts)).verdict(cluster) == Ok(f"{len(cluster.hosts)} hosts have joined")
 
 
 def before(monkeypatch: pytest.MonkeyPatch, *objects: str, found: tuple[Finding, ...] = (), **more: Any) -> Baseline:
