@@ -61,7 +61,7 @@ class HostsJoined(Check[tuple[Membership, ...]]):
                 if host.instance_id not in listed or not Listed.of(listed[host.instance_id]).live:
                     absent[host].append(agent)
             if agent == "nomad":
-                nodes = index.current(server[0].nomad.nodes())
+                nodes = index.current(server[0].nomad.nodes(stale=True))
         return tuple(
             Membership(
                 str(host),
