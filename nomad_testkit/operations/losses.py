@@ -149,7 +149,7 @@ class NoStaleServices(Check[tuple[Answer[list[str]], ...]]):
 
 
 def new_findings(before: Iterable[Finding], after: Iterable[Finding]) -> list[Finding]:
-    """Return the findings whose rule did not report the same before; numbers, versions and hosts may differ.
+    """Return the findings whose rule did not report the same before; counts, versions and hosts may differ.
 
     >>> old, new = (Finding("ports", "error", (), text, "") for text in ("ssh on web-1", "ssh, http on web-4"))
     >>> [len(new_findings([old], [one])) for one in (old, new)]
@@ -162,4 +162,6 @@ def new_findings(before: Iterable[Finding], after: Iterable[Finding]) -> list[Fi
 
 
 def _words(finding: Finding) -> set[str]:
-    return {word for word in re.findall(r"[\w-]+", finding.found) if not re.search(r"\d", word)}
+    words = {word for word in re.findall(r"[\w-]+", finding.found) if not re.search(r"\d", word)}
+    ports = re.findall(r"(?<![\w.-])\d+(?![\w.])", finding.found) if words & {"port", "ports", "tcp", "udp"} else ()
+    return words.union(ports)

@@ -70,20 +70,20 @@ class Replacer:
                 update(cluster, group, DesiredCapacity=desired + count, MaxSize=max(largest, desired + count))
                 drivers = {driver for alloc in allocations for driver in _drivers(alloc)}
                 new = await_new_hosts(cluster, group, known, count, drivers=drivers, within=self.within)
-            old, terminated = in_order(cluster, candidates)[:count], list[Host]()
+            old = in_order(cluster, candidates)[:count]
 
             def drain_surplus() -> None:
-                if not terminated:  # `restore_size` terminates the new hosts then, and jobs may have moved there
+                # `restore_size` terminates the new hosts then, and jobs may have moved there.
+                if scaling_group(cluster, group)["DesiredCapacity"] == desired + count:
                     self._drain(self._nodes(new), UNDO_DRAIN_SECONDS)
 
             repairs.add("drain the new hosts", drain_surplus)
             if self.drain:
-                self._move_jobs(old, repairs, terminated)
+                self._move_jobs(group, old, repairs)
             how = "" if self.drain or not self._nodes(old) else " without a drain"
             with step(cluster, f"terminate {', '.join(map(str, old))}{how}", *old):
                 for host in old:
                     scale_in(cluster, host.instance_id)
-                    terminated.append(host)
                 await_termination(cluster, group, [host.instance_id for host in old])
                 self.settle()
         # The run stores the agents, so that one that stops stays known.
@@ -109,7 +109,7 @@ class Replacer:
         if nodes:
             drain_nodes(self.cluster, nodes, deadline=deadline)
 
-    def _move_jobs(self, old: Sequence[Host], repairs: Repairs, terminated: Sequence[Host]) -> None:
+    def _move_jobs(self, group: str, old: Sequence[Host], repairs: Repairs) -> None:
         """Drain old clients, and wait until their services run elsewhere: until then they can be taken back."""
         cluster, nodes = self.cluster, self._nodes(old)
         specs = [alloc["Job"] for node in nodes.values() for alloc in running_on(cluster, node)]
@@ -119,7 +119,8 @@ class Replacer:
             undo = make_eligible if eligible else keep_ineligible
 
             def unless_terminated(host: Host = host, node: str = node, undo: Callable[..., None] = undo) -> None:
-                if host not in terminated:  # Nomad takes it for ready until it misses a heartbeat
+                # Nomad takes a terminated client for ready until it misses a heartbeat.
+                if host.instance_id in members(scaling_group(cluster, group)):
                     undo(cluster, [host], node=node)
 
             repairs.plan(f"end the drain of {host}", undo, cluster, [host], instead=unless_terminated, node=node)

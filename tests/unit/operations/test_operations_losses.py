@@ -127,6 +127,11 @@ def test_a_host_that_has_not_joined_says_why(absent: tuple[str, ...], node: Any,
     ) == Pending(seen)
 
 
+def test_another_port_is_a_new_finding() -> None:
+    old = [finding("open", "port 4646 of 10.0.0.1")]
+    assert [len(new_findings(old, [finding("open", f"port {port} of 10.0.0.2")])) for port in (4646, 4647)] == [0, 1]
+
+
 def test_the_hosts_of_a_recorded_cluster_have_joined() -> None:
     cluster: Any = recorded("healthy")
     assert HostsJoined(tuple(cluster.hosts)).verdict(cluster) == Ok(f"{len(cluster.hosts)} hosts have joined")
