@@ -12,7 +12,6 @@ from rollout_images import changed, image_with
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.checks import RunsVersion, ServiceHealthy
 from nomad_testkit.cluster.discovery import scaling_groups
-from nomad_testkit.cluster.host_watch import HostWatch
 from nomad_testkit.cluster.jobs import prepare
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
@@ -123,7 +122,7 @@ def test_an_interrupt_leaves_the_groups_as_they_were(
         raise KeyboardInterrupt
 
     before = state(nomad_cluster)
-    monkeypatch.setattr(HostWatch, "is_up", interrupt)
+    monkeypatch.setattr("nomad_testkit.operations.new_hosts.HostsJoined", interrupt)  # once the new host has booted
     with pytest.raises(KeyboardInterrupt):
         roll(nomad_cluster, ami=old, groups=["clients"])
     assert state(nomad_cluster) == before
