@@ -206,17 +206,18 @@ class Machine:
         with contextlib.suppress(ProcessLookupError):
             os.kill(self._leader, signal.SIGKILL if self._forced else number)
         if not self._forced:
-            threading.Thread(target=self._cut_power, args=(self._leader,), daemon=True).start()
+            threading.Thread(target=self._cut_power, args=(self._leader, number), daemon=True).start()
 
-    def _cut_power(self, leader: int) -> None:
-        """Kill a host if it does not shut down in time."""
+    def _cut_power(self, leader: int, number: int) -> None:
+        """Kill a host if it does not shut down in time. Repeat the signal: an init that has just started drops it."""
         try:
             ended = os.pidfd_open(leader)
         except ProcessLookupError:
             return
-        with os.fdopen(ended):
-            if not select.select([ended], [], [], SHUTDOWN_GRACE)[0]:
-                signal.pidfd_send_signal(ended, signal.SIGKILL)
+        grace = Deadline.after(SHUTDOWN_GRACE)
+        with os.fdopen(ended), contextlib.suppress(ProcessLookupError):
+            while not select.select([ended], [], [], 5)[0]:
+                signal.pidfd_send_signal(ended, signal.SIGKILL if grace.passed else number)
 
     def _live(self) -> None:
         try:

@@ -152,6 +152,7 @@ def answers(place: Path, evaluations: list[Any] | str, allocations: list[Any], *
 
 def test_a_job_for_another_datacenter_is_told_from_clients_that_are_not_ready(evidence: Evidence) -> None:
     nowhere = {**METRICS, "NodesAvailable": {"dc9": 0}, "DimensionExhausted": None, "NodesExhausted": 0}
+    nowhere["NodesEvaluated"] = 0
     answers(
         evidence.host(1, "servers"),
         [evaluation("web-1", 1, Status="complete", StatusDescription="", FailedTGAllocs={"web": nowhere})],

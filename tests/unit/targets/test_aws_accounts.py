@@ -86,6 +86,7 @@ def test_the_policy_of_release_0_1_is_enough(lab: Lab, monkeypatch: pytest.Monke
     assert [line.split()[2] for line in unknown] == [
         "autoscaling:DescribeLaunchConfigurations",
         "autoscaling:DescribeLifecycleHooks",
+        "autoscaling:TerminateInstanceInAutoScalingGroup",
         "ec2:DescribeInstanceTypeOfferings",
         "ec2:DescribeLaunchTemplateVersions",
         "ec2:DescribeNetworkAcls",
