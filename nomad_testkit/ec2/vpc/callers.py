@@ -16,7 +16,7 @@ from nomad_testkit.errors import Ec2Error, TestkitError
 from nomad_testkit.programs import run
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
-_SECONDS = 10.0
+_SECONDS = 60.0
 
 
 def callers(users: Sequence[int], environ: Mapping[str, str]) -> tuple[int, ...]:
