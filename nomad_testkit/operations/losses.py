@@ -12,6 +12,7 @@ from nomad_testkit.checks import Answer, Check, ClusterView, Verdict, ask_every
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.images.agents.versions import is_newer
 from nomad_testkit.nodes.clients.session import in_path
 from nomad_testkit.wait import Ok, Pending
 
@@ -119,7 +120,15 @@ def undrained(cluster: Cluster, before: Mapping[str, Client]) -> Iterator[str]:
                 "`drain_on_shutdown` or a lifecycle hook"
             )
         elif left:
-            yield f"{name} was terminated before its drain had moved {', '.join(left)}"
+            yield f"{name} was terminated before its drain had moved {', '.join(left)}{_cut_short(nodes[client.node])}"
+
+
+def _cut_short(node: Json) -> str:
+    """Name https://github.com/hashicorp/nomad/issues/25199 if a node has it."""
+    version = re.match(r"\d+\.\d+\.\d+", node.get("Version", ""))
+    if version and is_newer("1.10.1", version[0]):
+        return f"; Nomad {version[0]} exits 5 s into drain_on_shutdown, which 1.10.1 fixes"
+    return ""
 
 
 @dataclass(frozen=True)

@@ -87,6 +87,15 @@ def test_a_missing_drain_is_found_in_nomads_records(last_drain: str, status: str
     assert list(undrained(cluster_with(nomad, hosts=[SimpleNamespace(instance_id="i-1")]), before)) == []
 
 
+@pytest.mark.parametrize(("version", "named"), [("1.9.7+ent", True), ("1.10.0", True), ("1.10.1", False)])
+def test_a_nomad_that_cuts_its_drain_short_is_named(version: str, named: bool) -> None:
+    allocations = [{"Name": "web[0]", "ClientStatus": "lost", "Job": {"Type": "service"}}]
+    node = {"ID": "n", "Version": version, "LastDrain": {"StartedAt": "today"}}
+    nomad = Api(nodes=[node], **{"node/n/allocations": allocations})
+    (problem,) = undrained(cluster_with(nomad), {"i-1": Client("n", "", ("web[0]",))})
+    assert ("exits 5 s into drain_on_shutdown" in problem) is named
+
+
 def test_a_service_of_a_terminated_client_is_stale() -> None:
     listed = [{"ServiceName": "web", "Address": "10.0.0.1", "Port": 80, "NodeID": "old"}]
     nomad = Api(services=[{"Namespace": "shop", "Services": [{"ServiceName": "web"}]}], **{"service/web": listed})
