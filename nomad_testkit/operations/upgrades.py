@@ -16,6 +16,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import AgentApiError, BrokenError, CommandFailed, DeployError, UsageError, WaitTimeout
+from nomad_testkit.faults.agent_config import RESTART_SECONDS
 from nomad_testkit.images.agents import Agent, identify
 from nomad_testkit.images.agents.versions import is_newer, upgrade_steps
 from nomad_testkit.images.architecture import machine_architecture
@@ -31,8 +32,6 @@ from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
 
-RESTART_SECONDS = 330.0
-"""A little more than the time-out of the units that run_consul and run_nomad write."""
 ANSWER_SECONDS = 60.0
 """How long a new program that was started may take until it answers."""
 _NOMAD_GUIDE = "https://developer.hashicorp.com/nomad/docs/upgrade"
