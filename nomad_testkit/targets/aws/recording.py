@@ -16,6 +16,10 @@ FILE = "aws-calls.jsonl"
 _PARAMETERS = "nomad_testkit_parameters"
 _WITH_KEYS = ("Assume", "GetSessionToken", "GetFederationToken", "CreateAccessKey")
 """The beginnings of calls whose answers contain credentials."""
+_ACCOUNT = re.compile(
+    r"(?P<other_id>\b(?:[0-9a-f]{17,}|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})\b)|(?<!\d)\d{12}(?!\d)"
+)
+"""Twelve digits, unless they are part of a resource's id, a digest or a UUID, which have them by chance."""
 
 
 def record_calls(session: Any, folder: Path) -> None:
@@ -40,7 +44,7 @@ def record_calls(session: Any, folder: Path) -> None:
             "status": response_dict["status_code"] if response_dict else None,
             "answer": response_dict["body"].decode(errors="replace") if response_dict else None,
         }
-        line = re.sub(r"(?<!\d)\d{12}(?!\d)", "123456789012", redact(json.dumps(facts, default=str)))
+        line = _ACCOUNT.sub(lambda found: found["other_id"] or "123456789012", redact(json.dumps(facts, default=str)))
         descriptor = owner_only(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
         try:
             os.write(descriptor, f"{line}\n".encode())

@@ -9,6 +9,7 @@ import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import botocore.session
 import pytest
 from api_lab import Lab
 from aws_user import ACCOUNT, REGION, settings_for
@@ -27,6 +28,7 @@ from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.account import AwsSession
 from nomad_testkit.targets.aws.network import chosen_network
+from nomad_testkit.targets.aws.recording import record_calls
 from nomad_testkit.targets.aws.requirements import requirements
 from nomad_testkit.targets.base import console_output
 
@@ -304,6 +306,18 @@ def test_a_recorded_account_can_be_replayed_and_has_no_secrets(lab: Lab, tmp_pat
         assert session.client("ec2").describe_vpcs()["Vpcs"] == vpcs
         with pytest.raises(ClientError, match=r"InvalidGroup\.NotFound"):
             session.client("ec2").describe_security_groups()
+
+
+def test_a_recording_replaces_the_account_but_not_twelve_digits_in_other_ids(tmp_path: Path) -> None:
+    ids = "vpc-fc397303637749f74 vpc-397303637749f74fc 0a1b2c3d-0a1b-0a1b-0a1b-397303637749"
+    accounts = "{0} arn:aws:iam::{0}:root iam%3A%3A{0}%3Aroot logs-{0} logs{0}\n{0}"
+    text = f"<output>{ids} {accounts.format('210987654321')}</output>"
+    with scripted_aws(lambda call: ec2_answer(call.action, text)) as aws:
+        session = botocore.session.Session()
+        record_calls(session, tmp_path / "record")
+        session.create_client("ec2", REGION, endpoint_url=aws.url).describe_vpcs()
+    (file,) = (tmp_path / "record").iterdir()
+    assert f"{ids} {accounts.format('123456789012')}" in json.loads(file.read_text())["answer"]
 
 
 def test_doctor_says_what_a_first_cluster_would_cost_and_prove(lab: Lab) -> None:
