@@ -33,6 +33,8 @@ CRASHES = 5
 _LOOKS, _LOOK_INTERVAL = 2, 3
 _FIRST_LOOK = 6
 """Seconds from the first login to the first look: until then most clusters are ready, and hosts that boot are busy."""
+_USUAL_HOSTS, _SLOWEST = 9, 10
+"""With more hosts, these times grow in proportion, up to tenfold: the looks at all of them would delay the boot."""
 _FAILED = 9
 UNHANDLED = "Unhandled non-multipart|Unhandled unknown content-type|Failed calling handler"
 """Cloud-init's warnings about user data, or a part of it, that it skips or cannot read, such as a script that is not
@@ -41,7 +43,7 @@ _WARNED = f"grep -E -m 3 '{UNHANDLED}' /var/log/cloud-init.log"
 _POLL = (
     f"{_WARNED} >/dev/null 2>&1 && exit {_FAILED}; n=0; while [ $n -lt {_LOOKS} ]; do "
     f"systemctl is-failed --quiet {{units}} {USER_DATA_UNIT} && exit {_FAILED}; "
-    f"n=$((n+1)); sleep {_LOOK_INTERVAL}; done"
+    f"n=$((n+1)); sleep {{interval}}; done"
 )
 _POLL_TIMEOUT = 60.0
 _SSH_INTERVAL = 2.0
@@ -69,12 +71,14 @@ class HostWatch:
         self._deadline, self._prepare, self._console = deadline, prepare, console
         self._stop = threading.Event()
         self._lock = threading.Lock()
+        self._hosts = 0
         self._up: set[str] = set()
         self._broken: dict[str, str] = {}
         self._node_ids: dict[str, dict[str, str]] = {}
 
     def add(self, host: Host) -> None:
         """Watch one more host."""
+        self._hosts += 1
         threading.Thread(target=self._watch, args=(host,), name=f"watch {host.instance_id}", daemon=True).start()
 
     def is_up(self, host: Host) -> bool:
@@ -106,7 +110,7 @@ class HostWatch:
                     return
             restarts: dict[str, int] = {}
             patient_until = self._deadline.clock() + USER_DATA_SECONDS
-            self._stop.wait(_FIRST_LOOK)
+            self._stop.wait(_FIRST_LOOK * self.slowdown())
             while not self._stop.is_set() and not self._deadline.passed:
                 host.ssh.ensure(self._deadline, interval=_SSH_INTERVAL)
                 if self._failed(host, restarts, patient_until):
@@ -115,6 +119,10 @@ class HostWatch:
         except TestkitError:
             # An unreachable host is reported by the code that waits for its agents.
             return
+
+    def slowdown(self) -> float:
+        """Return the factor by which the pauses between looks grow with the number of hosts."""
+        return min(max(1, self._hosts / _USUAL_HOSTS), _SLOWEST)
 
     def _let_in(self, host: Host) -> bool:
         """Wait until the login succeeds; false if it never will, or if the watch has ended."""
@@ -159,8 +167,9 @@ class HostWatch:
                 return True
             watched = [] if waits else [state.unit for state in agents]
             # As root systemctl asks systemd itself; for other users the host would have to start D-Bus.
-            poll = _POLL.format(units=shlex.join(watched))
-            return host.run(poll, sudo=True, check=False, timeout=_POLL_TIMEOUT).status == _FAILED
+            interval = round(_LOOK_INTERVAL * self.slowdown())
+            poll = _POLL.format(units=shlex.join(watched), interval=interval)
+            return host.run(poll, sudo=True, check=False, timeout=_POLL_TIMEOUT + _LOOKS * interval).status == _FAILED
         except HostError:
             return False  # it reboots, perhaps
 

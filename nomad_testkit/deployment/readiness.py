@@ -97,7 +97,7 @@ class Readiness:
 
         def probe() -> Ok[list[Host]] | Pending | Broken:
             running = len(hosts) >= max(sum(expected.values()), len(self._found))
-            if ended := self._look(_INSTANCES_INTERVAL if running else _PENDING_INTERVAL):
+            if ended := self._look(all_running=running):
                 return ended
             found = self._found
             for instance in found:
@@ -217,8 +217,9 @@ class Readiness:
         waiting = [host for host in self._hosts if host.instance_id not in ready] or self._hosts
         return [(names.get(host.instance_id, host.instance.group), host) for host in waiting]
 
-    def _look(self, interval: float = _INSTANCES_INTERVAL) -> Broken | None:
-        """Poll the instances, unless the last poll was less than `interval` seconds ago."""
+    def _look(self, *, all_running: bool = True) -> Broken | None:
+        """Poll the instances, unless the last poll was a moment ago."""
+        interval = _INSTANCES_INTERVAL * self.watch.slowdown() if all_running else _PENDING_INTERVAL
         moment = self.deadline.clock()
         if moment - self._looked >= interval:
             self._looked = moment

@@ -143,7 +143,8 @@ def _spawn(host: FloorHost, folder: Path, *command: str | Path) -> None:
     with (folder / "log").open("ab") as log:
         inside = ["ip", "netns", "exec", host.name, *(str(word) for word in command)]
         # As on a host, none of the user's variables reach the agents: with AWS_CA_BUNDLE, Nomad's clients end at once.
-        environment = {"PATH": os.environ["PATH"]}
+        # There is no metadata service, which AWS's SDK in each Nomad client would otherwise retry for two seconds.
+        environment = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
         subprocess.Popen(inside, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
 
 

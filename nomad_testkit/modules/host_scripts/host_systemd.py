@@ -263,7 +263,8 @@ def wait_for_agent(
     host: LocalHost, unit: str, what: str, probe: Callable[[], object], seconds: float = AGENT_SECONDS
 ) -> None:
     """Wait until `probe` succeeds; a HostFault, also raised if the unit ends, contains its last log lines."""
-    next_look = host.clock.now() + 1.0
+    started = host.clock.now()
+    next_look = started + 1.0
 
     def watched() -> None:
         nonlocal next_look
@@ -271,7 +272,8 @@ def wait_for_agent(
             probe()
         except Waiting:
             if host.clock.now() >= next_look:
-                next_look = host.clock.now() + 1.0
+                # Ever less often: on a busy machine, each systemctl delays the agent further.
+                next_look = host.clock.now() + min(host.clock.now() - started, 10.0)
                 values = _show(host, unit)
                 state = _active_state(values)
                 # Nomad exits if the metadata service takes two seconds, as on a busy machine; systemd tries again.
