@@ -14,6 +14,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from host_commons import Clock, HostFault, HttpClient, HttpResponse, Tls, Waiting, log, wait_until
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from typing import Any
 
 CONSUL_PORT = 8500
+KEYRING_SECONDS = 10.0
+"""After this a client starts although the servers have no key: that of an older release needs none."""
 USAGE = "usage: wait_for_consul.py leader|nomad SECONDS [FILE]"
 
 
@@ -80,8 +83,8 @@ class ConsulApi:
         ]
 
 
-def nomad_leader(consul: ConsulApi, connect: Callable[[str, int], HttpClient]) -> None:
-    """Raise Waiting until a registered Nomad server has a leader.
+def nomad_leader(consul: ConsulApi, connect: Callable[[str, int], HttpClient]) -> HttpClient | None:
+    """Raise Waiting until a registered Nomad server has a leader; return that server, if it has answered.
 
     A client that registers earlier retries only after 15 s. The servers themselves are asked, because Consul first
     checks their health some seconds after their start. If none answers, as with TLS, a healthy one in Consul is enough.
@@ -91,16 +94,33 @@ def nomad_leader(consul: ConsulApi, connect: Callable[[str, int], HttpClient]) -
         raise Waiting("no `nomad` service is registered in Consul")
     names = ", ".join(host for host, _ in servers)
     for host, port in servers:
+        server = connect(host, port)
         try:
-            answer: HttpResponse = connect(host, port).request("GET", "/v1/status/leader")
+            answer: HttpResponse = server.request("GET", "/v1/status/leader")
         except OSError:
             continue
         if answer.status == 200 and answer.text != '""':
-            return
+            return server
         if answer.status in (200, 500):
             raise Waiting(f"the Nomad servers have no leader; registered: {names}")
     if not consul.nomad_servers():
         raise Waiting(f"the Nomad servers do not answer, and Consul finds none healthy; registered: {names}")
+    return None
+
+
+def await_keyring(server: HttpClient, clock: Clock) -> None:
+    """Wait a while for the key that a cluster's first leader generates after its election.
+
+    Without it, Nomad 1.11 cannot sign a client's identity, and the client retries only after 15 to 30 s.
+    """
+
+    def probe() -> None:
+        with suppress(OSError, ValueError):  # before 1.7 the path is unknown
+            if server.request("GET", "/.well-known/jwks.json").json() in ({"keys": []}, {"keys": None}):
+                raise Waiting("the leader has no key yet")
+
+    with suppress(HostFault):
+        wait_until("Nomad's keyring", probe, KEYRING_SECONDS, clock=clock, interval=0.1)
 
 
 def _tls(settings: dict[str, Any]) -> Tls | None:
@@ -122,13 +142,15 @@ def main(arguments: Sequence[str], consul: ConsulApi | None = None, clock: Clock
         asked = consul or ConsulApi.of(settings)
         tls = _tls(settings.get("nomad", {}))
 
-        def probe() -> None:
-            if arguments[0] == "leader":
-                asked.leader()
-            else:
-                nomad_leader(asked, lambda host, port: HttpClient(host, port, timeout=1.0, tls=tls))
+        def probe() -> HttpClient | None:
+            if arguments[0] == "nomad":
+                return nomad_leader(asked, lambda host, port: HttpClient(host, port, timeout=1.0, tls=tls))
+            asked.leader()
+            return None
 
-        wait_until(what, probe, float(arguments[1]), clock=clock or Clock())
+        clock = clock or Clock()
+        if server := wait_until(what, probe, float(arguments[1]), clock=clock):
+            await_keyring(server, clock)
     except HostFault as fault:
         log(f"error: {fault}")
         return 1

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from fake_host import FakeAgent, FakeClock
 from host_commons import Waiting
-from wait_for_consul import ConsulApi, main, nomad_leader
+from wait_for_consul import KEYRING_SECONDS, ConsulApi, main, nomad_leader
 
 
 def consul(**answers: tuple[int, str] | None) -> ConsulApi:
@@ -68,6 +68,28 @@ def test_a_client_waits_for_a_nomad_server_with_a_leader(
         nomad_leader(asked, lambda host, port: FakeAgent({"/v1/status/leader": nomad}))
     with pytest.raises(Waiting, match="no `nomad` service is registered in Consul"):
         nomad_leader(consul(registered=(200, "[]")), lambda host, port: FakeAgent())
+
+
+@pytest.mark.parametrize(
+    ("keys", "waits"),
+    [
+        ((200, '{"keys":[]}'), True),
+        ((200, '{"keys":null}'), True),
+        ((200, '{"keys":[{"kid":"5b2c"}]}'), False),
+        ((404, ""), False),
+        ((200, "<html>"), False),
+        (None, False),
+    ],
+)
+def test_a_client_waits_a_while_for_the_key_that_signs_its_identity(
+    monkeypatch: pytest.MonkeyPatch, keys: tuple[int, str] | None, waits: bool
+) -> None:
+    server = FakeAgent({"/v1/status/leader": (200, '"172.31.16.5:4647"'), "/.well-known/jwks.json": keys})
+    monkeypatch.setattr("wait_for_consul.HttpClient", lambda *_, **__: server)
+    clock = FakeClock()
+    started = clock.now()
+    assert main(["nomad", "60"], consul(registered=(200, PASSING)), clock) == 0
+    assert clock.now() - started == pytest.approx(KEYRING_SECONDS * waits)
 
 
 def test_servers_are_where_their_service_or_else_their_node_is() -> None:
