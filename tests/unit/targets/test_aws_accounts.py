@@ -8,6 +8,7 @@ import shutil
 import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import botocore.session
 import pytest
@@ -315,7 +316,8 @@ def test_a_recording_replaces_the_account_but_not_twelve_digits_in_other_ids(tmp
     with scripted_aws(lambda call: ec2_answer(call.action, text)) as aws:
         session = botocore.session.Session()
         record_calls(session, tmp_path / "record")
-        session.create_client("ec2", REGION, endpoint_url=aws.url).describe_vpcs()
+        ec2: Any = session.create_client("ec2", REGION, endpoint_url=aws.url)
+        ec2.describe_vpcs()
     (file,) = (tmp_path / "record").iterdir()
     assert f"{ids} {accounts.format('123456789012')}" in json.loads(file.read_text())["answer"]
 
