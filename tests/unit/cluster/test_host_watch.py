@@ -3,6 +3,7 @@
 from itertools import count
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from eventually import eventually
@@ -59,3 +60,15 @@ def test_a_failing_agent_counts_after_the_user_data(
     eventually("a verdict", lambda: watch.broken or len(polls) > 3 * host_watch.CRASHES)
     watch.stop()
     assert ("invalid config key telemetry.old" in (watch.broken or ""), bool(watch.broken)) == (broken, broken)
+
+
+@pytest.mark.parametrize(("hosts", "seconds"), [(1, 3), (9, 3), (45, 15), (500, 30)])
+def test_each_of_many_hosts_is_polled_less_often(monkeypatch: pytest.MonkeyPatch, hosts: int, seconds: int) -> None:
+    watch = host_watch.HostWatch(Deadline.after(600))
+    host = Mock(discover=dict, known_agents={})
+    host.unit_states.return_value = [UnitState("cloud-final.service", "activating", "", "success", 0, 0)]
+    monkeypatch.setattr(watch, "_watch", lambda _: None)
+    for _ in range(hosts):
+        watch.add(host)
+    watch._failed(host, {}, 0.0)
+    assert f"sleep {seconds};" in host.run.call_args.args[0]

@@ -119,6 +119,7 @@ def test_a_slow_agent_is_waited_for_as_long_as_the_user_waits_for_the_cluster(ho
 
     host.answers["systemctl show"] = show("active", "running")
     wait_for_agent(host, "nomad.service", "Nomad", probe)
+    assert 100 < len(host.commands) < 150, "after the first seconds, systemctl runs once in ten"
 
 
 def test_a_fault_is_status_1_and_in_the_units_journal(host: FakeHost, capsys: pytest.CaptureFixture[str]) -> None:
