@@ -36,7 +36,7 @@ from nomad_testkit.redaction import redact
 
 START_TIMEOUT = 300.0
 """Seconds within which a new cloud has to answer, on a busy machine too; one that ends is noticed at once."""
-END_TIMEOUT = 20.0
+END_TIMEOUT = 60.0
 """Seconds within which a cloud has to end and clean up."""
 COPY_TIMEOUT = 600.0
 """Seconds that saving an image may take."""

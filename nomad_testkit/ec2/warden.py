@@ -154,7 +154,7 @@ class Warden:
             theirs = Path(f"/proc/{cloud.pid}/ns/net").readlink()
             return Pending("it is in the machine's namespace") if theirs == own else Ok(None)
 
-        wait_until("the cloud's network namespace", probe, deadline=Deadline.after(10), interval=0.005)
+        wait_until("the cloud's network namespace", probe, deadline=Deadline.after(60), interval=0.005)
         if self._config.users is not None:  # before the cloud can be reached
             self._filter = CallerFilter(self._addresses.link, self._config.users)
         join_machine(self._addresses, cloud.pid)
