@@ -129,7 +129,7 @@ def test_killed_leaders_are_replaced_and_a_deployment_in_progress_goes_on(
     before = node_ids(nomad_cluster)
     old = {agent: leader_of(nomad_cluster, agent) for agent in nomad_cluster.agents}
     clients = len(nomad_cluster.clients)
-    with probe_job(nomad_cluster, "http", count=clients, min_healthy_time=8) as job:
+    with probe_job(nomad_cluster, "http", count=clients, min_healthy_time=30) as job:
         nomad_cluster.require(AllocationsRunning(job), within=heal)
         (deployment,) = nomad_cluster.nomad.job_deployments(job.id)
         assert deployment["Status"] == "running"
