@@ -21,9 +21,10 @@ from click.testing import Result
 from command_line import call, json_answer
 from eventually import SECONDS, eventually
 from own_jobs import NO_SECOND_TRY, PERIODIC, hcl
-from pytest_runs import Project, PytestRun, project_in
+from pytest_runs import Project, PytestRun, alive, project_in
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
+from nomad_testkit.ec2.indices import claimed, lock_indices
 from nomad_testkit.modules.bundle import fixtures_dir
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
@@ -237,7 +238,10 @@ def test_hosts_are_described_copied_from_and_shown_together(shell: Shell, tmp_pa
     assert "nomad-client" in {one["name"] for one in told["services"]}
     lines = call("logs", "--since", "1h", "-n", "400").stdout.splitlines()
     assert {line.split()[0] for line in lines} == {"servers-0", "clients-0"}
-    stamps = [line.split()[1][:19] for line in lines]  # in seconds: a journal's own order is not that of its stamps
+    latest, stamps = dict[str, str](), []
+    for host, stamp, *_ in map(str.split, lines):  # a journal's own order is not always that of its stamps
+        latest[host] = max(latest.get(host, ""), stamp)
+        stamps.append(latest[host])
     assert stamps == sorted(stamps)
     assert {"launched", "Cluster: Node registered"} <= {one["what"] for one in json_answer("events")["events"]}
 
@@ -409,7 +413,9 @@ def test_down_destroys_it_and_its_cloud(shell: Shell) -> None:
     assert result.exit_code == 0, result.stderr
     assert f"ending its embedded EC2, which also contains volume {mine}\n" in result.stderr
     assert f"{shell.up.deployed[0]} is destroyed: " in result.stdout
-    assert not Path(told["state_dir"]).exists()
+    assert not alive(told["warden_pid"])
+    with lock_indices():  # another suite's cloud may have taken the folder's name
+        assert claimed(Path(told["state_dir"])) or not Path(told["state_dir"]).exists()
     assert call("status").stdout == "nothing is up; `nomad-testkit up EXAMPLE` deploys a cluster\n"
     result = call("ssh", "servers-0")
     assert result.exit_code == 1

@@ -74,7 +74,8 @@ def test_one_page_for_all_clusters_and_workers(project: Project) -> None:
     ):
         assert expected in text, expected
     assert page.count("destroyed in") == 2
-    assert len(re.findall(r"(?:servers|clients)-0 \S+ (?:pending [\d.]+ s )?booting [\d.]+ s user data", text)) == 4
+    took = r"(?:\d+ min )?[\d.]+ s"
+    assert len(re.findall(rf"(?:servers|clients)-0 \S+ (?:pending {took} )?booting {took} user data", text)) == 4
     assert re.search(r'href="\.\./evidence/nt-[\w-]+/test_encrypted[^"]*/"', page)
     assert re.search(r'class="alloc complete"', page)
 

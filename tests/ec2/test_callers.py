@@ -9,8 +9,10 @@ from urllib.parse import urlsplit
 
 import pytest
 from eventually import eventually
+from pytest_runs import await_end_of
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
+from nomad_testkit.ec2.indices import claimed, lock_indices
 from nomad_testkit.ec2.machines.isolation import Isolation
 from nomad_testkit.ec2.machines.layers import LocalImage
 
@@ -62,7 +64,13 @@ def api_of(cloud: EmbeddedEc2) -> tuple[str, int]:
 
 
 def rules() -> str:
-    return subprocess.run(["nft", "list", "ruleset"], capture_output=True, text=True, check=True).stdout
+    return subprocess.run(["nft", "--handle", "list", "ruleset"], capture_output=True, text=True, check=True).stdout
+
+
+def table_of(cloud: EmbeddedEc2) -> str:
+    """Return the first line of a cloud's table. Its handle differs from that of a later cloud with the same index."""
+    (line,) = (line for line in rules().splitlines() if line.startswith(f"table ip {cloud._addresses.link} "))
+    return line
 
 
 def test_only_allowed_users_reach_the_api_and_the_hosts(guarded: EmbeddedEc2, debian: LocalImage) -> None:
@@ -100,13 +108,16 @@ def test_the_user_behind_sudo_is_let_in(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_a_cloud_ends_with_its_filter(guarded: EmbeddedEc2) -> None:
     other = EmbeddedEc2.start(region="us-east-1", images=[])
-    link = other._addresses.link
+    table = table_of(other)
     holders = subprocess.run(
         ["pgrep", "--parent", str(other.warden_pid), "nft"], capture_output=True, text=True, check=True
     )
     (holder,) = holders.stdout.split()
     os.kill(int(holder), signal.SIGKILL)
-    eventually("the end of the cloud", lambda: not other.state_dir.exists() and link not in rules())
+    await_end_of(other.warden_pid)
+    assert table not in rules().splitlines()
+    with lock_indices():  # another suite's cloud may have taken the folder's name
+        assert claimed(other.state_dir) or not other.state_dir.exists()
     assert reaches(STRANGER, *api_of(guarded)) == "ConnectionRefusedError"
     other.close()
 
@@ -114,8 +125,7 @@ def test_a_cloud_ends_with_its_filter(guarded: EmbeddedEc2) -> None:
 @pytest.mark.parametrize("isolation", [Isolation.FULL, Isolation.REDUCED])
 def test_no_rule_outlives_a_cloud(isolation: Isolation) -> None:
     other = EmbeddedEc2.start(region="us-east-1", images=[], isolation=isolation)
-    link = other._addresses.link
-    assert f"table ip {link} " in rules()
+    table = table_of(other)
     os.kill(other.warden_pid, signal.SIGKILL)
     other.close()
-    eventually("the end of the rules", rules, lambda said: f"table ip {link} " not in said)
+    eventually("the end of the rules", rules, lambda said: table not in said.splitlines())

@@ -6,6 +6,7 @@ import re
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -179,7 +180,10 @@ def test_nothing_listens_on_the_machine(cloud: EmbeddedEc2, box: Box) -> None:
     processes = descendants(cloud.warden_pid)
     assert listeners_of(processes) == []
     # These are all processes of the cloud, and they do listen within its own namespace.
-    commands = [Path(f"/proc/{pid}/cmdline").read_bytes() for pid in processes]
+    commands = []
+    for pid in processes:
+        with suppress(FileNotFoundError, ProcessLookupError):  # it has exited meanwhile
+            commands.append(Path(f"/proc/{pid}/cmdline").read_bytes())
     assert any(b"systemd-nspawn" in command for command in commands)
     inside = ["nsenter", "--net", f"--target={supervisors_of(cloud.warden_pid)[-1]}", "ss", "-Hltnup"]
     theirs = subprocess.run(inside, capture_output=True, text=True, check=True).stdout

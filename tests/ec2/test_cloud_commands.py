@@ -2,7 +2,9 @@
 
 import json
 import subprocess
-from pathlib import Path
+
+from nomad_testkit.ec2.control import DESCRIPTION
+from nomad_testkit.ec2.indices import STATE, claimed, lock_indices
 
 SCRIPT = """
 set -e
@@ -38,4 +40,7 @@ def test_a_cloud_stays_up_for_any_tool_until_it_is_ended() -> None:
     name = rest[ended:].split()[0]
     (instance,) = clouds[name]["instances"]
     assert f"ending {name}, which contains instance {instance}\n" in done.stderr
-    assert not Path("/run/nomad-testkit", name).exists()
+    folder, key = STATE / name, clouds[name]["variables"]["AWS_ACCESS_KEY_ID"]
+    with lock_indices():  # another suite's cloud may have taken the folder's name
+        assert claimed(folder) or not folder.exists()
+        assert not any(key in path.read_text() for path in folder.glob(DESCRIPTION))

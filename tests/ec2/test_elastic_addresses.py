@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 from ec2_box import Launch, metadata
+from eventually import SECONDS
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import HostError
@@ -32,7 +33,7 @@ def test_it_moves_between_hosts(cloud: EmbeddedEc2, launch: Launch) -> None:
             seen = name_at(public, launch.key_path)
             return Ok(None) if seen == host else Pending(f"{seen or 'nobody'} answers")
 
-        wait_until(f"{public} to lead to {host or 'nobody'}", probe, deadline=Deadline.after(60))
+        wait_until(f"{public} to lead to {host or 'nobody'}", probe, deadline=Deadline.after(SECONDS))
 
     with launch() as first, launch() as second:
         for box in (first, second):

@@ -64,6 +64,8 @@ def test_every_option_of_a_consul_server(fresh: Pair) -> None:
     ]
     host.script(RUN_CONSUL, *arguments)
     host.await_answer("a leader", f"curl -s {CONSUL}/v1/status/leader", f"{host.private_ip}:8300")
+    # A new leader first stores its autopilot configuration, and then registers itself.
+    host.await_answer("its registration", f"curl -s {CONSUL}/v1/catalog/service/consul", host.instance_id)
 
     assert host.get(f"{CONSUL}/v1/operator/autopilot/configuration") == {
         **host.get(f"{CONSUL}/v1/operator/autopilot/configuration"),

@@ -259,7 +259,10 @@ def test_hosts_reach_no_other_address_of_the_machine(hosts: Hosts, ports: Ports)
 def init_of(box: Box) -> int:
     """Return the pid of a host's init on the machine."""
     for pid in descendants(supervisors_of(box.cloud.warden_pid)[-1]):
-        environment = Path(f"/proc/{pid}/status").read_text()
+        try:
+            environment = Path(f"/proc/{pid}/status").read_text()
+        except (FileNotFoundError, ProcessLookupError):
+            continue  # it has exited meanwhile
         if "\nNSpid:\t" in environment and environment.split("\nNSpid:\t")[1].split("\n")[0].split()[1:][-1:] == ["1"]:
             name = subprocess.run(
                 ["nsenter", f"--target={pid}", "--uts", "uname", "-n"], capture_output=True, text=True, check=True

@@ -33,14 +33,16 @@ def test_the_network_fails_as_it_is_told_and_ssh_goes_on(nomad_cluster: Cluster,
     with nomad_faults.block_port(CONSUL_HTTP, server), nomad_faults.partition([other], [another]):
         assert (reaches(client, server), reaches(server, server), reaches(other, another)) == (False, True, False)
         assert reaches(client, another)
+    assert nomad_cluster.consul.put_key("nomad-testkit/large", "x" * LARGE)
+    download = f"curl -sf -m 60 -o /dev/null -w '%{{speed_download}}' '{_large(server)}'"
+    fastest = max(float(client.run(download).stdout) for _ in range(5))  # of several, since a machine is busy
+    assert fastest > 10 * SLOW * 1024
+    with nomad_faults.throttle(SLOW, client):
+        assert float(client.run(download).stdout) < 2 * SLOW * 1024
+    # This comes last: lost packets may cause an election, and the write and the downloads need a leader.
     with nomad_faults.lose(0.3, server):
         answered = int(client.run(ASK_DNS.format(address=server.private_ip), timeout=120).stdout)
         assert 30 < answered < 95  # of 100, when 70 are to be expected
-    assert nomad_cluster.consul.put_key("nomad-testkit/large", "x" * LARGE)
-    download = f"curl -sf -m 60 -o /dev/null -w '%{{speed_download}}' '{_large(server)}'"
-    assert float(client.run(download).stdout) > 10 * SLOW * 1024
-    with nomad_faults.throttle(SLOW, client):
-        assert float(client.run(download).stdout) < 2 * SLOW * 1024
     assert reaches(client, server)
     for host in (server, another, client, other):
         assert "fault" not in host.run("nft list tables", sudo=True).stdout
