@@ -16,7 +16,7 @@ import logging
 import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
@@ -119,9 +119,10 @@ class WorkerGroup:
             return
         self._run.release()
         self._members.release()
-        if self._members.try_acquire():
-            shutil.rmtree(self.folder, ignore_errors=True)
-            self._members.release()
+        with suppress(FileNotFoundError):  # another worker has just removed the folder
+            if self._members.try_acquire():
+                shutil.rmtree(self.folder, ignore_errors=True)
+                self._members.release()
         self._run = self._members = None
 
     @contextmanager

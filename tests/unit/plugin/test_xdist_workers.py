@@ -230,6 +230,23 @@ def test_a_run_that_is_inherited_is_destroyed_unless_it_is_kept(
     assert gone == [run.run_id] * destroyed
 
 
+def test_two_workers_leave_at_the_same_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The second removes the folder just before the first tests whether it is the last."""
+    first, second = (WorkerGroup(tmp_path / "run", name) for name in ("gw0", "gw1"))
+    first.join()
+    second.join()
+    assert first._members is not None
+    take = first._members.try_acquire
+
+    def take_late() -> bool:
+        second.leave()
+        return take()
+
+    monkeypatch.setattr(first._members, "try_acquire", take_late)
+    first.leave()
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_without_xdist_nothing_is_written(tmp_path: Path) -> None:
     alone = WorkerGroup.of({}, tmp_path)
     alone.join()
