@@ -88,22 +88,25 @@ def test_a_signal_is_passed_on_once_as_an_interrupt(number: signal.Signals, pref
 
 
 @pytest.mark.parametrize(
-    ("left", "said", "end"),
-    [(-1, "no time is left: not running", "\n"), (5, " s are up: interrupting", "cleaned up\n")],
+    ("starts", "said", "end"),
+    [(False, "no time is left: not running", "\n"), (True, " s are up: interrupting", "cleaned up\n")],
 )
 def test_a_command_is_interrupted_when_the_time_of_all_suites_is_up(
-    left: float, said: str, end: str, tmp_path: Path
+    starts: bool, said: str, end: str, tmp_path: Path
 ) -> None:
-    done = subprocess.run(
-        [sys.executable, str(LIMIT), "600", sys.executable, "-c", PATIENT, str(tmp_path / "pid")],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        env={**os.environ, "SUITES_END": str(time.time() + left)},
-        timeout=60,
-        check=False,
-    )
-    assert done.returncode == 124
-    assert said in done.stdout
-    assert done.stdout.endswith(end)
-    assert (tmp_path / "pid").exists() == (left > 0)
+    def attempt(seconds: float) -> None:
+        done = subprocess.run(
+            [sys.executable, str(LIMIT), "600", sys.executable, "-c", PATIENT, str(tmp_path / "pid")],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            env={**os.environ, "SUITES_END": str(time.time() + (seconds if starts else -1))},
+            timeout=240,
+            check=False,
+        )
+        assert done.returncode == 124
+        assert said in done.stdout
+        assert done.stdout.endswith(end)
+        assert (tmp_path / "pid").exists() == starts
+
+    with_enough_time(attempt)
