@@ -150,7 +150,7 @@ def test_an_archive_holds_files_that_only_their_owner_reads() -> None:
 
 
 def test_a_secret_that_begins_another_one_and_a_key_that_is_cut_short_leave_nothing(tmp_path: Path) -> None:
-    short = "0123456789abcdef"
+    short = "7c41e9b05d2fa836"  # later tests of this process hide it too, so it must not be part of their ids
     RunSecrets(tmp_path, {"a.token": Secret(short), "b.token": Secret(f"{short}-and-more")})
     assert hide_known(f"x {short}-and-more y {short}") == "x (hidden) y (hidden)"
     assert "MIGH" not in hide_known("-----BEGIN PRIVATE KEY-----\nMIGHsecret")
