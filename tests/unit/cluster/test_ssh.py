@@ -60,7 +60,8 @@ class Session(paramiko.ServerInterface):
             if output := process.communicate()[0]:
                 channel.sendall(output)
             channel.send_exit_status(process.returncode % 2**32)  # a killed command's is negative
-        channel.close()
+        with contextlib.suppress(EOFError):  # the client may hang up between the end of the output and the close
+            channel.close()
 
 
 class Server:
@@ -128,6 +129,7 @@ def test_a_channel_that_cannot_be_closed_replaces_no_error(ssh: SshConnection, m
         if not channel.get_transport().server_mode:
             raise EOFError  # as on a connection that was just lost
 
+    ssh.ensure(Deadline.after(120))  # or the login would have to fit into the command's time
     monkeypatch.setattr(paramiko.Channel, "close", fail)
     with pytest.raises(HostError, match="did not end within 0 s"):
         ssh.run("sleep 600", timeout=0.1)

@@ -1,6 +1,5 @@
 """Faults are refused before anything is done, and undone in reverse order whatever fails."""
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -200,12 +199,13 @@ def test_a_disk_that_would_take_too_much_is_refused(folder: str, faults: Faults,
     assert any("fallocate" in line for line in hosts[0].commands)
 
 
-def test_a_container_has_no_clock(faults: Faults, hosts: list[RecordingHost]) -> None:
+def test_a_container_has_no_clock(faults: Faults, hosts: list[RecordingHost], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nomad_testkit.faults.clock.time", Mock(time=lambda: 1e9))  # stands still, like the host's
     for answer, reason in {"systemd-nspawn\n": r"a container \(systemd-nspawn\)", "": "printed nothing"}.items():
         hosts[0].answers["systemd-detect-virt"] = answer
         refused(faults.shift_clock(60, hosts[0]), reason)
     assert not any("date" in line for line in hosts[0].commands)
-    hosts[1].answers = {"systemd-detect-virt": "none\n", "date +%s.%N": f"{time.time()}\n"}
+    hosts[1].answers = {"systemd-detect-virt": "none\n", "date +%s.%N": f"{1e9}\n"}
     hosts[1].has_agent("consul", data_dir="/srv/c")
     with faults.shift_clock(60, hosts[1]):
         assert "date -u -s @$(($(date +%s) + 60))" in hosts[1].commands
