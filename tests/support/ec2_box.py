@@ -5,10 +5,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from eventually import eventually
+from eventually import SECONDS, eventually
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
-from nomad_testkit.ssh import SshConnection
+from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 METADATA = "http://169.254.169.254"
@@ -59,16 +59,16 @@ class Box:
             seen = f"{status['InstanceStatus']['Status']}, {status['SystemStatus']['Status']}"
             return Ok(None) if seen == "ok, ok" else Pending(seen)
 
-        wait_until("status checks ok", probe, deadline=Deadline.after(90), where=self.instance_id)
+        wait_until("status checks ok", probe, deadline=Deadline.after(SECONDS), where=self.instance_id)
 
-    def run(self, command: str) -> str:
+    def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> str:
         """Run a command as root, and return its output."""
-        self.ssh.ensure(Deadline.after(60))
-        return self.ssh.run(command, sudo=True).stdout
+        self.ssh.ensure(Deadline.after(SECONDS))
+        return self.ssh.run(command, sudo=True, timeout=timeout).stdout
 
     def await_user_data(self) -> None:
         """Wait until cloud-init has finished."""
-        self.run("cloud-init status --wait >/dev/null || true")
+        self.run("cloud-init status --wait >/dev/null || true", timeout=SECONDS)
 
 
 def metadata(box: Box, path: str) -> str:

@@ -31,6 +31,7 @@ class QuietHandler(BaseHTTPRequestHandler):
 
 class _Server(ThreadingHTTPServer):
     daemon_threads = True
+    request_queue_size = 128  # a connection beyond the default of 5 waits a second or more for its next try
 
     def handle_error(self, *args: object) -> None:
         """Say nothing: a client that turns away is what is tested."""
