@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -69,9 +70,13 @@ class Witness:
     def look(self) -> None:
         """Read the current secrets; files may disappear meanwhile."""
         runs = "runs/*/secrets/*"
-        paths = [*self._state.glob(runs), *Path("/run/nomad-testkit").glob("cloud-*/secret-access-key")]
+        places = [(self._state, runs), (Path("/run/nomad-testkit"), "cloud-*/secret-access-key")]
         # The projects within tests, those of workers too.
-        paths += [path for at in ("*", "popen-*/*") for path in self._temporary.glob(f"{at}/state/{runs}")]
+        places += [(self._temporary, f"{at}/state/{runs}") for at in ("*", "popen-*/*")]
+        paths: list[Path] = []
+        for folder, pattern in places:
+            with suppress(FileNotFoundError):  # Python 3.11 raises it for a folder that is removed during the search
+                paths.extend(folder.glob(pattern))
         for path in paths:
             if path.name not in ("ca.pem", "kit.pem"):
                 try:

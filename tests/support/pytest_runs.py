@@ -293,7 +293,7 @@ def alive(pid: int) -> bool:
     """Return whether a process runs, and is not a zombie."""
     try:
         return ") Z " not in Path(f"/proc/{pid}/stat").read_text()
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):  # the second if it is reaped while the file is open
         return False
 
 
