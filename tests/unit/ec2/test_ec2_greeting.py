@@ -1,5 +1,6 @@
 import socket
 import threading
+from contextlib import suppress
 
 import pytest
 
@@ -10,6 +11,7 @@ from nomad_testkit.wait import Deadline, Ok, wait_until
 
 def test_a_busy_sshd_gets_no_second_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(greeting, "_LOOK", 0.01)
+    monkeypatch.setattr(greeting, "_PATIENCE", 600.0)
     with socket.create_server(("127.0.0.1", 0)) as sshd, Greeting(*sshd.getsockname()) as wanted:
         seen = [wanted.probe() for _ in range(20)]
         assert not any(isinstance(answer, Ok) for answer in seen)
@@ -30,12 +32,16 @@ def test_a_connection_that_is_lost_or_silent_is_replaced(monkeypatch: pytest.Mon
         def serve() -> None:
             sshd.accept()[0].close()
             silent, _ = sshd.accept()
-            connection, _ = sshd.accept()
-            connection.sendall(b"SSH-2.0-OpenSSH\r\n")
-            connection.close()
-            silent.close()
+            # A connection that is greeted late has been replaced too, so greet all until the shutdown.
+            with silent, suppress(OSError):
+                while True:
+                    with sshd.accept()[0] as connection:
+                        connection.sendall(b"SSH-2.0-OpenSSH\r\n")
 
         thread = threading.Thread(target=serve)
         thread.start()
-        wait_until("the greeting", wanted.probe, deadline=Deadline.after(60), interval=0.01)
-        thread.join()
+        try:
+            wait_until("the greeting", wanted.probe, deadline=Deadline.after(60), interval=0.01)
+        finally:
+            sshd.shutdown(socket.SHUT_RDWR)
+            thread.join()

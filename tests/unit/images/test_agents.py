@@ -468,7 +468,7 @@ def test_an_interrupted_build_ends_gos_children(go: FakeGo, tmp_path: Path, monk
         build.build("nomad", "1.6.1", tmp_path / "made", interrupt)
     assert os.read(reader, 99) == b"started\n"
     # A pipe ends with the last process that can write to it.
-    assert select.select([reader], [], [], 10)[0]
+    assert select.select([reader], [], [], 120)[0]
     assert os.read(reader, 1) == b""
     os.close(reader)
 

@@ -240,7 +240,9 @@ def test_a_sign_in_page_in_place_of_the_public_keys_is_no_obstacle(lab: Scripted
         assert source.nomad.get("/v1/nodes") == []
 
 
-def test_all_clients_of_an_address_share_a_few_connections(lab: ScriptedAgent) -> None:
+def test_all_clients_of_an_address_share_a_few_connections(lab: ScriptedAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    # So many connections overflow the server's backlog, and the kernel repeats each only after a second or more.
+    monkeypatch.setattr("nomad_testkit.nodes.clients.session.CONNECT_TIMEOUT", 120.0)
     full = threading.Barrier(POOL_SIZE, timeout=120)
     lab.public["/v1/nodes"] = lambda: [full.wait()]
     with closing(ConnectedSource(lab_at(lab.url))) as source, ThreadPoolExecutor(4 * POOL_SIZE) as pool:

@@ -117,12 +117,14 @@ def test_a_disk_that_is_full_is_named_with_what_would_be_written_there(
     assert "evidence" not in listed
 
 
-def test_the_inotify_instances_of_this_machine_are_counted() -> None:
+def test_the_inotify_instances_of_this_machine_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / str(os.getpid())).symlink_to(capacity._PROCESSES / str(os.getpid()))
+    monkeypatch.setattr(capacity, "_PROCESSES", tmp_path)  # a cluster that ends meanwhile frees dozens
     libc = ctypes.CDLL(None, use_errno=True)
     before, made = capacity.inotify_in_use(), [libc.inotify_init1(os.O_CLOEXEC) for _ in range(40)]
     try:
         assert min(made) >= 0
-        assert capacity.inotify_in_use() > before + 20  # others come and go
+        assert capacity.inotify_in_use() == before + 40
     finally:
         for descriptor in made:
             os.close(descriptor)
