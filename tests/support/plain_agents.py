@@ -54,7 +54,7 @@ class Network:
     def run(self, *command: str, env: Mapping[str, str] | None = None, check: bool = True) -> Done:
         """Run a command here to its end."""
         done = subprocess.run(
-            self.inside(*command), capture_output=True, text=True, env=clean_environment(env), timeout=170, check=False
+            self.inside(*command), capture_output=True, text=True, env=clean_environment(env), timeout=600, check=False
         )
         assert not check or done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
         return done

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ec2_box import Box, Launch
-from eventually import eventually
+from eventually import SECONDS, eventually
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import HostError
@@ -73,7 +73,7 @@ class ScriptHost(Box):
                 entry.size, entry.mode, entry.uname, entry.gname = len(data), file.mode, file.owner, file.owner
                 archive.addfile(entry, io.BytesIO(data))
         packed.seek(0)
-        self.ssh.ensure(Deadline.after(60))
+        self.ssh.ensure(Deadline.after(SECONDS))
         self.ssh.run("tar --extract --preserve-permissions --file=- --directory=/", stdin=packed, sudo=True)
 
     def put_scripts(self) -> str:

@@ -17,4 +17,4 @@ def snapshot(state: bytes = b"state", *, sum_of: bytes = b"state", without: str 
                 entry = tarfile.TarInfo(name)
                 entry.size = len(content)
                 archive.addfile(entry, io.BytesIO(content))
-    return gzip.compress(packed.getvalue())
+    return gzip.compress(packed.getvalue(), mtime=0)

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from nomad_testkit import redaction
+
 if TYPE_CHECKING:
     from account_run import AccountTarget
     from api_lab import Lab
@@ -36,6 +38,12 @@ def only_own_servers(monkeypatch: pytest.MonkeyPatch) -> None:
             return send(self, *given)
 
         monkeypatch.setattr(socket.socket, name, guarded)
+
+
+@pytest.fixture(autouse=True)
+def secrets_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep one test's secrets, often ordinary words, from being masked in whichever test its worker runs next."""
+    monkeypatch.setattr(redaction._known, "_values", redaction._known._values)
 
 
 @pytest.fixture(scope="module")

@@ -23,9 +23,12 @@ except KeyboardInterrupt:
     sys.exit(7)
 """
 # The signal comes when the command runs, but the limit has not begun to wait for it.
-BEFORE_IT_WAITS = """import signal, tempfile
-temporary_file = tempfile.NamedTemporaryFile
-tempfile.NamedTemporaryFile = lambda **given: signal.pause() or temporary_file(**given)
+BEFORE_IT_WAITS = """import os, signal, tempfile
+signalled, wakeup = os.pipe()
+os.set_blocking(wakeup, False)
+signal.set_wakeup_fd(wakeup)
+temporary_file = tempfile.TemporaryFile
+tempfile.TemporaryFile = lambda: os.read(signalled, 1) and temporary_file()
 """
 DEAF = PATIENT.replace("import os,", "import signal; signal.signal(2, signal.SIG_IGN)\nimport os,")
 

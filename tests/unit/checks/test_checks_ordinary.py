@@ -16,6 +16,7 @@ from verdicts import pending
 from nomad_testkit.checks import NodesReady
 from nomad_testkit.cli.lookup import chosen_run, opened_cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.state import state_of
 from nomad_testkit.wait import Ok
 
 Change = Callable[[MockCluster], object]
@@ -196,6 +197,7 @@ def work_of(command: str, monkeypatch: pytest.MonkeyPatch) -> int:
 
 @pytest.mark.parametrize("command", ["check --within 0", "status"])
 def test_each_further_client_costs_the_same(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(state_of.__kwdefaults__ or {}, "within", 600)  # counting calls makes them slow
     work, requests = [], []
     for clients in (1, 1, 51, 201):  # the first run imports modules
         with mock_cluster(monkeypatch, clients) as cluster:

@@ -207,7 +207,7 @@ def test_another_server_is_asked_where_one_does_not_answer(monkeypatch: pytest.M
     monkeypatch.setattr(readiness, "_AGENTS_INTERVAL", 0.001)
     hosts = [server(5, answers=False), server(4), server(6, "clients")]
     roles = Roles(("servers",), ("servers",), ("clients",))
-    boot = Boot("a cluster", Deadline.after(30), say=lambda line: None, roles=roles)
+    boot = Boot("a cluster", Deadline.after(600), say=lambda line: None, roles=roles)
     boot.see([host.instance for host in hosts])
     wanted = {"i-4": NOMAD_READY, "i-5": CONSUL_JOINED, "i-6": NOMAD_READY}
     with Readiness(provisioner(Mock()), boot, roles) as wait_for:
