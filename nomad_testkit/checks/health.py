@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from nomad_testkit.checks.per_agent import AgentView, PerAgentCheck, all_of, is_sized, relied_on, servers_of
@@ -11,6 +11,7 @@ from nomad_testkit.cluster.check import ClusterView, Verdict, ask_every, host_re
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.cluster.needs import unmet
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.nodes.agents import AgentName, serf_status
 from nomad_testkit.wait import Ok, Pending
 
@@ -123,6 +124,13 @@ def members_of(host: Host, agent: AgentName, hosts: HostIndex, only: Container[s
     }
 
 
+def _calls_itself_alive(host: Host, agent: AgentName, hosts: HostIndex) -> bool:
+    try:
+        return members_of(host, agent, hosts, None).get(host.instance_id) == "alive"
+    except TestkitError:
+        return False
+
+
 def _with_nomad(cluster: ClusterView) -> set[str]:
     """Return the ids of the hosts that the cluster relies on, and of those that ran Nomad and are lost."""
     roles = getattr(cluster, "roles", None)
@@ -136,7 +144,8 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
     """Every server's gossip members are exactly the cluster's hosts (Consul) and servers (Nomad), all alive.
 
     Members that left deliberately do not count: both agents list them for days. Nor do the hosts without Nomad that
-    share a connected cluster's Consul.
+    share a connected cluster's Consul. A member that a server lists as leaving is asked itself: after a restart or a
+    partition, Serf can keep that status for good for an agent that is back.
 
     >>> NoFailedMembers().wanted
     "exactly the cluster's hosts as Consul members and its servers as Nomad members, all alive"
@@ -149,6 +158,14 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
         expected = relied_on(cluster) if agent == "consul" else cluster.nomad_servers
         hosts, only = HostIndex.of(cluster), _with_nomad(cluster) if is_shared(cluster) else None
         answers = ask_every(servers_of(cluster, agent), lambda host: members_of(host, agent, hosts, only))
+        leaving = {key for answer in answers for key, status in answer.value.items() if status == "leaving"}
+        doubted = (host for host in expected if host.instance_id in leaving)
+        back = {host.instance_id for host in doubted if _calls_itself_alive(host, agent, hosts)}
+
+        def corrected(members: dict[str, str]) -> dict[str, str]:
+            return members | {key: "alive" for key in back if members.get(key) == "leaving"}
+
+        answers = tuple(replace(answer, value=corrected(answer.value)) for answer in answers)
         return AgentView(agent, answers, host_refs(expected))
 
     def judge_one(self, view: AgentView[dict[str, str]]) -> Verdict:

@@ -45,7 +45,7 @@ def _observe(host: Host, units: tuple[str, ...]) -> UnitsView:
 def _told(host: Host, unit: str, agents: Mapping[str, Row]) -> UnitState:
     """Return the state of an agent that only the servers can tell: one that they hear from runs."""
     state = serf_status(agents.get(host.instance_id) or {"Status": "unknown"})
-    active = "active" if state in ("alive", "ready", "initializing") else "inactive"
+    active = "active" if state in ("alive", "leaving", "ready", "initializing") else "inactive"
     return UnitState(unit, active, f"{state}, according to the servers", "success", 0, 0)
 
 

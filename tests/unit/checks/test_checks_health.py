@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import recorded
+from recorded_cluster import answer_of, recorded
 from verdicts import everyone, first, pending
 
 from nomad_testkit.checks import AutopilotHealthy, Check, HealthyServers, NoFailedMembers
@@ -88,3 +88,19 @@ def test_members_that_are_not_alive_or_missing_or_strange(members: dict[str, str
     consul, nomad = check.observe(recorded("healthy"))
     sick = replace(nomad, answers=first(nomad.answers, members))
     assert check.judge((consul, sick)) == Pending(f"nomad members: {seen} (asked on {ON_A})")
+
+
+@pytest.mark.parametrize(
+    ("rumor", "own", "seen"),
+    [(2, 1, ""), (2, 2, f"{C} is leaving"), (4, 1, f"{C} is failed")],
+    ids=["it is back", "it does leave", "it is cut off"],
+)
+def test_a_member_that_is_said_to_leave_is_asked_itself(rumor: int, own: int, seen: str) -> None:
+    cluster = recorded("healthy")
+    by_host = cluster.answers["consul"]["/v1/agent/members"]
+    members = answer_of(A, by_host)["body"]
+    for host, status in ((A, rumor), (B, 2 if rumor == 4 else 1), (C, own)):
+        body = [member | {"Status": status} if member["Name"] == C else member for member in members]
+        by_host[host] = {"status": 200, "body": body}
+    verdict = NoFailedMembers().verdict(cluster)
+    assert verdict == pending(seen) if seen else isinstance(verdict, Ok), verdict
