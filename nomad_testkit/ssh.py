@@ -222,7 +222,9 @@ class SshConnection:
 
     def open_socket(self, timeout: float) -> socket.socket:
         """Connect to sshd, without a login. Raise OSError."""
-        return socket.create_connection((self.address, self.port), timeout)
+        connected = socket.create_connection((self.address, self.port), timeout)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each command waits for a delayed ACK
+        return connected
 
     @property
     def only_way(self) -> bool:

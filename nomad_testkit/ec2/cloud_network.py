@@ -45,6 +45,7 @@ def connect(warden_pid: int, private_ip: str, port: int, timeout: float) -> sock
         connection = thread.submit(_socket_in, namespace(warden_pid)).result()
     try:
         connection.settimeout(timeout)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else each command waits for a delayed ACK
         connection.connect((private_ip, port))
     except BaseException:
         connection.close()

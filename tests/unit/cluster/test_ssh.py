@@ -135,6 +135,11 @@ def test_a_channel_that_cannot_be_closed_replaces_no_error(ssh: SshConnection, m
         ssh.run("sleep 600", timeout=0.1)
 
 
+def test_small_packets_are_sent_at_once(ssh: SshConnection) -> None:
+    with ssh.open_socket(120) as connection:
+        assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+
 def test_a_refused_session_costs_no_other_its_connection(ssh: SshConnection, server: Server, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "go")
     with ThreadPoolExecutor(1) as pool:
