@@ -77,15 +77,20 @@ def test_nomad_gets_the_token_of_the_environment(
     record: Path, own_ports: set[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tokens = []
+    stored = json.loads(record.read_text())
+    # Since 0.4 a token goes only to a cluster that shows its recorded keys.
+    keys = [{"kid": key} for key in stored["target"].get("identity", {}).get("nomad", {}).get("keys", ())]
 
     class Nomad(QuietHandler):
         def do_GET(self) -> None:
             tokens.append(self.headers.get("X-Nomad-Token"))
-            self.answer(403, b"Permission denied")
+            if keys and self.path.startswith("/.well-known/jwks.json"):
+                self.answer(200, json.dumps({"keys": keys}).encode())
+            else:
+                self.answer(403, b"Permission denied")
 
     with serving(Nomad) as port:
         own_ports.add(port)
-        stored = json.loads(record.read_text())
         stored["target"] |= {"nomad_url": f"http://127.0.0.1:{port}", "consul_url": None, "others": {}}
         record.write_text(json.dumps(stored))
         monkeypatch.setenv("NOMAD_ADDR", stored["target"]["nomad_url"])
