@@ -7,7 +7,7 @@ A repeatable setting, such as ``--nomad-var``, has one value a line in ini, and 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import MISSING, dataclass, field, fields
+from dataclasses import KW_ONLY, MISSING, dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
@@ -156,17 +156,6 @@ class Settings:
         "FILE",
         "Terraform or OpenTofu binary to use instead of the one in PATH",
     )
-    credential: Mapping[str, str] = setting_field(
-        {},
-        read.CREDENTIAL,
-        "KIND=SOURCE",
-        "where to read a Terraform cluster's token or certificate if it is not discovered, such as "
-        "nomad_token=secret:ID or nomad_ca=output:NAME; repeatable",
-        repeatable=True,
-    )
-    bootstrap_acls: bool = setting_field(
-        False, read.switch, None, "bootstrap a Terraform cluster's ACLs if its user data does not"
-    )
     aws_account: str | None = setting_field(
         None, read.ACCOUNT, "ID", "the only AWS account that the aws target may deploy to"
     )
@@ -181,12 +170,6 @@ class Settings:
     )
     aws_allow_anywhere: bool = setting_field(
         False, read.switch, None, "allow any network in nomad_aws_source_cidr, even 0.0.0.0/0"
-    )
-    aws_jump_host: str | None = setting_field(
-        None,
-        read.matching(r"(ssh://)?([\w.][\w.-]*@)?\w[\w.-]*(?(1)(:\d+)?)", "[USER@]HOST, or ssh://[USER@]HOST:PORT"),
-        "[USER@]HOST",
-        "reach hosts on AWS through this jump host, using your own `ssh`, instead of deploying a bastion",
     )
     aws_budget: float | None = setting_field(
         None, read.dollars, "USD", "refuse an AWS deployment whose estimated cost over nomad_aws_max_time is higher"
@@ -216,6 +199,25 @@ class Settings:
         read.folder,
         "FOLDER",
         "record AWS API requests and responses in this directory, without secrets",
+    )
+    # Earlier releases take the fields above by position, so new ones go below.
+    _: KW_ONLY
+    aws_jump_host: str | None = setting_field(
+        None,
+        read.matching(r"(ssh://)?([\w.][\w.-]*@)?\w[\w.-]*(?(1)(:\d+)?)", "[USER@]HOST, or ssh://[USER@]HOST:PORT"),
+        "[USER@]HOST",
+        "reach hosts on AWS through this jump host, using your own `ssh`, instead of deploying a bastion",
+    )
+    credential: Mapping[str, str] = setting_field(
+        {},
+        read.CREDENTIAL,
+        "KIND=SOURCE",
+        "where to read a Terraform cluster's token or certificate if it is not discovered, such as "
+        "nomad_token=secret:ID or nomad_ca=output:NAME; repeatable",
+        repeatable=True,
+    )
+    bootstrap_acls: bool = setting_field(
+        False, read.switch, None, "bootstrap a Terraform cluster's ACLs if its user data does not"
     )
     other_hosts: tuple[str, ...] | None = setting_field(
         None, read.groups, "GROUP,...", "groups in a Terraform example whose hosts are not part of the cluster"

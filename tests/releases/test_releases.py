@@ -7,12 +7,15 @@ what it stored. Nothing in it is ever edited. CONTRIBUTING.md says how to add a 
 import ast
 import dataclasses
 import inspect
+import json
 import re
 import shlex
 import shutil
+import sqlite3
 import sys
 import warnings
 from collections.abc import Iterator
+from contextlib import closing
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -23,10 +26,11 @@ import click
 import pytest
 import release_surface
 
-from nomad_testkit import Cluster, Example
+from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.cli import main
 from nomad_testkit.report.history.store import RunHistory
 from nomad_testkit.runs.run import Run
+from nomad_testkit.targets.embedded.imported import imported_images
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.parent.name for path in HERE.glob("*/surface.txt"))
@@ -36,6 +40,8 @@ CORRECTED = {
     "nomad_testkit.checks.healing.Attempt(acknowledged, error=..., leader=...)": "0.2 has the leader second",
 }
 """What earlier releases had that is wrong now, and why; the changelog names what users may notice."""
+BY_KEYWORD = {"0.4": "nomad_testkit.Settings("}
+"""0.4 moved the positions of 0.3's arguments, which are restored."""
 
 
 @pytest.fixture(autouse=True)
@@ -64,19 +70,15 @@ def lacking(line: str) -> str | None:
 
 def resolved(path: str) -> Any:
     """Return what a dotted name means; None for a field without a default, which only instances have."""
-    parts = path.split(".")
-    for length in range(len(parts), 0, -1):
-        try:
-            found: Any = import_module(".".join(parts[:length]))
-        except ImportError:
-            continue
-        for name in parts[length:]:
-            fields = {
-                field for parent in getattr(found, "__mro__", ()) for field in getattr(parent, "__annotations__", {})
-            }
+    top, *names = path.split(".")
+    found: Any = import_module(top)
+    for name in names:
+        fields = {field for parent in getattr(found, "__mro__", ()) for field in getattr(parent, "__annotations__", {})}
+        if inspect.ismodule(found) and not hasattr(found, name):  # as `from found import name` looks for it
+            found = import_module(f"{found.__name__}.{name}")
+        else:
             found = getattr(found, name, None) if name in fields else getattr(found, name)
-        return found
-    raise ImportError(f"there is no {path}")
+    return found
 
 
 def unfit(arguments: str, function: Any) -> str | None:
@@ -97,16 +99,30 @@ def unfit(arguments: str, function: Any) -> str | None:
     except TypeError as error:
         return str(error)
     order = [one.name for one in now.parameters.values() if one.kind is one.POSITIONAL_OR_KEYWORD]
-    usual = by_position[:10]  # nobody gives more of them by position
-    return f"the order is {order} now" if order and order[: len(usual)] != usual else None
+    return f"the order is {order} now" if order and order[: len(by_position)] != by_position else None
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
-    lines = (HERE / release / "surface.txt").read_text().splitlines()
+    surface = (HERE / release / "surface.txt").read_text()
+    if call := BY_KEYWORD.get(release):
+        surface = surface.replace(call, f"{call}*, ")
+    lines = surface.splitlines()
     assert len(lines) > 600
     broken = {line: why for line in lines if (why := lacking(line)) and line not in CORRECTED}
     assert broken == {}
+
+
+def test_settings_after_those_of_0_3_are_keyword_only() -> None:
+    assert [field.name for field in dataclasses.fields(Settings) if not field.kw_only][-1] == "record"
+
+
+def test_the_surface_has_every_module_that_a_page_imports() -> None:
+    root = HERE.parents[1]
+    pages = [root / "README.md", *root.glob("docs/**/*.md"), *root.glob("examples/**/*.md")]
+    named = {name for page in pages for name in re.findall(r"from `?(nomad_testkit[\w.]*\w)", page.read_text())}
+    assert "nomad_testkit.cluster.steps" in named
+    assert named - set(release_surface.MODULES) == set()
 
 
 def unparsed(line: str) -> str | None:
@@ -186,19 +202,22 @@ def state(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def test_the_history_of_runs_goes_on(state: Path) -> None:
+    with closing(sqlite3.connect(state / "history.sqlite3")) as file:
+        stored = set(file.execute("SELECT run_id, name, seconds FROM figures WHERE kind = 'phase'"))
     history = RunHistory()
     before = history.last()
-    assert [(run.run_id, run.phases["agents"]) for run in before] == [
-        ("nt-20261224-000001", 10.0),
-        ("nt-20261224-000002", 11.0),
-    ]
+    assert len(stored) == 4
+    assert {(run.run_id, *phase) for run in before for phase in run.phases.items()} == stored
     history.append([dataclasses.replace(before[0], run_id="nt-20261225-000001")])
-    assert len(history.last()) == 3
+    assert len(history.last()) == len(before) + 1
 
 
 def test_runs_that_were_left_up_can_be_used(state: Path) -> None:
-    described = dict(Run.described())
-    assert len(described) == 2  # a cluster, and the embedded EC2 of an AMI
+    described, images = dict(Run.described()), imported_images()
+    assert len(described) + len(images) == 2  # a cluster and an AMI, which up to 0.3 was a run too
+    for image in images:
+        facts = json.loads((image.folder / "ami.json").read_text())
+        assert {"format": 1, "release": facts["release"], **dataclasses.asdict(image)} == facts
     ((run, description),) = [(run, facts) for run, facts in described.items() if run.name == "kept"]
     assert {"IAM role", "auto scaling group", "key pair"} <= {entry.kind for entry in run.journal.left()}
     example = Example.from_description(description["example"])
