@@ -62,12 +62,13 @@ def _qemu(folder: Path) -> Iterator[str | Path]:
     options = KERNEL_OPTIONS
     yield "qemu-system-x86_64"
     if re.search(r"^flags\s*:.*\b(vmx|svm)\b", Path("/proc/cpuinfo").read_text(), re.MULTILINE):
-        yield from ("-accel", "kvm", "-cpu", "host")
+        yield from ("-accel", "kvm", "-cpu", "host", "-smp", "2")
     else:
-        # 57-bit addresses would make each emulated access to memory longer.
-        yield from ("-accel", "tcg,thread=multi,tb-size=1024", "-cpu", "max,la57=off")
+        # 57-bit addresses would make each emulated access to memory longer. A second processor can execute a stale
+        # translation of code that the kernel patches, which ends in a panic ("Oops: int3").
+        yield from ("-accel", "tcg,tb-size=1024", "-cpu", "max,la57=off", "-smp", "1")
         options += " mitigations=off nowatchdog tsc=reliable clocksource=tsc"
-    yield from ("-smp", "2", "-m", MEMORY, "-no-reboot", "-display", "none", "-serial", "stdio")
+    yield from ("-m", MEMORY, "-no-reboot", "-display", "none", "-serial", "stdio")
     yield from ("-kernel", kernel, "-initrd", initrd, "-append", options)
     yield from ("-drive", f"file={folder / 'disk'},if=virtio,format=raw,cache=unsafe", "-device", "virtio-rng-pci")
     yield from ("-nic", "user,model=virtio-net-pci,restrict=on")
