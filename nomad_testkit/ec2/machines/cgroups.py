@@ -228,15 +228,14 @@ class CgroupTree:
                     return int((parent / name).read_text()) - cached
         return 0
 
-    def cpu_seconds(self) -> float:
-        """Return the CPU-seconds that all hosts have used."""
-        for parent in self.parents:
-            if (parent / "cpuacct.usage").is_file():
-                return int((parent / "cpuacct.usage").read_text()) / 1e9
-            if (parent / "cpu.stat").is_file():
-                stat = dict(line.split() for line in (parent / "cpu.stat").read_text().splitlines())
-                if "usage_usec" in stat:
-                    return int(stat["usage_usec"]) / 1e6
+    def cpu_seconds(self, host: str = "") -> float:
+        """Return the CPU-seconds that a host has used, or all hosts."""
+        for folder in (parent / host for parent in self.parents):
+            with contextlib.suppress(OSError):  # another hierarchy counts them, or the host has ended
+                return int((folder / "cpuacct.usage").read_text()) / 1e9
+            with contextlib.suppress(OSError, KeyError):
+                stat = dict(line.split() for line in (folder / "cpu.stat").read_text().splitlines())
+                return int(stat["usage_usec"]) / 1e6
         return 0.0
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.attachments import Attachments, unless_ended
+from nomad_testkit.ec2.machines.boot_budget import BootBudget, Slot
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.greeting import Greeting
 from nomad_testkit.ec2.machines.host_mounts import show_sysfs, unmount
@@ -39,6 +40,9 @@ SHUTDOWN_GRACE = 240.0
 """Seconds that a host may take to shut down before it is killed: as on EC2, enough for a unit that drains."""
 REACHABLE_GRACE = 180.0
 """Seconds after which a host fails its status checks if its sshd has not answered."""
+_SLOT_SECONDS = 20.0
+"""The longest that a host counts as booting; an image may keep a processor busy for good."""
+_IDLE = 0.02  # CPU-seconds in a second
 _CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
 _REBOOT = 133  # systemd-nspawn's exit status with --keep-unit if the host wants to reboot
 _POWER_OFF = signal.SIGRTMIN + 4  # systemd(1): starts poweroff.target
@@ -54,6 +58,9 @@ class PowerAction(enum.Enum):
     REBOOT = "reboot"
 
 
+_ENDING = (PowerAction.STOP, PowerAction.TERMINATE)
+
+
 @dataclass(slots=True)
 class Cloud:
     """The parts of a cloud that all its machines share."""
@@ -61,6 +68,7 @@ class Cloud:
     folder: Path
     """Holds disks and console logs, and disappears with the cloud."""
     cgroups: CgroupTree
+    boots: BootBudget
     ca_pem: str
     search_domain: str
     ids: IdPool
@@ -292,7 +300,11 @@ class Machine:
         """Run the host, through reboots, until it ends; returns the reason for an unrequested end."""
         while True:
             reached = threading.Event()
-            status = self._boot(reached)
+            slot = self._cloud.boots.take(self.spec.instance_id, lambda: self._requested not in _ENDING)
+            try:
+                status = self._boot(reached, slot)
+            finally:
+                slot.release()
             self.attachments.ended()
             with self._lock:
                 self._leader = None
@@ -311,7 +323,7 @@ class Machine:
                 f"its console ends with:\n{self._console_tail()}"
             )
 
-    def _boot(self, reached: threading.Event) -> int:
+    def _boot(self, reached: threading.Event, slot: Slot) -> int:
         # Those of the launch may still be on their way.
         first = self.spec.volumes if not (self._folder / "console.log").exists() else ()
         volumes = [*self.volumes, *(AttachedVolume("", Path(), device) for device in first)]
@@ -330,7 +342,7 @@ class Machine:
                     self._leader = leader
                     self._signal()  # a request may have come while it booted
                 self._cloud.events.running(self.spec.instance_id)
-                threading.Thread(target=self._watch_ssh, args=(process, reached), daemon=True).start()
+                threading.Thread(target=self._watch_ssh, args=(process, reached, slot), daemon=True).start()
             return process.wait()
 
     def _container(self) -> Container:
@@ -355,10 +367,18 @@ class Machine:
             processors=self._size.processors if self._size else "",
         )
 
-    def _watch_ssh(self, process: subprocess.Popen[bytes], reached: threading.Event) -> None:
-        """Report to the status checks whether the host's sshd answers in time."""
+    def _watch_ssh(self, process: subprocess.Popen[bytes], reached: threading.Event, slot: Slot) -> None:
+        """Report to the status checks whether the host's sshd answers in time, and free its slot once it has booted."""
+        used, second, longest = 0.0, Deadline.after(1), Deadline.after(_SLOT_SECONDS)
 
         def probe() -> Ok[None] | Pending | Broken:
+            nonlocal used, second
+            # A host whose sshd is missing, or on another port, has booted when it becomes idle.
+            if second.passed:
+                before, used = used, self._cloud.cgroups.cpu_seconds(self.spec.instance_id)
+                second = Deadline.after(1)
+                if used - before < _IDLE or longest.passed:
+                    slot.release()
             return Broken("the host has ended") if process.poll() is not None else sshd.probe()
 
         try:
@@ -370,6 +390,7 @@ class Machine:
                 self._cloud.events.reachable(self.spec.instance_id, False)
             return
         finally:
+            slot.release()
             self._cloud.cgroups.has_booted(self.spec.instance_id)
         reached.set()
         self._cloud.events.reachable(self.spec.instance_id, True)
