@@ -40,7 +40,11 @@ It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slo
 
 _WITHOUT_CLUSTERS = frozenset({"lint", "unit", "newest", "mutants", "report"})
 _SERVICES = ("docker-registry", "haproxy")
-"""Debian enables and starts these, and the registry would listen on every address. Clouds run their own."""
+"""Debian enables these for the next boot, and the registry would listen on every address. Clouds run their own."""
+_NO_SERVICES = Path(__file__).with_name("no_services")
+"""Programs that do nothing, in place of those with which packages start services. A policy-rc.d would have the same
+effect, but on the whole machine, and for good if this process were killed."""
+_APT_STATE = "/var/lib/apt"
 _APT_LOCK_SECONDS = 600
 """For another apt, such as unattended-upgrades on a machine that has just booted."""
 _SECONDS = 1800
@@ -61,35 +65,58 @@ def cache_root() -> Path:
 
 
 @contextlib.contextmanager
-def alone() -> Iterator[Path]:
-    """Yield the folder of tools while no other run installs anything: a second `apt-get update` fails at once."""
-    folder = cache_root() / "tools"
-    folder.mkdir(parents=True, exist_ok=True)
-    with (folder / ".lock").open("w") as file:  # released by the kernel if this process dies
+def _locked(path: str | Path) -> Iterator[None]:
+    """Hold the lock of a file or folder, which the kernel releases if this process dies."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             say("another run is at work; waiting for it")
-            fcntl.flock(file, fcntl.LOCK_EX)
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+@contextlib.contextmanager
+def alone() -> Iterator[Path]:
+    """Yield the folder of tools while no other run changes it."""
+    folder = cache_root() / "tools"
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / ".lock").touch()
+    with _locked(folder / ".lock"):
         yield folder
 
 
 def install(packages: Iterable[str]) -> None:
-    """Install Debian packages, after naming them. Raise TestkitError if that fails."""
+    """Install Debian packages, after naming them, and start none of their services. Raises TestkitError."""
     packages = list(dict.fromkeys(packages))
     if not packages:
         return
     if find("apt-get") is None:
         remedy = "use Debian or Ubuntu, or install them (the names are Debian's) by this system's own means"
         raise PreflightError([Requirement(f"packages, and apt-get to install them: {', '.join(packages)}", remedy)])
+    if shutil.which("invoke-rc.d", path=str(_NO_SERVICES)) is None:
+        raise TestkitError(f"{_NO_SERVICES}: expected executable files, or packages would start services; reinstall")
     say(f"installing missing system packages: {' '.join(packages)}")
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-    apt = ("apt-get", "-q", "-o", f"DPkg::Lock::Timeout={_APT_LOCK_SECONDS}")
-    run(*apt, "update", seconds=_SECONDS, env=environment)
-    run(*apt, "install", "--yes", "--no-install-recommends", *packages, seconds=_SECONDS, env=environment)
-    for service in (package for package in _SERVICES if package in packages):
-        run(find("update-rc.d") or "update-rc.d", service, "disable", seconds=_SECONDS)
-        run(find("service") or "service", service, "stop", seconds=_SECONDS)
+    options = [f"DPkg::Lock::Timeout={_APT_LOCK_SECONDS}", f"DPkg::Path={_NO_SERVICES}:/usr/sbin:/usr/bin:/sbin:/bin"]
+    # As a hook of apt, this also runs if dpkg fails.
+    options += [
+        f"DPkg::Post-Invoke::=test ! -e /etc/init.d/{name} || /usr/sbin/update-rc.d {name} disable"
+        for name in _SERVICES
+        if name in packages
+    ]
+    apt = ("apt-get", "-q", *(f"--option={option}" for option in options))
+    with _locked(_APT_STATE):  # a second `apt-get update` would fail at once
+        run(*apt, "update", seconds=_SECONDS, env=environment)
+        run(*apt, "install", "--yes", "--no-install-recommends", *packages, seconds=_SECONDS, env=environment)
+
+
+def install_programs(*names: str) -> None:
+    """Install the packages of those programs that are missing. Raises TestkitError."""
+    install(program.package for program in missing(*names) if program.package)
 
 
 def prepare_machine() -> None:
@@ -101,7 +128,7 @@ def prepare_machine() -> None:
         lacking.append(Requirement(what, "use Debian 12, Ubuntu 24.04 or newer, or run this with a newer python3"))
     if lacking:
         raise PreflightError(lacking)
-    programs = missing(*NEEDED, *(NEEDED_WITH_GO if find("go") else ()), *(() if find("haproxy") else ("haproxy",)))
+    programs = missing(*NEEDED, *(NEEDED_WITH_GO if find("go") else ()))
     packages = [program.package for program in programs if program.package]
     if importlib.util.find_spec("ensurepip") is None:
         packages.append(f"python{sys.version_info[0]}.{sys.version_info[1]}-venv")
@@ -180,8 +207,7 @@ def main(arguments: Sequence[str]) -> int:
             for name in arguments[1:] or ["nothing"]:
                 if name not in PACKAGES:
                     raise TestkitError(f"--install: found {name}, {near_miss(name, PACKAGES)}")
-            with alone():
-                install(program.package for program in missing(*arguments[1:]) if program.package)
+            install_programs(*arguments[1:])
             return 0
         with alone() as tools:
             prepare_machine()

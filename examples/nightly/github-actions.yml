@@ -62,7 +62,7 @@ jobs:
       - name: Build, test and roll out
         run: |
           as_root() { sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" "$@"; }
-          as_root python -m nomad_testkit.setup --install haproxy slirp4netns
+          as_root python -m nomad_testkit.setup --install slirp4netns
           as_root nomad-testkit doctor --fix
           as_root nomad-testkit nightly
       # Only a night that passes changes the last good AMI.

@@ -46,7 +46,7 @@ nomad-embedded:
         rm nomad-testkit.tar.zst
       fi
     - export PATH="$PWD/.venv/bin:$PATH"
-    - python -m nomad_testkit.setup --install haproxy slirp4netns
+    - python -m nomad_testkit.setup --install slirp4netns
     - nomad-testkit doctor --fix
     - nomad-testkit nightly
     - tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.tar.zst -C "$KEPT" .

@@ -61,9 +61,11 @@ class CloudConfig:
     image_store: str = ""
     """The folder of stored images whose changes the cloud gets while it runs; empty for none."""
     pull_variables: dict[str, str] = field(default_factory=dict, repr=False)
-    """The variables, such as HTTPS_PROXY, with which container images are pulled for hosts with egress."""
+    """The variables, such as HTTPS_PROXY, with which this machine pulls container images and packages."""
     machine_namespaces: Sequence[int] = ()
     """With egress, the descriptors of this machine's network and mount namespace, in which images are pulled."""
+    installer: int = -1
+    """The descriptor of the socket through which the warden installs HAProxy."""
 
     def to_json(self) -> str:
         """Serialize the settings, secret key included: send them only through a pipe to the cloud's own process."""

@@ -23,6 +23,8 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.ec2.api_failures import LOG_FORMAT
 from nomad_testkit.ec2.control import CloudConfig
 from nomad_testkit.ec2.cpu import cpu_by_owner
+from nomad_testkit.ec2.installer import Installer
+from nomad_testkit.ec2.machines.boot_budget import BootBudget
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.spec import NO_EGRESS
@@ -83,6 +85,7 @@ class Supervisor:
         self._config = config
         self._addresses = CloudAddresses(config.index)
         self._cgroups = CgroupTree.of_parents(config.cgroups)
+        self._boots = BootBudget(Path(config.state_dir).parent)  # now: the cloud's own /run will hide the folder
         self._leases = 0
         self._leased = False
         self._kept = False
@@ -151,7 +154,7 @@ class Supervisor:
         isolation = Isolation(config.isolation)
         sizes = None if config.unlimited else HostSizes()
         ids = IdPool(config.index)
-        cloud = Cloud(_FOLDER, self._cgroups, ca.cert_pem, domain, ids, isolation, sizes, config.egress)
+        cloud = Cloud(_FOLDER, self._cgroups, self._boots, ca.cert_pem, domain, ids, isolation, sizes, config.egress)
         machines = NspawnMachines(images, cloud)
         cloud.events = api = CloudApi(
             region=config.region,
@@ -161,6 +164,7 @@ class Supervisor:
             credentials=config.credentials,
             egress=config.egress,
             balancer_folder=_RUN / "balancers",
+            before_balancer=Installer(socket.socket(fileno=config.installer)).require_haproxy,
         )
 
         def explain(address: str, text: str) -> None:

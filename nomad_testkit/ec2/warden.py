@@ -21,6 +21,7 @@ from pathlib import Path
 from nomad_testkit.ec2.access_key import SECRET_KEY
 from nomad_testkit.ec2.control import DESCRIPTION, LOG, OPERATIONS, SOCKET, CloudConfig
 from nomad_testkit.ec2.indices import claim_first, folder_of, lock_indices
+from nomad_testkit.ec2.installer import start_installer
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.vpc.callers import CallerFilter
 from nomad_testkit.ec2.vpc.egress import machine_addresses, open_egress
@@ -101,10 +102,15 @@ class Warden:
             own = tuple(machine_addresses()) if self._config.egress else ()
             kinds = ("net", "mnt") if self._config.egress else ()
             namespaces = [os.open(f"/proc/self/ns/{kind}", os.O_RDONLY) for kind in kinds]
-            config = replace(
-                self._config, cgroups=self._cgroups.describe(), machine_addresses=own, machine_namespaces=namespaces
-            )
-            cloud = self._start(control, namespaces)
+            with start_installer(self._config.pull_variables) as installer:
+                config = replace(
+                    self._config,
+                    cgroups=self._cgroups.describe(),
+                    machine_addresses=own,
+                    machine_namespaces=namespaces,
+                    installer=installer.fileno(),
+                )
+                cloud = self._start(control, [*namespaces, config.installer])
             control.close()  # else connections would outlive the cloud
             for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
                 signal.signal(number, lambda *_: cloud.kill())
@@ -131,7 +137,7 @@ class Warden:
             with lock_indices():
                 shutil.rmtree(self._state_dir, ignore_errors=True)
 
-    def _start(self, control: socket.socket, namespaces: list[int]) -> subprocess.Popen[str]:
+    def _start(self, control: socket.socket, descriptors: list[int]) -> subprocess.Popen[str]:
         return subprocess.Popen(
             [
                 # The cloud must die with its warden, since nobody else cleans up after it.
@@ -140,7 +146,7 @@ class Warden:
                 *(sys.executable, "-m", "nomad_testkit.ec2.supervisor", str(control.fileno()), str(self._maker)),
             ],
             stdin=subprocess.PIPE,
-            pass_fds=(control.fileno(), self._maker, *namespaces),
+            pass_fds=(control.fileno(), self._maker, *descriptors),
             text=True,
         )
 

@@ -48,12 +48,18 @@ class ApiApplication:
     """The WSGI application: it handles one request at a time, because moto is not thread-safe.
 
     `principals` finds the owner of an access key, and `authorize` checks what that owner may do; both are called with
-    the lock held.
+    the lock held. `before_balancer` prepares for a new load balancer, and is called without the lock: it may take long.
     """
 
     def __init__(
-        self, region: str, lock: AbstractContextManager[object], principals: Principals, authorize: Callable[..., None]
+        self,
+        region: str,
+        lock: AbstractContextManager[object],
+        principals: Principals,
+        authorize: Callable[..., None],
+        before_balancer: Callable[[], None],
     ) -> None:
+        self._before_balancer = before_balancer
         self._region = region
         self._lock = lock
         self._principals, self._authorize = principals, authorize
@@ -99,6 +105,8 @@ class ApiApplication:
         # Read before the lock is taken: a slow client must not block others.
         body = _body(service, environ)
         environ[_CALLED] = f"{service}:{action_of(service, environ, body)}"
+        if environ[_CALLED] == "elasticloadbalancing:CreateLoadBalancer":
+            self._prepare_balancer(signature, environ, body)
         with self._lock:
             principal = self._principals.find(signature.access_key_id)
             signature.verify(environ, body, principal, datetime.now(UTC))
@@ -124,6 +132,14 @@ class ApiApplication:
                 status = HTTPStatus(answer.status_code)
                 raise ApiError(service, status, "InternalError", status.phrase)
         return answer(environ, start_response)
+
+    def _prepare_balancer(self, signature: RequestSignature, environ: WSGIEnvironment, body: bytes) -> None:
+        with self._lock:
+            signature.verify(environ, body, self._principals.find(signature.access_key_id), datetime.now(UTC))
+        try:
+            self._before_balancer()
+        except Ec2Error as error:
+            raise ApiError(signature.service, HTTPStatus.CONFLICT, "InvalidConfigurationRequest", str(error)) from error
 
     def _signature(self, environ: WSGIEnvironment) -> RequestSignature:
         """Parse a request's signature. Raises ApiError if it has none.

@@ -6,7 +6,7 @@ import contextlib
 import logging
 import os
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -51,7 +51,8 @@ class CloudApi:
     """One region of one account; implements `MachineEvents`.
 
     A process can have only one at a time; a second raises Ec2Error. Load balancers keep their files in
-    `balancer_folder`; without one, they forward nothing.
+    `balancer_folder`; without one, they forward nothing. `before_balancer` is called for each new one, and may raise
+    Ec2Error.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class CloudApi:
         credentials: AccessKey,
         egress: bool = False,
         balancer_folder: Path | None = None,
+        before_balancer: Callable[[], None] = lambda: None,
     ) -> None:
         self._region, self._balancer_folder = region, balancer_folder
         self._balancers: Balancers | None = None
@@ -95,7 +97,9 @@ class CloudApi:
             self._principals = Principals(self._iam, self._sts, region)
             self._principals.add_administrator(credentials)
             authorizer = Authorizer(self._account, region, self._ec2, self._groups, self._iam)
-            self._application = ApiApplication(region, self._lock, self._principals, authorizer.authorize)
+            self._application = ApiApplication(
+                region, self._lock, self._principals, authorizer.authorize, before_balancer
+            )
         self._groups.balancers = self.balancers
         self._lock.on_change = self._apply
         self._apply()

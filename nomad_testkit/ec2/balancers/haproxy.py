@@ -27,10 +27,6 @@ from nomad_testkit.errors import Ec2Error, TestkitError
 from nomad_testkit.files.private import owner_only
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
-MISSING = (
-    "load balancers of the embedded EC2 need HAProxy, which this machine lacks: "
-    "run `nomad-testkit doctor --fix`, or `apt-get install haproxy`"
-)
 _NOBODY = 65534
 _CAPABILITIES = "-all,+net_bind_service,+net_raw"
 """To listen on low ports, and to connect from a client's address."""

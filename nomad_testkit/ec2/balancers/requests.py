@@ -12,8 +12,6 @@ from moto.ec2.exceptions import EC2ClientError
 from moto.ec2.models import ec2_backends
 from moto.elbv2.exceptions import ELBClientError
 
-from nomad_testkit import programs
-from nomad_testkit.ec2.balancers.haproxy import MISSING
 from nomad_testkit.ec2.balancers.interfaces import Interfaces
 
 if TYPE_CHECKING:
@@ -42,8 +40,6 @@ class BalancerRequests(BaseResponse):
         return autoscaling_backends[self.current_account][self.region].balancers()  # type: ignore[no-any-return]
 
     def _check_new(self, name: str) -> None:
-        if self._balancers.proxy is not None and programs.find("haproxy") is None:
-            raise invalid(MISSING, "InvalidConfigurationRequest")
         if not _NAME.fullmatch(name or ""):
             raise invalid(
                 f"The load balancer name '{name}' must have 1 to 32 letters, digits or hyphens, "

@@ -52,7 +52,7 @@ def require_programs() -> None:
     if missing := [program.what for program in programs.missing(*PROGRAMS)]:
         raise Ec2Error(
             f"container images on the embedded EC2 need {' and '.join(missing)}, which this machine lacks: "
-            "run `nomad-testkit doctor --fix`"
+            "run `nomad-testkit doctor --fix --optional`"
         )
 
 

@@ -11,10 +11,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit import programs
+from nomad_testkit import programs, setup
 from nomad_testkit.ec2.registry.reference import Reference
 from nomad_testkit.ec2.registry.skopeo import STDIN, Skopeo
-from nomad_testkit.ec2.registry.store import LOADED, PORT, require_programs
+from nomad_testkit.ec2.registry.store import LOADED, PORT, PROGRAMS
 from nomad_testkit.ec2.vpc.names import is_api_name
 from nomad_testkit.ec2.vpc.network import API_ADDRESS
 from nomad_testkit.errors import ImageError, Lacking, TestkitError, UsageError
@@ -131,7 +131,7 @@ class Registry:
         self._skopeo.copy(f"docker://{image.full}", stored, LOADED)
 
     def _start(self) -> None:
-        require_programs()
+        setup.install_programs(*PROGRAMS)
         self._ec2.registry("start_registry")
 
     def _publish(self, image: Reference) -> None:

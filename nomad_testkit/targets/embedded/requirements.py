@@ -42,20 +42,21 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
 
 
 def haproxy() -> Requirement:
-    """Look for HAProxy: only load balancers need it, so a machine without it is ready, but --fix installs it."""
+    """Look for HAProxy: only load balancers need it, so a machine without it is ready."""
     return _on_demand("haproxy", "load balancers")
 
 
 def container_tools() -> list[Requirement]:
-    """Look for what only container images need, which --fix installs too."""
+    """Look for what only container images need."""
     return [_on_demand(name, "container images") for name in store.PROGRAMS]
 
 
 def _on_demand(name: str, purpose: str) -> Requirement:
     what = f"{name} ({purpose})"
     if place := programs.find(name):
-        return Requirement.met(what, place)
-    return Requirement(what, "installed by --fix", LATER, package=programs.PACKAGES[name])
+        return Requirement.met(what, place, optional=True)
+    remedy = "installed at first use, or by --fix --optional"
+    return Requirement(what, remedy, LATER, package=programs.PACKAGES[name], optional=True)
 
 
 def _limits() -> list[Requirement]:
