@@ -63,11 +63,15 @@ def signature_fault(sums: Path, signature: Path, key: Path = KEY) -> str:
 
 
 def binary(key: bytes) -> bytes:
-    """Return a public key without ASCII armour, which gpgv does not read. Raise ValueError."""
+    """Return public keys without ASCII armour, which gpgv does not read. Raise ValueError."""
     lines = key.decode("latin-1").split()
     if "-----BEGIN" not in lines:
         return key
-    body = [line.strip() for line in key.decode("latin-1").partition("-----BEGIN")[2].splitlines()[1:]]
+    return b"".join(map(_decoded, key.decode("latin-1").split("-----BEGIN")[1:]))
+
+
+def _decoded(block: str) -> bytes:
+    body = [line.strip() for line in block.splitlines()[1:]]
     if not any(line.startswith("-----END") for line in body):
         raise ValueError("its end is missing")
     body = body[: next(index for index, line in enumerate(body) if line.startswith("-----END"))]
