@@ -1,7 +1,6 @@
 """Wait for a condition in a test."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TypeVar
 
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -24,12 +23,11 @@ def eventually(
     return wait_until(what, probe, deadline=Deadline.after(seconds), where=where)
 
 
-def with_enough_time(attempt: Callable[[float], None]) -> None:
-    """Test a time limit that has to expire after something else has happened, however long that takes.
+def expired_once(what: str, look: Callable[[], object]) -> Deadline:
+    """Return a deadline that has passed, but whose clock does not say so before `look` returns something true."""
 
-    `attempt` gets the limit in seconds, and is repeated with a longer one while its assertions fail.
-    """
-    for seconds in (0.3, 2.0, 10.0):
-        with suppress(AssertionError):
-            return attempt(seconds)
-    return attempt(60.0)
+    def clock() -> float:
+        eventually(what, look)
+        return 0.0
+
+    return Deadline(0.0, clock)

@@ -1,14 +1,16 @@
 """Events of checks, faults and clusters, and the state of a cluster that answers only in part."""
 
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Collection, Iterator
+from concurrent.futures import Future, wait
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
-from eventually import with_enough_time
+from eventually import eventually
 from recorded_cluster import recorded
 
 from nomad_testkit.checks import Leader, RaftPeers, require
@@ -24,6 +26,7 @@ from nomad_testkit.faults.fault import Fault
 from nomad_testkit.faults.leader_watch import LeadershipClaim, LeaderWatch, _tell
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.modules.network import Instance
+from nomad_testkit.wait import Deadline
 
 
 @pytest.fixture
@@ -44,19 +47,17 @@ def test_checks_tell_what_was_wanted_and_seen(heard: list[Event]) -> None:
     assert 0 <= second.seconds < 240
 
 
-def test_checks_that_fail_are_told_beside_those_that_held(heard: list[Event]) -> None:
-
-    def attempt(seconds: float) -> None:
-        heard.clear()
-        with pytest.raises(CheckFailed):
-            require(recorded("healthy"), Leader(), RaftPeers(5), within=seconds)
-        first, second = cast("list[CheckEvent]", heard)
-        assert (first.held, second.held) == (True, False)
-        assert second.tries > 1
-        assert second.seconds >= seconds
-        assert "the cluster has 3 consul servers" in second.seen
-
-    with_enough_time(attempt)
+def test_checks_that_fail_are_told_beside_those_that_held(heard: list[Event], request: pytest.FixtureRequest) -> None:
+    waits: list[Event] = []
+    request.addfinalizer(listen(lambda event: waits.append(event) if isinstance(event, WaitEvent) else None))
+    began = time.monotonic()
+    with pytest.raises(CheckFailed):
+        # Each try is one second on this clock.
+        require(recorded("healthy"), Leader(), RaftPeers(5), within=Deadline(2, lambda: len(waits)))
+    first, second = cast("list[CheckEvent]", heard)
+    assert (first.held, second.held, second.tries) == (True, False, 3)
+    assert first.seconds < second.seconds <= time.monotonic() - began
+    assert "the cluster has 3 consul servers" in second.seen
 
 
 def test_faults_are_told_when_they_are_undone(heard: list[Event]) -> None:
@@ -179,22 +180,26 @@ def test_the_state_of_a_cluster() -> None:
     assert state.problems == ()
 
 
-def test_what_is_not_answered_is_left_out_of_a_state_and_waited_for_no_longer(request: pytest.FixtureRequest) -> None:
+def test_what_is_not_answered_is_left_out_of_a_state_and_waited_for_no_longer(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
     never = threading.Event()
     request.addfinalizer(never.set)
     error = AgentApiError("consul", "http://127.31.0.1:8500", 500, "No cluster leader")
     nomad = NOMAD | {"get": lambda: never.wait(240), "nodes": AttributeError("unexpected")}
 
-    def attempt(seconds: float) -> None:
-        state = state_of(cluster_of(agents(**CONSUL | {"members": error}), agents(**nomad)), within=seconds)
-        assert (state.hosts[0].leads, state.hosts[0].consul, state.allocations) == (("Consul", "Nomad"), "", ())
-        assert state.problems == (
-            "Consul's members: consul at http://127.31.0.1:8500 answered 500: No cluster leader",
-            "Nomad's nodes: unexpected",
-            f"Nomad's allocations: no answer within {seconds:g} s",
-        )
+    def after_the_others(futures: Collection[Future[Any]], timeout: float) -> Any:
+        eventually("all answers but one", lambda: sum(not one.done() for one in futures) == 1)
+        return wait(futures, timeout)
 
-    with_enough_time(attempt)
+    monkeypatch.setattr("nomad_testkit.cluster.state.wait", after_the_others)
+    state = state_of(cluster_of(agents(**CONSUL | {"members": error}), agents(**nomad)), within=0.1)
+    assert (state.hosts[0].leads, state.hosts[0].consul, state.allocations) == (("Consul", "Nomad"), "", ())
+    assert state.problems == (
+        "Consul's members: consul at http://127.31.0.1:8500 answered 500: No cluster leader",
+        "Nomad's nodes: unexpected",
+        "Nomad's allocations: no answer within 0.1 s",
+    )
 
 
 def test_elections_are_read_from_the_journals_of_servers_that_answer() -> None:

@@ -4,11 +4,10 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
-from eventually import eventually, with_enough_time
+from eventually import eventually
 from pytest_runs import alive
 
 LIMIT = Path(__file__).parents[1] / "support" / "time_limit.py"
@@ -29,6 +28,13 @@ os.set_blocking(wakeup, False)
 signal.set_wakeup_fd(wakeup)
 temporary_file = tempfile.TemporaryFile
 tempfile.TemporaryFile = lambda: os.read(signalled, 1) and temporary_file()
+"""
+# The time begins to run once the program has started.
+ONCE_IT_RUNS = """import os, time_limit
+from eventually import eventually
+wait = time_limit.Limited.wait
+started = lambda self: os.path.exists(self._command[-1]) and os.path.getsize(self._command[-1])
+time_limit.Limited.wait = lambda self, seconds: eventually("its start", lambda: started(self)) and wait(self, seconds)
 """
 DEAF = PATIENT.replace("import os,", "import signal; signal.signal(2, signal.SIG_IGN)\nimport os,")
 
@@ -63,14 +69,10 @@ def await_gone(pid: int) -> None:
 
 
 def test_a_command_that_ignores_the_interrupt_is_killed(tmp_path: Path) -> None:
-
-    def attempt(seconds: float) -> None:
-        process = start(limited(DEAF, tmp_path, seconds=seconds, grace=0.2))
-        output, _ = process.communicate(timeout=240)
-        assert (process.returncode, (tmp_path / "pid").exists()) == (124, True)
-        assert "it does not end; killing it" in output
-
-    with_enough_time(attempt)
+    process = start(limited(DEAF, tmp_path, seconds=0, grace=0.2, prefix=ONCE_IT_RUNS))
+    output, _ = process.communicate(timeout=240)
+    assert process.returncode == 124
+    assert "it does not end; killing it" in output
     await_gone(pid_in(tmp_path))
 
 
@@ -95,21 +97,13 @@ def test_a_signal_is_passed_on_once_as_an_interrupt(number: signal.Signals, pref
     [(False, "no time is left: not running", "\n"), (True, " s are up: interrupting", "cleaned up\n")],
 )
 def test_a_command_is_interrupted_when_the_time_of_all_suites_is_up(
-    starts: bool, said: str, end: str, tmp_path: Path
+    starts: bool, said: str, end: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def attempt(seconds: float) -> None:
-        done = subprocess.run(
-            [sys.executable, str(LIMIT), "600", sys.executable, "-c", PATIENT, str(tmp_path / "pid")],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            env={**os.environ, "SUITES_END": str(time.time() + (seconds if starts else -1))},
-            timeout=240,
-            check=False,
-        )
-        assert done.returncode == 124
-        assert said in done.stdout
-        assert done.stdout.endswith(end)
-        assert (tmp_path / "pid").exists() == starts
-
-    with_enough_time(attempt)
+    monkeypatch.setenv("SUITES_END", "1000.1" if starts else "999")
+    code = f"{ONCE_IT_RUNS}import sys, time; time.time = lambda: 1000; sys.exit(time_limit.main())"
+    process = start([sys.executable, "-c", code, "600", sys.executable, "-c", PATIENT, str(tmp_path / "pid")])
+    output, _ = process.communicate(timeout=240)
+    assert process.returncode == 124
+    assert said in output
+    assert output.endswith(end)
+    assert (tmp_path / "pid").exists() == starts

@@ -2,12 +2,13 @@
 
 import threading
 from collections.abc import Iterator
+from itertools import islice
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
-from eventually import with_enough_time
+from eventually import SECONDS
 from local_server import QuietHandler, serving
 
 from nomad_testkit.cluster.agent_logs import new_lines
@@ -43,11 +44,10 @@ def agent() -> Iterator[NomadClient]:
 
 
 def test_lines_are_read_until_the_agent_is_silent(agent: NomadClient) -> None:
-
-    def attempt(seconds: float) -> None:
-        assert list(agent.monitor({}, seconds=seconds)) == ["2026 [INFO] took 3µs", "2026 [INFO] more"]
-
-    with_enough_time(attempt)
+    lines = ["2026 [INFO] took 3µs", "2026 [INFO] more"]
+    assert list(islice(agent.monitor({}, seconds=SECONDS), 2)) == lines
+    in_time = list(agent.monitor({}, seconds=0.1))
+    assert in_time == lines[: len(in_time)]
     followed = agent.monitor({})
     assert next(followed) == "2026 [INFO] took 3µs"
     with pytest.raises(AgentApiError, match="answered 403: Permission denied"):

@@ -16,7 +16,6 @@ import paramiko
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from eventually import with_enough_time
 
 from nomad_testkit.errors import HostError
 from nomad_testkit.ssh import SshConnection
@@ -178,17 +177,21 @@ def test_a_key_that_is_let_in_late_is_waited_for(server: Server, tmp_path: Path)
         assert connection.run("echo in").stdout == "in\n"
 
 
+class OneTry(Deadline):
+    """Ends a wait after its first attempt, without cutting that short."""
+
+    @property
+    def passed(self) -> bool:
+        return True
+
+
 def test_who_is_not_let_in_and_what_is_not_listening_or_no_key_is_told(server: Server, tmp_path: Path) -> None:
     (tmp_path / "nonsense").write_text("nonsense")
     with pytest.raises(HostError, match=r"cannot use .*nonsense as SSH key"):
         connect(server, tmp_path / "nonsense", within=60)
     assert not server.tried.is_set()
-
-    def attempt(seconds: float) -> None:
-        with pytest.raises(HostError, match="root is not let in"):
-            connect(server, tmp_path / "id", "root", within=seconds)
-
-    with_enough_time(attempt)
+    with pytest.raises(HostError, match="root is not let in"):
+        SshConnection.connect("127.0.0.1", "root", tmp_path / "id", port=server.port, deadline=OneTry.after(120))
     server.stop()
     with pytest.raises(HostError, match=rf"SSH as admin on 127\.0\.0\.1, port {server.port};.*Connection refused"):
         connect(server, tmp_path / "id", within=0.3)

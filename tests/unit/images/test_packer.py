@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from eventually import with_enough_time
+from eventually import SECONDS, expired_once
 
 from nomad_testkit.errors import PackerError
 from nomad_testkit.images import packer
@@ -44,9 +44,9 @@ def folder(tmp_path: Path) -> Path:
     return made
 
 
-def build(template: Template, lines: list[str] | None = None, seconds: float = 60) -> str:
+def build(template: Template, lines: list[str] | None = None, deadline: Deadline | None = None) -> str:
     progress = [] if lines is None else lines
-    return packer.build(template, os.environ, deadline=Deadline.after(seconds), progress=progress.append)
+    return packer.build(template, os.environ, deadline=deadline or Deadline.after(SECONDS), progress=progress.append)
 
 
 def test_an_old_packer_reads_the_file_and_a_new_one_the_folder(folder: Path) -> None:
@@ -115,34 +115,29 @@ def test_an_early_error_is_shown_before_the_last_lines(fake: Fake, folder: Path)
 
 
 def test_packer_cleans_up_at_the_deadline(fake: Fake, folder: Path, tmp_path: Path) -> None:
-    fake(f"trap 'echo cleaned > {tmp_path}/cleaned; exit 1' INT; while :; do sleep 0.05; done")
-
-    def attempt(seconds: float) -> None:
-        with pytest.raises(PackerError, match="`packer build` did not end in time and was interrupted"):
-            build(Template(folder), seconds=seconds)
-        assert (tmp_path / "cleaned").exists()
-
-    with_enough_time(attempt)
+    fake(f"trap 'echo cleaned > {tmp_path}/cleaned; exit 1' INT; touch {tmp_path}/trap; while :; do sleep 0.05; done")
+    with pytest.raises(PackerError, match="`packer build` did not end in time and was interrupted"):
+        build(Template(folder), deadline=expired_once("the trap", (tmp_path / "trap").exists))
+    assert (tmp_path / "cleaned").exists()
 
 
 def test_a_packer_that_does_not_clean_up_is_killed(
-    fake: Fake, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    fake: Fake, folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(packer, "CLEANUP_SECONDS", 0.2)
-    fake("trap '' INT; while :; do sleep 0.05; done")
-
-    def attempt(seconds: float) -> None:
-        with pytest.raises(PackerError, match="did not end in time"):
-            build(Template(folder), seconds=seconds)
-        assert "did not clean up" in caplog.text
-
-    with_enough_time(attempt)
+    fake(f"trap '' INT; touch {tmp_path}/trap; while :; do sleep 0.05; done")
+    with pytest.raises(PackerError, match="did not end in time"):
+        build(Template(folder), deadline=expired_once("the trap", (tmp_path / "trap").exists))
+    assert "did not clean up" in caplog.text
 
 
-def test_a_missing_template_and_a_missing_packer_are_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_missing_template_is_named(fake: Fake, tmp_path: Path) -> None:
+    fake("true")
     with pytest.raises(PackerError, match=r"no Packer template at .*gone; expected a file \*\.pkr\.hcl or its folder"):
         packer.validate(Template(tmp_path / "gone"), os.environ)
-    monkeypatch.setenv("PATH", str(tmp_path))
+
+
+def test_a_missing_packer_is_named() -> None:
     (missing,) = packer.preflight()
     assert str(missing).startswith("packer: apt-get install packer, or see https://")
     with pytest.raises(PackerError, match="packer cannot be run"):
