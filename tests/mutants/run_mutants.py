@@ -69,7 +69,7 @@ def run_tests(checkout: Path, names: Iterable[str], seconds: float) -> tuple[int
 
 
 def test_the_tests_pass_on_the_unchanged_code(checkout: Path) -> None:
-    status, output = run_tests(checkout, sorted({test for mutant in MUTANTS for test in mutant.tests}), 1800)
+    status, output = run_tests(checkout, sorted({test for mutant in MUTANTS for test in mutant.tests}), 900)
     assert status == 0, output
 
 
@@ -85,7 +85,7 @@ def test_a_mutant_is_noticed(mutant: Mutant, checkout: Path) -> None:
     path, source = mutant.path(checkout), mutant.read(checkout)
     path.write_text(mutant.applied(source))
     try:
-        status, output = run_tests(checkout, mutant.tests, 600)
+        status, output = run_tests(checkout, mutant.tests, 120)
     finally:
         path.write_text(source)
     # It survives with 0; any other status but 1, such as that of nothing collected, proves nothing.

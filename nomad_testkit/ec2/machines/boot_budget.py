@@ -64,7 +64,14 @@ class BootBudget:
         with self._queue:
             deadline = Deadline.after(0 if self._stuck else PATIENCE)
             try:
-                slot = wait_until("a turn to boot", probe, deadline=deadline, where=host, interval=0.05)
+                slot = wait_until(
+                    "a turn to boot",
+                    probe,
+                    deadline=deadline,
+                    where=host,
+                    interval=0.05,
+                    on_pending=lambda seen: log.info("%s waits: %s", host, seen),
+                )
             except WaitTimeout as error:
                 log.warning("%s; it boots anyway", error)
                 self._stuck = True

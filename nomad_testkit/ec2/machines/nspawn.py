@@ -17,8 +17,8 @@ from nomad_testkit.ec2.machines.isolation import IDS
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
-START_GRACE = 600.0
-"""Seconds within which a host's init has to start; on a busy machine it waits for the hosts that boot before it."""
+START_GRACE = 120.0
+"""Seconds within which a host's init has to start, once it is its turn to boot."""
 _NOTIFY = "notify"
 
 
