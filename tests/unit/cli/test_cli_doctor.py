@@ -68,7 +68,7 @@ def test_doctor_looks_at_the_programs_and_the_cache(monkeypatch: pytest.MonkeyPa
     assert (found["nft"].state, found["nft"].remedy) == ("missing", "apt-get install nftables")
     assert (found["ip"].state, found["ip"].where) == ("found", "/bin/ip")
     haproxy = found["haproxy (load balancers)"]
-    assert (haproxy.state, haproxy.package, haproxy.optional) == ("later", "haproxy", False)
+    assert (haproxy.state, haproxy.package, haproxy.optional) == ("later", "haproxy", True)
     nomad = found[f"nomad {Settings().nomad_version}"]
     assert (nomad.state, nomad.remedy) == ("missing", "name a binary")
     assert found["folder for runs"].state == "found"

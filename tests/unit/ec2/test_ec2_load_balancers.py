@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from api_lab import AMI, Lab, refused
 from dnslib import QTYPE, RCODE, DNSRecord
 from eventually import eventually
 
-from nomad_testkit import programs
+from nomad_testkit.ec2.access_key import AccessKey
 from nomad_testkit.ec2.balancers import registry
 from nomad_testkit.ec2.balancers.haproxy import CheckResult
 from nomad_testkit.ec2.balancers.spec import Balancer, HealthCheck, Pool
 from nomad_testkit.ec2.balancers.targets import judge
+from nomad_testkit.ec2.handle import aws_client
 from nomad_testkit.ec2.vpc.resolver import Resolver
 from nomad_testkit.errors import Ec2Error
 
@@ -46,9 +48,8 @@ class FakeProxy:
         self.balancer = None
 
 
-@pytest.fixture
+@pytest.fixture(autouse=True)
 def proxy(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> FakeProxy:
-    monkeypatch.setattr(programs, "find", lambda name: name)
     monkeypatch.setattr(registry, "_POLL_SECONDS", 0.02)
     fake = FakeProxy()
     lab.api.balancers().proxy = cast("Any", lambda: fake)
@@ -209,10 +210,15 @@ def test_missing_or_failing_haproxy_is_reported(lab: Lab, proxy: FakeProxy, monk
     proxy.failure = "HAProxy refused its configuration"
     web.api.modify_listener(ListenerArn=web.listener, Port=81)
     assert web.api.describe_load_balancers()["LoadBalancers"][0]["State"] == {"Code": "failed", "Reason": proxy.failure}
-    monkeypatch.setattr(programs, "find", lambda name: None)
-    assert "doctor --fix" in refused(
-        "InvalidConfigurationRequest", web.api.create_load_balancer, Name="b", Subnets=lab.three
+    install = Mock(side_effect=Ec2Error("no mirror"))
+    monkeypatch.setattr(lab.api._application, "_before_balancer", install)
+    new = {"Name": "b", "Subnets": lab.three}
+    stranger = aws_client(
+        "elbv2", endpoint_url=web.api.meta.endpoint_url, region=lab.region, credentials=AccessKey.generate()
     )
+    refused("InvalidClientTokenId", stranger.create_load_balancer, **new)
+    install.assert_not_called()
+    assert refused("InvalidConfigurationRequest", web.api.create_load_balancer, **new) == "no mirror"
 
 
 def test_bad_requests_are_refused_and_change_nothing(lab: Lab, proxy: FakeProxy) -> None:

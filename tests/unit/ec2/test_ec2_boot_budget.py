@@ -1,0 +1,62 @@
+"""Clouds share the slots for booting hosts."""
+
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from nomad_testkit.ec2.machines import boot_budget
+from nomad_testkit.ec2.machines.boot_budget import BootBudget
+
+ANOTHER_CLOUD = """
+import sys
+from nomad_testkit.ec2.machines.boot_budget import BootBudget
+BootBudget(sys.argv[1], 2).take("theirs", lambda: True)
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+def tries(budget: BootBudget, at_third: Callable[[], object] = bool) -> int:
+    """Take a slot and keep it, or give up at the fifth try; return the number of tries."""
+    made: list[None] = []
+
+    def wanted() -> bool:
+        made.append(None)
+        if len(made) == 3:
+            at_third()
+        return len(made) < 5
+
+    budget.take("ours", wanted)
+    return len(made)
+
+
+def test_a_host_waits_until_a_slot_is_released(tmp_path: Path) -> None:
+    one, other = BootBudget(tmp_path, 2), BootBudget(tmp_path, 2)
+    first = one.take("first", lambda: True)
+    assert (tries(other), tries(other), tries(one, first.release)) == (1, 5, 3)
+    first.release()
+    assert tries(one) == 5
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_killed_cloud_frees_its_slot(tmp_path: Path) -> None:
+    budget, command = BootBudget(tmp_path, 2), [sys.executable, "-c", ANOTHER_CLOUD, str(tmp_path)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as cloud:
+        assert cloud.stdout is not None
+        assert cloud.stdout.readline()
+        assert (tries(budget), tries(budget, lambda: (cloud.kill(), cloud.wait()))) == (1, 3)  # type: ignore[func-returns-value]
+
+
+def test_slots_that_stay_taken_delay_only_one_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    budget = BootBudget(tmp_path, 1)
+    tries(budget)
+    with monkeypatch.context() as patch:
+        patch.setattr(boot_budget, "PATIENCE", 0)
+        assert tries(budget) == 1
+    assert "1 other hosts are booting" in caplog.text
+    assert tries(budget) == 1
