@@ -1,54 +1,24 @@
-"""Keys that sign releases, created and used by the real gpg."""
+"""Keys that sign releases. Sequoia creates and uses them, since gpg would need gpg-agent; the real gpgv verifies."""
 
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
+from pysequoia import Sig, SignatureMode, Tsk, sign
 
 
-@dataclass(frozen=True)
 class SigningKeys:
-    """Keys in their own gpg home, named by user id."""
+    """OpenPGP keys, by name."""
 
-    home: Path
-
-    def make(self, name: str) -> None:
-        """Create a key."""
-        self._gpg("--quick-generate-key", f"{name}@example.com", "ed25519", "sign", "never")
+    def __init__(self, *names: str) -> None:
+        self._keys = {name: Tsk.generate(f"{name}@example.com") for name in names}
 
     def public(self, *names: str, armoured: bool = True) -> bytes:
         """Export public keys."""
-        armour = ["--armor"] if armoured else []
-        return self._gpg(*armour, "--export", *(f"{name}@example.com" for name in names))
+        certificates = [self._keys[name].extract_certificate() for name in names]
+        return b"".join(str(one).encode() if armoured else bytes(one) for one in certificates)
 
     def fingerprint(self, name: str) -> str:
-        """Return a key's fingerprint."""
-        listed = self._gpg("--with-colons", "--list-keys", f"{name}@example.com").decode()
-        return next(line.split(":")[9] for line in listed.splitlines() if line.startswith("fpr:"))
+        """Return the fingerprint of the subkey that signs."""
+        return str(Sig.from_bytes(self.sign(b"", name)).issuer_fingerprint).upper()
 
     def sign(self, content: bytes, *names: str) -> bytes:
         """Return a detached signature by one or several keys."""
-        by = [word for name in names for word in ("--local-user", f"{name}@example.com")]
-        return self._gpg(*by, "--detach-sign", content=content)
-
-    def _gpg(self, *arguments: str, content: bytes = b"") -> bytes:
-        command = ["gpg", "--homedir", str(self.home), "--batch", "--quiet", "--pinentry-mode", "loopback"]
-        done = subprocess.run(
-            [*command, "--passphrase", "", *arguments], input=content, capture_output=True, check=False
-        )
-        assert done.returncode == 0, done.stderr.decode()
-        return done.stdout
-
-
-@contextmanager
-def signing_keys(home: Path, *names: str) -> Iterator[SigningKeys]:
-    """Create keys in a new folder, and end gpg's agent afterwards. Its socket's path may have 107 bytes at most."""
-    home.mkdir(mode=0o700)
-    keys = SigningKeys(home)
-    try:
-        for name in names:
-            keys.make(name)
-        yield keys
-    finally:
-        subprocess.run(["gpgconf", "--homedir", str(home), "--kill", "all"], check=True)
+        signers = [self._keys[name].signer() for name in names]
+        return b"".join(sign(signer, content, mode=SignatureMode.DETACHED, armor=False) for signer in signers)

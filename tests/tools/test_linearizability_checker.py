@@ -5,7 +5,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from eventually import with_enough_time
 
 from nomad_testkit.errors import PreflightError, TestkitError
 from nomad_testkit.faults.linearizability import checker as checker_module
@@ -173,14 +172,11 @@ def test_what_takes_too_long_is_undecided_unless_another_key_is_illegal(checker:
     hard = [lasting(put(f"v{number}", 0, 1, key="hard")) for number in range(40)]
     hard += [got(f"v{number}", number + 1, 10 + number, 10 + number, key="hard") for number in range(0, 40, 2)]
     hard += [got("nobody's", 99, 100, 101, key="hard")]
-
-    def attempt(seconds: float) -> None:
-        found = judged(checker, tmp_path, *hard, put("a", 0, 1), limit=seconds)
-        assert (found.verdict, found.undecided, found.violations) == ("unknown", ("hard",), {})
-        found = judged(checker, tmp_path, *hard, put("a", 0, 1), got(None, 0, 2, 3), limit=seconds)
-        assert (found.verdict, found.undecided, list(found.violations)) == ("illegal", ("hard",), ["k"])
-
-    with_enough_time(attempt)
+    found = judged(checker, tmp_path, *hard, limit=0.1)
+    assert (found.verdict, found.undecided, found.violations) == ("unknown", ("hard",), {})
+    # The small key needs microseconds of this limit.
+    found = judged(checker, tmp_path, *hard, put("a", 0, 1), got(None, 0, 2, 3), limit=3)
+    assert (found.verdict, found.undecided, list(found.violations)) == ("illegal", ("hard",), ["k"])
 
 
 @pytest.mark.parametrize(

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import errno
+import os
 import socket
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from socketserver import BaseServer
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from nomad_testkit import redaction
+from nomad_testkit import programs, redaction
 
 if TYPE_CHECKING:
     from account_run import AccountTarget
@@ -40,6 +40,42 @@ def only_own_servers(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(socket.socket, name, guarded)
 
 
+HIDDEN = {*programs.OPTIONAL, *programs.NEEDED_WITH_GO}
+HIDDEN |= {
+    "apt-get",
+    "aws",
+    "consul",
+    "docker",
+    "micromamba",
+    "nomad",
+    "podman",
+    "ssh-keygen",
+    "terraform",
+    "tofu",
+    "vault",
+}
+"""What a fresh machine may lack, and what would install it."""
+
+
+@pytest.fixture(scope="session")
+def _required_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("bin")
+    found = {path.name: path for place in reversed(os.get_exec_path()) for path in Path(place).absolute().glob("*")}
+    for name in found.keys() - HIDDEN:
+        (folder / name).symlink_to(found[name])
+    return folder
+
+
+@pytest.fixture(scope="module", autouse=True)
+def fresh_machine(_required_programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Hide this machine's cache and optional programs; a test that needs one of these belongs in tests/tools."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path_factory.mktemp("cache")))
+        patch.setenv("PATH", str(_required_programs))
+        patch.setattr(programs, "_ELSEWHERE", ())
+        yield
+
+
 @pytest.fixture(autouse=True)
 def secrets_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep one test's secrets, often ordinary words, from being masked in whichever test its worker runs next."""
@@ -64,12 +100,11 @@ def account(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Account
 
 
 @pytest.fixture(scope="session")
-def release_keys() -> Iterator[SigningKeys]:
+def release_keys() -> SigningKeys:
     """Keys of two sites with releases: `ours` and `another`."""
-    from release_keys import signing_keys
+    from release_keys import SigningKeys
 
-    with tempfile.TemporaryDirectory() as folder, signing_keys(Path(folder, "keys"), "ours", "another") as keys:
-        yield keys
+    return SigningKeys("ours", "another")
 
 
 @pytest.fixture

@@ -38,12 +38,16 @@ echo "$TONIGHT" > "$NOMAD_TESTKIT_STATE/good"
 
 
 @pytest.mark.parametrize("ci", ["github", "gitlab"])
-def test_only_a_night_that_passes_is_kept_for_the_next(ci: str, tmp_path: Path) -> None:
+def test_only_a_night_that_passes_is_kept_for_the_next(
+    ci: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (repository := tmp_path / "repository").mkdir()
     (repository / "main.tf").write_text('resource "aws_instance" "nomad" {}')
     assert call("init", str(repository), "--ci", ci).exit_code == 0
     write_program(tmp_path / "venv/bin/nomad-testkit", NIGHT)
     write_program(tmp_path / "venv/bin/python", "#!/bin/sh\n")
+    write_program(tmp_path / "tools/zstd", '#!/bin/sh\nexec gzip "$@"\n')
+    monkeypatch.setenv("PATH", str(tmp_path / "tools"), prepend=os.pathsep)
     nights = []
     for event, tonight in [("schedule", "one"), ("schedule", "red"), ("push", "pushed"), ("schedule", "two")]:
         runner = Runner(repository, tmp_path / "machine", {"TONIGHT": tonight}, tmp_path / "venv")

@@ -1,7 +1,5 @@
 """A key pair of the user's own needs its private key: a run logs in to its hosts."""
 
-import subprocess
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -9,40 +7,14 @@ import pytest
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.examples.example import Example
-from nomad_testkit.ssh import SshConnection
 
 COLOCATED = "nomad-consul-colocated-cluster"
-
-
-@pytest.fixture
-def key(tmp_path: Path) -> Callable[..., Path]:
-    """Return a function that makes a private key with options of ssh-keygen."""
-
-    def make(*options: str, passphrase: str = "") -> Path:
-        path = tmp_path / "mine"
-        command = ["ssh-keygen", "-q", "-t", "ecdsa", "-a", "1", *options, "-N", passphrase, "-f", str(path)]
-        subprocess.run(command, check=True)
-        return path
-
-    return make
 
 
 def refused(**variables: Any) -> str:
     with pytest.raises(ExampleError) as caught:
         Example.load(COLOCATED).replace(**variables)
     return str(caught.value).partition("example.toml: variable ssh_private_key_file: found ")[2]
-
-
-@pytest.mark.parametrize("options", [(), ("-m", "PEM"), ("-m", "PKCS8"), ("-m", "PKCS8", "-t", "rsa")])
-def test_every_format_is_read_without_a_passphrase(key: Callable[..., Path], options: tuple[str, ...]) -> None:
-    path = key(*options)
-    example = Example.load(COLOCATED).replace(ssh_key_name="mine", ssh_private_key_file=str(path))
-    assert example.ssh_private_key_file == path
-    assert SshConnection("127.0.0.1", "admin", path)._load_key().can_sign()
-    path.unlink()
-    key(*options, passphrase="secret phrase")
-    said = refused(ssh_key_name="mine", ssh_private_key_file=str(path))
-    assert said.startswith(f"'{path}', which is protected by a passphrase; expected a private key without a passphrase")
 
 
 def test_a_file_that_is_no_private_key(tmp_path: Path) -> None:

@@ -1,40 +1,27 @@
 """The clients at work, the sequence of faults, and the verdict of a check; the checker has its own tests."""
 
-import json
-import math
 import re
 import shlex
 import threading
 from collections.abc import Iterator
-from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, cast
-from unittest.mock import Mock, patch
+from unittest.mock import Mock
 
 import pytest
-from fault_lab import cluster_of
-from kv_stores import Interrupted, Losing, MemoryServer, MemoryStore
+from kv_lab import CHECK, QUICK, Lab, without_pauses  # noqa: F401
+from kv_stores import Interrupted, MemoryStore
 from local_server import QuietHandler, serving
-from recording_host import RecordingHost
 
 from nomad_testkit.errors import AgentApiError, CheckFailed, FaultError, UsageError, WaitTimeout
-from nomad_testkit.faults import Fault, Faults
-from nomad_testkit.faults.linearizability import Done, FaultStep, check_kv, kv_clients, sequence, steps
+from nomad_testkit.faults import Fault
+from nomad_testkit.faults.linearizability import FaultStep, sequence, steps
 from nomad_testkit.faults.linearizability.checker import Judgement
 from nomad_testkit.faults.linearizability.history import OperationHistory
 from nomad_testkit.faults.linearizability.kv_clients import read_everything, run_clients, without_effect
 from nomad_testkit.nodes.clients import ConsulClient
-from nomad_testkit.runs.run import run_folder
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
-
-
-@pytest.fixture(autouse=True)
-def without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("PAUSE", "PAUSE_WITHOUT"):
-        monkeypatch.setattr(kv_clients, name, 0.001)
-    monkeypatch.setattr(kv_clients, "KEY_SECONDS", math.inf)
-
 
 # -- clients
 
@@ -108,9 +95,6 @@ def test_a_refused_connection_has_no_effect_and_a_lost_one_may() -> None:
 
 # -- sequences of faults
 
-QUICK = {"pause": 0.0, "lasts": 0.0}
-CHECK = "nomad_testkit.faults.linearizability.check"
-
 
 def test_a_seed_stands_for_one_sequence() -> None:
     def first(seed: int, servers: int = 3) -> list[FaultStep]:
@@ -132,64 +116,11 @@ def test_a_seed_stands_for_one_sequence() -> None:
         FaultStep("partition", 0, **QUICK).check(1)
 
 
-class StoreHost(RecordingHost):
-    """A server of a store in memory; `leader` is the address that it names."""
-
-    def __init__(self, number: int, store: MemoryStore) -> None:
-        super().__init__(number, "servers")
-        self.store, self.leader = store, "172.31.0.10:8300"
-
-    def connect_consul(self, *, timeout: float) -> ConsulClient:
-        server: Any = MemoryServer(self.store, self.instance_id)
-        server.close, server.leader = lambda: None, lambda: self.leader
-        return cast("ConsulClient", server)
-
-    @property
-    def consul(self) -> ConsulClient:
-        return self.connect_consul(timeout=1)
-
-
-class Lab:
-    """A cluster of three servers of one store, whose faults are only lines in a list."""
-
-    def __init__(self, store: MemoryStore) -> None:
-        # The leader, 10, is not the first one, and 9 comes before 10 only as a number.
-        self.hosts = [StoreHost(number, store) for number in (11, 9, 10)]
-        self.store, self.lines = store, list[str]()
-        self.cluster = cluster_of(self.hosts)
-
-    def __getattr__(self, name: str) -> Any:
-        def make(*args: Any, **how: Any) -> Fault:
-            real: Fault = getattr(Faults(self.cluster), name)(*args, **how)
-            self.lines.append(real.what)
-            return Fault(real.what, lambda repairs: repairs.add("undo", lambda: self.lines.append("undone")))
-
-        return make
-
-    def carry_out(self, todo: Any, deadline: Deadline | None = None) -> list[Done]:
-        ticks, faults = iter(range(1000)), cast("Faults", self)
-        until = deadline or Deadline.after(60)
-        return list(sequence.carry_out(self.cluster, faults, todo, until, lambda: next(ticks)))
-
-    def check(self, **how: Any) -> Any:
-        """Check with one fault, after 400 requests; the deadline's clock stands still, so that speed plays no part."""
-        given = {"seed": 42, "seconds": 0.2, "sequence": [FaultStep("kill", 0, **QUICK)], **how}
-        stopped = Mock(after=partial(Deadline.after, clock=lambda: 1e9))  # at which 1e-9 s round to none
-        with patch(f"{CHECK}.Deadline", stopped), patch(f"{CHECK}.carry_out", self._after_requests):
-            return check_kv(self.cluster, cast("Faults", self), **given)
-
-    def _after_requests(self, *args: Any) -> Iterator[Done]:
-        enough = len(self.store.asked) + 400
-
-        def probe() -> Ok[None] | Pending:
-            return Ok(None) if len(self.store.asked) >= enough else Pending("too few")
-
-        wait_until("400 requests", probe, deadline=Deadline.after(120), interval=0.01)
-        return sequence.carry_out(*args)
-
-
 @pytest.fixture
-def lab() -> Lab:
+def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
+    """With a checker that accepts every history; the real one needs Go, and is tested in tests/tools."""
+    monkeypatch.setattr(f"{CHECK}.get_checker", lambda *_: Path("checker"))
+    monkeypatch.setattr(f"{CHECK}.check_history", lambda *_, **__: Judgement("ok", 3, 100, {}, (), 0.1))
     return Lab(MemoryStore())
 
 
@@ -228,37 +159,6 @@ def test_no_fault_begins_after_the_deadline_or_without_a_leader(lab: Lab, monkey
 
 
 # -- the check
-
-
-def test_a_linearizable_store_passes_and_nothing_is_left_in_it(lab: Lab, tmp_path: Path) -> None:
-    outcome = lab.check(artifacts=tmp_path / "artifacts")
-    assert outcome.judgement.verdict == "ok"
-    assert re.fullmatch(
-        r"linearizable: \d+ operations on 3 keys in \d+\.\d s \(\d+/s\), 0\.0% of them unknown, 1 faults, seed 42",
-        str(outcome),
-    )
-    history = map(json.loads, (outcome.folder / "history.jsonl").read_text().splitlines())
-    assert [one["call"] for one in history] == sorted(one.call for one in outcome.operations)
-    (fault,) = map(json.loads, (outcome.folder / "faults.jsonl").read_text().splitlines())
-    assert 0 < fault["start"] <= fault["there"] < fault["undoing"] <= fault["end"]
-    assert not (outcome.folder / "violation.html").exists()
-    assert (lab.store.entries, list(run_folder("nt-1").iterdir())) == ({}, [])
-
-
-def test_a_violation_is_shown_with_its_operations_and_the_command_that_replays_it(tmp_path: Path) -> None:
-    lab = Lab(Losing())
-    with pytest.raises(CheckFailed) as caught:
-        lab.check(artifacts=tmp_path / "artifacts", replay="pytest --this")
-    lines = str(caught.value).splitlines()
-    assert lines[0].startswith("Consul KV is not linearizable with consistent reads: no order of operations explains")
-    assert re.fullmatch(r"- nomad-testkit/linearizability-[0-9a-f]{8}/0-\d", lines[2])
-    assert re.match(r"    client \d+ at i-\d+, \d+\.\d{3} s to \d+\.\d{3} s: (get|put|delete)", lines[3])
-    assert any(line.startswith("not linearizable: ") and line.endswith("1 faults, seed 42") for line in lines)
-    assert any(line.endswith(": kill consul on i-10") for line in lines)
-    (folder,) = (tmp_path / "artifacts" / lab.cluster.run_id).iterdir()
-    assert lines[-2:] == [f"History, faults, and a picture of a violation: {folder}", "To replay it: pytest --this"]
-    assert sorted(path.name for path in folder.iterdir()) == ["faults.jsonl", "history.jsonl", "violation.html"]
-    assert "kill consul on i-10" in (folder / "violation.html").read_text()
 
 
 def test_what_is_undecided_is_no_success(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:

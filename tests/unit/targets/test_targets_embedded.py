@@ -23,13 +23,22 @@ from nomad_testkit.targets.embedded import built_amis, capacity, image_builder, 
 from nomad_testkit.targets.embedded.target import EmbeddedTarget, preflight
 
 
+@pytest.fixture(autouse=True)
+def _agents_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without Go, the search for them would ask the release site and conda-forge."""
+    monkeypatch.setattr("nomad_testkit.images.agents.missing_agents", lambda *_, **__: [])
+
+
 def test_all_that_is_missing_is_listed_with_its_remedy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
+    (sbin := tmp_path / "sbin").mkdir()
+    (sbin / "nft").touch(mode=0o755)
+    monkeypatch.setattr("nomad_testkit.programs._ELSEWHERE", (str(sbin),))
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     listed = "\n".join(str(one) for one in preflight(Settings(), Cache(tmp_path / "cache")))
     for what, remedy in (
         ("systemd-nspawn", "apt-get install systemd-container"),
-        ("nft", "add /usr/sbin to PATH"),
+        ("nft", f"add {sbin} to PATH"),
         ("mmdebstrap", "apt-get install mmdebstrap"),
         ("root", "run the same command with sudo"),
     ):
