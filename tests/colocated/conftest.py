@@ -1,4 +1,4 @@
-"""Clusters of a test's own, for tests that break them: in one cloud for all, so that each costs only its boot."""
+"""One small cluster for all tests that leave it healthy; destructive tests deploy their own, in the same cloud."""
 
 import logging
 import re
@@ -11,8 +11,20 @@ from typing import Any
 
 import pytest
 from deploying import Deploy, Variant
+from eventually import SECONDS
 
 from nomad_testkit import Cluster, Example
+from nomad_testkit.checks import (
+    AutopilotHealthy,
+    HealthyServers,
+    Leader,
+    NodesReady,
+    NoFailedMembers,
+    NotSplit,
+    RaftPeers,
+    Registered,
+    UnitsActive,
+)
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target
@@ -25,16 +37,38 @@ AGENTS = re.compile(r"/opt/consul/bin/run-consul.*?(?=\n} 2>&1 \| tee)", re.DOTA
 
 
 @pytest.fixture(scope="session")
+def nomad_example() -> Example:
+    return Example.load(BUNDLED).replace(num_servers=3, num_clients=2)
+
+
+@pytest.fixture
+def cluster(nomad_cluster: Cluster) -> Iterator[Cluster]:
+    """The shared cluster, for a test that breaks and repairs it: what one breaks must not fail another."""
+    healthy = (
+        *(RaftPeers(3), NotSplit(), Leader(), AutopilotHealthy(), HealthyServers(), NoFailedMembers(), UnitsActive()),
+        *(NodesReady(2), Registered("consul", 3), Registered("nomad", 3), Registered("nomad-client", 2)),
+    )
+    nomad_cluster.require(*healthy, within=SECONDS)
+    yield nomad_cluster
+    nomad_cluster.require(*healthy, within=SECONDS)
+
+
+@pytest.fixture(scope="session")
 def run_ids() -> list[str]:
     """The runs that `deploy` has made so far; another worker's may be in the same cloud."""
     return []
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def deploy(
-    nomad_settings: Settings, nomad_target: Target, tmp_path_factory: pytest.TempPathFactory, run_ids: list[str]
+    nomad_settings: Settings,
+    nomad_target: Target,
+    tmp_path_factory: pytest.TempPathFactory,
+    run_ids: list[str],
+    request: pytest.FixtureRequest,
 ) -> Deploy:
     """Give a context manager that deploys an example, with other settings if it is given some."""
+    assert request.node.get_closest_marker("destructive"), "use the shared cluster, or mark the test destructive"
 
     def progress(line: str) -> None:
         log.info(line)

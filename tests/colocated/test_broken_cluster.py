@@ -10,7 +10,7 @@ import pytest
 from eventually import SECONDS, eventually
 from verdicts import pending
 
-from nomad_testkit import Cluster, Example, Host
+from nomad_testkit import Cluster, Host
 from nomad_testkit.checks import (
     CHECKS,
     AdvertisedAddresses,
@@ -34,43 +34,12 @@ from nomad_testkit.checks import (
 )
 from nomad_testkit.cli.check import wait_for_checks
 from nomad_testkit.cluster.check import HostRef
-from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.faults import Faults
 from nomad_testkit.operations import require_healthy
-from nomad_testkit.settings import Settings
-from nomad_testkit.targets import Target
 from nomad_testkit.wait import Ok, Pending
 
 SERVERS, CLIENTS = 3, 2
-HEALTHY: tuple[Check[Any], ...] = (
-    RaftPeers(SERVERS),
-    NotSplit(),
-    Leader(),
-    AutopilotHealthy(),
-    HealthyServers(),
-    NoFailedMembers(),
-    UnitsActive(),
-    NodesReady(CLIENTS),
-    Registered("consul", SERVERS),
-    Registered("nomad", SERVERS),
-    Registered("nomad-client", CLIENTS),
-)
-
-
-@pytest.fixture(scope="module")
-def cluster(nomad_settings: Settings, nomad_target: Target) -> Iterator[Cluster]:
-    example = Example.load("nomad-consul-colocated-cluster").replace(num_servers=SERVERS, num_clients=CLIENTS)
-    with deployed(nomad_settings, example, target=nomad_target, progress=lambda line: None) as made:
-        yield made
-
-
-@pytest.fixture(autouse=True)
-def healthy(cluster: Cluster) -> Iterator[None]:
-    """Begin and end every test with a healthy cluster: what one breaks must not fail another."""
-    cluster.require(*HEALTHY, within=SECONDS)
-    yield
-    cluster.require(*HEALTHY, within=SECONDS)
 
 
 def verdict_of(cluster: Cluster, check: Check[Any]) -> str:

@@ -29,6 +29,8 @@ from nomad_testkit.modules.bundle import fixtures_dir
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 
+pytestmark = pytest.mark.destructive
+
 EXAMPLE = "nomad-consul-colocated-cluster"
 
 
@@ -67,6 +69,7 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         yield Shell(project, run)
 
 
+@pytest.mark.quick
 def test_up_tells_how_things_go_and_how_to_use_it(shell: Shell) -> None:
     text = shell.up.text
     (run_id,) = shell.up.deployed
@@ -205,6 +208,7 @@ def test_ui_shows_pages_that_answer(shell: Shell) -> None:
     assert f"ssh -N -L 4646:{server}:4646 -L 8500:{server}:8500 " in call("ui").stdout
 
 
+@pytest.mark.quick
 def test_check_shows_what_was_wanted_and_seen(shell: Shell) -> None:
     result = call("check", "--within", str(SECONDS))
     assert result.exit_code == 0, result.stdout
@@ -405,6 +409,7 @@ def test_what_cannot_be_attached_to_is_refused_before_the_first_test(shell: Shel
     assert "is a colocated cluster, deployed from " in " ".join(text.split())
 
 
+@pytest.mark.quick
 def test_down_destroys_it_and_its_cloud(shell: Shell) -> None:
     told = Run.find("dev").description()["target"]
     with closing(EmbeddedEc2.attach(Path(told["state_dir"]))) as ec2:

@@ -19,6 +19,8 @@ from nomad_testkit.targets import Target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Deadline
 
+pytestmark = pytest.mark.destructive
+
 Stuck = Callable[..., str]
 
 RUN_CONSUL = "/opt/consul/bin/run-consul --server --cluster-tag-key ${cluster_tag_key} --cluster-tag-value "

@@ -18,6 +18,8 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.faults.journal import FOLDER
 from nomad_testkit.runs.run import Run
 
+pytestmark = pytest.mark.destructive
+
 EXAMPLE = "nomad-consul-colocated-cluster"
 SECONDS = 300.0
 

@@ -1,28 +1,22 @@
 """Which security group rules a cluster cannot do without: taken from a running one, each breaks what is named."""
 
-import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 import pytest
 from eventually import SECONDS, eventually
 from verdicts import pending
 
-from nomad_testkit import Cluster, Example
+from nomad_testkit import Cluster
 from nomad_testkit.checks import Check, Leader, NodesReady, RaftPeers, ServiceReachable, ServiceResolves, UnitsActive
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.probe_jobs import probe_job
-from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.errors import CheckFailed, HostError
-from nomad_testkit.settings import Settings
-from nomad_testkit.targets import Target
 from nomad_testkit.wait import Deadline
 
-log = logging.getLogger(__name__)
-
-SERVERS, CLIENTS = 3, 1
+SERVERS, CLIENTS = 3, 2
 DROPPED = "i/o timeout"
 """What an agent written in Go says of a packet that nobody answers."""
 
@@ -47,19 +41,8 @@ NEEDED = [
     Needed(8500, RaftPeers(SERVERS, ("consul",)), "did not answer", "this machine", "Consul HTTP API"),
     Needed(8300, Leader(("consul",)), "no consul leader on", "servers", "Consul server RPC", "consul"),
     Needed(8301, UnitsActive(("consul",)), "activating", "clients", "Consul Serf LAN", "consul"),
-    Needed(4647, NodesReady(CLIENTS), "0 nodes are ready", "clients", "Nomad RPC", "nomad"),
+    Needed(4647, NodesReady(CLIENTS), "1 node is ready", "clients", "Nomad RPC", "nomad"),
 ]
-
-
-@pytest.fixture(scope="module")
-def running(
-    nomad_settings: Settings, nomad_target: Target, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Cluster]:
-    """A colocated cluster, for all tests here."""
-    settings = replace(nomad_settings, artifacts=tmp_path_factory.mktemp("artifacts"))
-    example = Example.load("nomad-consul-colocated-cluster").replace(num_servers=SERVERS, num_clients=CLIENTS)
-    with deployed(settings, example, target=nomad_target, progress=log.info) as cluster:
-        yield cluster
 
 
 @contextmanager
@@ -110,40 +93,39 @@ def follower(cluster: Cluster) -> Host:
 
 
 @pytest.mark.parametrize("row", NEEDED, ids=lambda row: str(row.port))
-def test_a_rule_that_is_needed(row: Needed, running: Cluster) -> None:
-    chosen = running.clients[0] if row.who == "clients" else follower(running)
-    with without(running, "servers", row.port) as group, met_anew(running) as cluster:
+def test_a_rule_that_is_needed(row: Needed, cluster: Cluster) -> None:
+    chosen = cluster.clients[0] if row.who == "clients" else follower(cluster)
+    with without(cluster, "servers", row.port) as group, met_anew(cluster) as anew:
         if row.agent:
             await_words(chosen, row.agent, restart(chosen, row.agent), DROPPED)
-        eventually("the check to fail", lambda: row.breaks.verdict(cluster), pending(row.says).__eq__)
+        eventually("the check to fail", lambda: row.breaks.verdict(anew), pending(row.says).__eq__)
         with pytest.raises(CheckFailed) as caught:
-            cluster.require(row.breaks, within=0)
+            anew.require(row.breaks, within=0)
         if row.who:
             missing = f"{row.who} cannot reach servers on tcp {row.port} ({row.purpose})"
-            rule = f"no inbound rule of {group} ({cluster.outputs['asg_name_servers']}) lets them in"
+            rule = f"no inbound rule of {group} ({anew.outputs['asg_name_servers']}) lets them in"
             assert f"{missing}: {rule}" in str(caught.value)
     if row.agent:
         restart(chosen, row.agent)  # agents try again ever more seldom
-    running.require(row.breaks, NodesReady(CLIENTS), Leader(), within=SECONDS)
-    assert running.missing_rules() == []
+    cluster.require(row.breaks, NodesReady(CLIENTS), Leader(), within=SECONDS)
+    assert cluster.missing_rules() == []
 
 
-def test_dns_is_queried_through_ssh_without_its_rule(running: Cluster) -> None:
-    with without(running, "servers", 8600), met_anew(running) as cluster:
-        cluster.require(ServiceResolves("nomad"), within=SECONDS)
+def test_dns_is_queried_through_ssh_without_its_rule(cluster: Cluster) -> None:
+    with without(cluster, "servers", 8600), met_anew(cluster) as anew:
+        anew.require(ServiceResolves("nomad"), within=SECONDS)
 
 
-def test_the_ports_of_jobs_need_their_rule(running: Cluster) -> None:
-    """With one client, a server calls."""
-    with probe_job(running, "http") as job:
-        running.require(ServiceReachable(job.name), within=SECONDS)
-        with without(running, "clients", 20000) as group:
-            rule = f"no inbound rule of {group} ({running.outputs['asg_name_clients']}) lets them in"
-            eventually("the check to fail", lambda: ServiceReachable(job.name).verdict(running), pending(rule).__eq__)
-            with pytest.raises(CheckFailed, match=r"servers-\d.* cannot reach clients-0.*, tcp \d+: no response"):
-                running.require(ServiceReachable(job.name), within=0)
+def test_the_ports_of_jobs_need_their_rule(cluster: Cluster) -> None:
+    with probe_job(cluster, "http") as job:
+        cluster.require(ServiceReachable(job.name), within=SECONDS)
+        with without(cluster, "clients", 20000) as group:
+            rule = f"no inbound rule of {group} ({cluster.outputs['asg_name_clients']}) lets them in"
+            eventually("the check to fail", lambda: ServiceReachable(job.name).verdict(cluster), pending(rule).__eq__)
+            with pytest.raises(CheckFailed, match=r"clients-\d.* cannot reach clients-\d.*, tcp \d+: no response"):
+                cluster.require(ServiceReachable(job.name), within=0)
 
 
-def test_ssh_needs_its_rule(running: Cluster) -> None:
-    with without(running, "servers", 22), met_anew(running) as cluster, pytest.raises(HostError, match="timed out"):
-        cluster.servers[0].ssh.ensure(Deadline.after(2))
+def test_ssh_needs_its_rule(cluster: Cluster) -> None:
+    with without(cluster, "servers", 22), met_anew(cluster) as anew, pytest.raises(HostError, match="timed out"):
+        anew.servers[0].ssh.ensure(Deadline.after(2))

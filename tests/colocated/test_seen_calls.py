@@ -20,6 +20,8 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.policy import seen_calls
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
+pytestmark = pytest.mark.destructive
+
 COLOCATED, SEPARATE = "nomad-consul-colocated-cluster", "nomad-consul-separate-cluster"
 OFTEN = {"Delay": 1, "MaxAttempts": 120}
 POLICY = {

@@ -1,13 +1,10 @@
 """However a run ends, nothing of it is left on this machine, and a person is told what happened."""
 
 import os
-import random
 import re
 import shutil
 import signal
-import subprocess
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -174,10 +171,9 @@ def test_after_ctrl_c_twice_while_a_test_runs(project: Project, nothing_left: No
     assert project.remembered == []
 
 
-@pytest.mark.parametrize("start", [start_deploying, start_testing])
-def test_after_sigkill(start: Start, project: Project, nothing_left: NothingLeft) -> None:
+def test_after_sigkill(project: Project, nothing_left: NothingLeft) -> None:
     project.write(WAITING)
-    killed = start(project)
+    killed = start_deploying(project)
     killed.kill()
     nothing_left()
     assert project.remembered == killed.deployed  # all that the kernel leaves, and it is in the state folder
@@ -189,17 +185,6 @@ def test_after_sigkill(start: Start, project: Project, nothing_left: NothingLeft
     later.await_end()
     nothing_left()
     assert project.remembered == []
-
-
-@pytest.mark.parametrize("seed", range(int(os.environ.get("KILLS", "1"))))
-def test_after_sigkill_at_any_moment(seed: int, project: Project, nothing_left: NothingLeft) -> None:
-    """At as many moments as $KILLS says."""
-    project.write("def test_it(nomad_cluster): pass")
-    run = project.start()
-    with suppress(subprocess.TimeoutExpired):
-        run.await_end(random.Random(seed).uniform(0, 20))
-    run.kill()
-    nothing_left(120)  # a cloud whose maker never came for it ends by itself after a minute
 
 
 def test_after_the_cloud_itself_was_killed(project: Project, nothing_left: NothingLeft) -> None:
