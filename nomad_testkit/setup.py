@@ -25,7 +25,7 @@ from nomad_testkit.errors import PreflightError, Requirement, TestkitError, near
 from nomad_testkit.programs import NEEDED, NEEDED_WITH_GO, PACKAGES, find, missing, missing_machine, run
 
 OLDEST_PYTHON = (3, 11)
-TOX = ("tox>=4.23,<5", "tox-uv>=1.25", "packaging>=24", "platformdirs>=4.3", "requests>=2.32")
+TOX = ("tox>=4.60,<5", "tox-uv>=1.25", "packaging>=24", "platformdirs>=4.3", "requests>=2.32")
 """With pip, each of tox's environments takes most of a minute to make, with uv a few seconds. The others are what
 `start_preparation` imports."""
 USAGE = """usage: python3 -m nomad_testkit.setup COMMAND [ARGUMENT…]
@@ -33,12 +33,13 @@ USAGE = """usage: python3 -m nomad_testkit.setup COMMAND [ARGUMENT…]
 Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in PATH, for example:
 
     python3 -m nomad_testkit.setup tox -e colocated    the main job: a real cluster, checked
-    python3 -m nomad_testkit.setup tox                 all tests, three suites at a time
+    python3 -m nomad_testkit.setup tox                 the quick tests, three suites at a time
+    python3 -m nomad_testkit.setup tox -m integration  the next tier; the last one is `extensive`
     python3 -m nomad_testkit.setup --install packer    what only some tests need: they install it by themselves
 
 It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slow (default: ~/.cache/nomad-testkit)."""
 
-_WITHOUT_CLUSTERS = frozenset({"lint", "unit", "newest", "mutants", "report"})
+_WITHOUT_CLUSTERS = frozenset({"lint", "unit", "isolated", "newest", "tools", "mutants", "report"})
 _SERVICES = ("docker-registry", "haproxy")
 """Debian enables these for the next boot, and the registry would listen on every address. Clouds run their own."""
 _NO_SERVICES = Path(__file__).with_name("no_services")
@@ -163,15 +164,19 @@ def uv_settings(pip_config: str) -> dict[str, str]:
 
 
 def environment(command: Sequence[str], tox: Path, pip_config: str) -> Mapping[str, str]:
-    """Return the command's environment, with tox first in PATH; tox runs all suites three at a time, a named one live.
+    """Return the command's environment, with tox first in PATH; tox runs a tier three suites at a time.
 
-    Most suites wait more than they compute: two at a time left a fifth of two processors idle, three leave 2 %.
+    Most suites wait more than they compute. A named suite runs alone, and shows its output live.
     """
-    at_once = {"TOX_PARALLEL": "3"} if list(command) == ["tox"] else {}
+    at_once = {"TOX_PARALLEL": "3"} if _runs_tiers(command) else {}
     path = os.pathsep.join([str(tox / "bin"), os.environ.get("PATH", os.defpath)])
     # tox keeps its installers' command lines in .tox/NAME/log; a CI shows them, since its files are gone afterwards.
     quiet = {} if os.environ.get("CI") else {"TOX_QUIET": "1"}
     return {**at_once, **quiet, **uv_settings(pip_config), **os.environ, "PATH": path}
+
+
+def _runs_tiers(command: Sequence[str]) -> bool:
+    return list(command[:2]) in (["tox"], ["tox", "-m"])
 
 
 def needs_clusters(command: Sequence[str]) -> bool:
@@ -181,7 +186,7 @@ def needs_clusters(command: Sequence[str]) -> bool:
     (True, False, False)
     """
     if command[0] != "tox" or "-e" not in command[:-1]:
-        return list(command) == ["tox"]
+        return _runs_tiers(command)
     return not _WITHOUT_CLUSTERS.issuperset(command[command.index("-e") + 1].split(","))
 
 

@@ -11,6 +11,19 @@ from pytest_runs import Project, project_in
 
 HERE = Path(__file__).parent
 TOPOLOGIES = ("colocated", "separate")
+TIERS = ("quick", "integration", "extensive")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=("all", *TIERS), default="all", help="run only the tests of this tier")
+
+
+def tier_of(item: pytest.Item) -> str:
+    """Return the tier of a test's marker. The faults run on two topologies, and the second is extensive."""
+    marks = {mark.name for mark in item.iter_markers()}
+    if "extensive" in marks or {"faults", "separate"} <= marks:
+        return "extensive"
+    return "quick" if "quick" in marks else "integration"
 
 
 def pytest_configure() -> None:
@@ -26,14 +39,16 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Mark the tests that count what is on the machine, and keep each file's tests, and so its hosts, together.
+    """Select a tier, mark the tests that count what is on the machine, and keep each file's tests and hosts together.
 
     A bundled test that a module here imports, to share its cluster, runs only here.
     """
     ours = {item.function for item in items if HERE in item.path.parents and isinstance(item, pytest.Function)}
-    twice = {item for item in items if HERE not in item.path.parents and getattr(item, "function", None) in ours}
-    items[:] = [item for item in items if item not in twice]
-    config.hook.pytest_deselected(items=list(twice))
+    unwanted = {item for item in items if HERE not in item.path.parents and getattr(item, "function", None) in ours}
+    if (tier := config.getoption("tier", "all")) != "all":
+        unwanted |= {item for item in items if tier_of(item) != tier}
+    items[:] = [item for item in items if item not in unwanted]
+    config.hook.pytest_deselected(items=list(unwanted))
     for item in items:
         fixtures = getattr(item, "fixturenames", ())
         if "nothing_left" in fixtures:

@@ -19,6 +19,7 @@ def project(project: Project) -> Iterator[Project]:
         yield project
 
 
+@pytest.mark.quick
 def test_a_built_ami_needs_no_cloud_and_its_hosts_outlive_it(project: Project) -> None:
     build = project.start_module("nomad_testkit", "ami", "build")
     assert build.await_end() == 0, build.text

@@ -50,6 +50,7 @@ def test_clients_have_only_docker_on_overlay2(cluster: Cluster) -> None:
         assert client.run("docker info --format '{{.Driver}}'", sudo=True).stdout == "overlay2\n"
 
 
+@pytest.mark.quick
 def test_audit_finds_no_error(cluster: Cluster) -> None:
     report = audit(cluster)
     assert [finding for finding in report.findings if finding.severity == "error"] == []
@@ -57,6 +58,7 @@ def test_audit_finds_no_error(cluster: Cluster) -> None:
     assert of_docker <= set(report.passed)
 
 
+@pytest.mark.quick
 def test_bridge_service_answers_another_client(cluster: Cluster, web: Job) -> None:
     allocation, own, other = placement(cluster, web)
     cluster.require(ServiceReachable(web.name), within=SECONDS)

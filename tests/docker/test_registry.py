@@ -109,6 +109,7 @@ def test_hosts_cannot_change_images(nomad_cluster: Cluster, nomad_registry: Regi
 
 
 @pytest.mark.parametrize("source", ["engine", "registry"])
+@pytest.mark.quick
 def test_job_run_loads_the_image(
     nomad_cluster: Cluster, engine: Path, upstream: Upstream, tmp_path: Path, source: str
 ) -> None:

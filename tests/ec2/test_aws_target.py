@@ -186,6 +186,7 @@ def test_what_a_killed_session_left_is_swept_by_the_same_machine_and_by_another(
             eventually(f"{run_id} to be old enough", said, re.compile(f"{run_id} is destroyed").search)
 
 
+@pytest.mark.quick
 def test_a_cluster_in_a_vpc_of_the_users_own(account: EmbeddedEc2, own_image: LocalImage, project: Project) -> None:
     ec2 = account.client("ec2")
     vpc = ec2.create_vpc(CidrBlock="10.30.0.0/16")["Vpc"]["VpcId"]

@@ -147,6 +147,7 @@ def undo(site: Site) -> Iterator[ExitStack]:
     assert not [line for line in site.cloud.api_failures() if "load balancer" in line]
 
 
+@pytest.mark.quick
 def test_application_balancer_follows_rules_in_the_order_of_their_priorities(site: Site, undo: ExitStack) -> None:
     name, listener, targets = site.balancer(undo, "application", "HTTP", site.front)
     odd = "100% \"odd\" $HOME #{host} \\ 'ü'\nbind :81"

@@ -65,6 +65,7 @@ def account(nomad_settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterat
         yield cloud, own.image_id
 
 
+@pytest.mark.extensive
 def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], project: Project) -> None:
     cloud, source = account
     where = ["--target=aws", "--region=us-east-1", "--aws-account=123456789012", "--timeout=900"]

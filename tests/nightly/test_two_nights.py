@@ -4,8 +4,11 @@ import json
 import re
 import shutil
 import xml.etree.ElementTree as ET
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from command_line import call
 from workflows import Runner
 
@@ -27,23 +30,39 @@ def stored(runner: Runner) -> list[str]:
     return [json.loads(path.read_text())["ami_id"] for path in runner.kept.glob("state/images/*/ami.json")]
 
 
-def test_the_second_night_rolls_out_from_the_first(tmp_path: Path) -> None:
-    """The first night is GitHub's and the second GitLab's: both keep the same archive."""
-    repository = tmp_path / "repository"
+@contextmanager
+def runner_in(folder: Path, servers: int) -> Iterator[Runner]:
+    """Give the CI of a repository in which `init` has run."""
+    repository = folder / "repository"
     shutil.copytree(default_template(), repository / "our image")
     shutil.copytree(Example.load("nomad-consul-colocated-cluster").folder, repository / "our $cluster")
     for ci in ("github", "gitlab"):
         assert call("init", str(repository), "--ci", ci).exit_code == 0
     with (repository / "pytest.ini").open("a") as ini:
-        ini.write("nomad_servers = 3\nnomad_clients = 1\nnomad_timeout = 900\n")
-    environment = {"NOMAD_TESTKIT_CACHE": str(Cache().root), "HOME": str(Path.home())}
-    runner = Runner(repository, tmp_path / "m", environment)
+        ini.write(f"nomad_servers = {servers}\nnomad_clients = 1\nnomad_timeout = 900\n")
+    runner = Runner(repository, folder / "m", {"NOMAD_TESTKIT_CACHE": str(Cache().root), "HOME": str(Path.home())})
     try:
+        yield runner
+    finally:
+        shutil.rmtree(runner.machine, ignore_errors=True)
+        runner.cache.unlink(missing_ok=True)
+
+
+def test_the_first_night_builds_tests_and_keeps_an_ami(tmp_path: Path) -> None:
+    with runner_in(tmp_path, servers=1) as runner:
         assert runner.night("github"), runner.output
-        first, (old,) = results(runner), stored(runner)
+        first = results(runner)
         assert all("passed" in first[module] for module in ("test_ami", "test_cluster", "test_audit")), first
         assert first["test_rollout"] == {"skipped"}
+        assert len(stored(runner)) == 1
 
+
+@pytest.mark.extensive
+def test_the_second_night_rolls_out_from_the_first(tmp_path: Path) -> None:
+    """The first night is GitHub's and the second GitLab's: both keep the same archive."""
+    with runner_in(tmp_path, servers=3) as runner:
+        assert runner.night("github"), runner.output
+        (old,) = stored(runner)
         assert runner.night("gitlab"), runner.output
         (new,) = stored(runner)
         assert new != old
@@ -51,6 +70,3 @@ def test_the_second_night_rolls_out_from_the_first(tmp_path: Path) -> None:
         report = (runner.checkout / "nomad-artifacts/report.html").read_text()
         assert all(text in report for text in (old, new, "test_ami", "test_cluster", "test_audit", "test_rollout"))
         assert not list(runner.kept.glob("state/runs/*"))
-    finally:
-        shutil.rmtree(runner.machine, ignore_errors=True)
-        runner.cache.unlink(missing_ok=True)

@@ -15,6 +15,9 @@ from nomad_testkit.errors import AgentSourceError, DeployError
 from nomad_testkit.operations import Agent, require_healthy, upgrade
 from nomad_testkit.suite.test_upgrade import *  # noqa: F403
 from nomad_testkit.suite.test_upgrade import HEALS, OLD
+from nomad_testkit.suite.test_upgrade import pytestmark as bundled_marks
+
+pytestmark = [*bundled_marks, pytest.mark.extensive]
 
 NO_AGENT = Path("/usr/bin/true")
 

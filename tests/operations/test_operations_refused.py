@@ -9,6 +9,13 @@ from nomad_testkit import Cluster
 from nomad_testkit.errors import UsageError
 from nomad_testkit.operations import drained, scale
 from nomad_testkit.suite.test_operations import *  # noqa: F403
+from nomad_testkit.suite.test_operations import (
+    test_a_drained_client_runs_nothing_and_is_used_again,
+    test_all_servers_are_replaced_one_by_one,
+)
+
+pytest.mark.quick(test_a_drained_client_runs_nothing_and_is_used_again)
+pytest.mark.extensive(test_all_servers_are_replaced_one_by_one)
 
 
 def test_a_server_is_no_client_to_drain(nomad_cluster: Cluster) -> None:

@@ -179,7 +179,7 @@ def test_an_interrupt_while_it_applies_destroys_what_was_made(
     assert left_of(run_id, nomad_target) == []
 
 
-@pytest.mark.parametrize("command", ["down", "sweep"])
+@pytest.mark.parametrize("command", [pytest.param("down", marks=pytest.mark.extensive), "sweep"])
 def test_what_a_killed_process_left_is_destroyed_from_the_kept_state(
     command: str, project: Project, nomad_target: Target, tofu: Path, example: Example
 ) -> None:

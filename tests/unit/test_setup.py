@@ -28,6 +28,7 @@ def commands(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[list[str]]
     monkeypatch.setattr(setup, "run", run)
     monkeypatch.setattr(setup, "run_download", run)
     monkeypatch.setattr(setup, "find", lambda name: f"/bin/{name}")
+    monkeypatch.setattr(setup, "_APT_STATE", tmp_path)
     monkeypatch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path))
     return noted
 
@@ -45,7 +46,8 @@ def test_all_that_no_package_gives_is_listed_at_once(monkeypatch: pytest.MonkeyP
 def test_packages_are_named_before_they_are_installed(
     commands: list[list[str]], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(programs, "find", lambda name: None if name in ("nft", "gcc", programs.KEYRING) else name)
+    absent = ("nft", "gcc", programs.KEYRING, *programs.OPTIONAL)
+    monkeypatch.setattr(programs, "find", lambda name: None if name in absent else name)
     monkeypatch.setattr("os.geteuid", lambda: 0)
     setup.prepare_machine()
     assert "missing system packages: nftables debian-archive-keyring gcc\n" in capsys.readouterr().err
@@ -57,10 +59,14 @@ def test_packages_are_named_before_they_are_installed(
         setup.prepare_machine()
 
 
-@pytest.mark.parametrize("server", ["haproxy", "docker-registry"])
-def test_a_server_is_installed_without_its_service(commands: list[list[str]], server: str) -> None:
-    setup.install([server])
-    assert commands[2:] == [["/bin/update-rc.d", server, "disable"], ["/bin/service", server, "stop"]]
+def test_nothing_is_installed_if_services_could_start(
+    commands: list[list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    (tmp_path / "invoke-rc.d").touch(mode=0o644)
+    monkeypatch.setattr(setup, "_NO_SERVICES", tmp_path)
+    with pytest.raises(TestkitError, match="expected executable files"):
+        setup.install(["haproxy"])
+    assert commands == []
 
 
 def test_a_file_is_found_by_its_path_and_a_program_beyond_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -128,7 +134,13 @@ def test_without_a_command_it_shows_its_usage() -> None:
 
 @pytest.mark.parametrize(
     ("command", "own", "at_once"),
-    [("tox", {}, "3"), ("tox", {"TOX_PARALLEL": "0"}, "0"), ("tox -e unit", {}, None), ("pytest", {}, None)],
+    [
+        ("tox", {}, "3"),
+        ("tox -m integration", {}, "3"),
+        ("tox", {"TOX_PARALLEL": "0"}, "0"),
+        ("tox -e unit", {}, None),
+        ("pytest", {}, None),
+    ],
 )
 def test_the_commands_environment(
     command: str, own: dict[str, str], at_once: str | None, monkeypatch: pytest.MonkeyPatch

@@ -1,0 +1,45 @@
+# The tests that are too long for every change, each on a new minimal Debian.
+name: extensive
+
+on:
+  schedule:
+    - cron: "23 2 * * 6"
+  workflow_dispatch:
+
+permissions: {}
+
+jobs:
+  suite:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    permissions:
+      contents: read
+    strategy:
+      fail-fast: false
+      matrix:
+        suite:
+          - docs
+          - faults-extensive
+          - images
+          - isolated
+          - left-up
+          - machine
+          - mutants
+          - nightly-extensive
+          - operations-extensive
+          - report
+          - terraform-extensive
+          - upstream
+          - versions
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0  # left-up installs earlier releases from their commits
+          persist-credentials: false
+      - name: Run the suite
+        env:
+          SUITE: ${{ matrix.suite }}
+        # In a delegated cgroup: the new Debian has no systemd that could give the hosts one.
+        run: >-
+          sudo systemd-run --quiet --scope --property=Delegate=yes env CI=true "PATH=$PATH"
+          .ci/fresh python3 -m nomad_testkit.setup tox -e "$SUITE"
