@@ -48,7 +48,7 @@ def test_checks_tell_what_was_wanted_and_seen(heard: list[Event]) -> None:
 
 
 def test_checks_that_fail_are_told_beside_those_that_held(heard: list[Event], request: pytest.FixtureRequest) -> None:
-    waits: list[Event] = []
+    waits: list[WaitEvent] = []
     request.addfinalizer(listen(lambda event: waits.append(event) if isinstance(event, WaitEvent) else None))
     began = time.monotonic()
     with pytest.raises(CheckFailed):
