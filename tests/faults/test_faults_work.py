@@ -11,9 +11,6 @@ from nomad_testkit import Cluster, Host
 from nomad_testkit.errors import FaultError
 from nomad_testkit.faults import Faults
 from nomad_testkit.suite.test_faults import *  # noqa: F403
-from nomad_testkit.suite.test_faults import test_a_frozen_leader_is_replaced_and_never_leads_beside_the_new_one
-
-pytest.mark.quick(test_a_frozen_leader_is_replaced_and_never_leads_beside_the_new_one)
 
 CONSUL_HTTP = 8500
 

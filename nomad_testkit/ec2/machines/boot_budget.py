@@ -15,6 +15,7 @@ import os
 import struct
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from nomad_testkit.errors import WaitTimeout
@@ -26,6 +27,9 @@ PATIENCE = 60.0
 """Seconds after which a host boots without a slot: a suspended cloud never frees its own."""
 _PER_PROCESSOR = 2
 """A boot also waits, for the network and the metadata."""
+_LONGEST_BOOT = 20.0
+"""Seconds; an image may keep a processor busy for good."""
+_IDLE = 0.05  # CPU-seconds in a second
 _FLOCK = "hhqqi4x"
 
 
@@ -42,6 +46,22 @@ class Slot:
             if self._descriptor is not None:
                 os.close(self._descriptor)
                 self._descriptor = None
+
+    def release_once_booted(self, finished: Callable[[], bool], cpu_seconds: Callable[[], float]) -> None:
+        """Release it when the host has `finished` or is idle: its user data may wait for hosts without a slot."""
+        used, second = cpu_seconds(), Deadline.after(1)
+
+        def probe() -> Ok[None] | Pending:
+            nonlocal used, second
+            if second.passed:
+                before, used, second = used, cpu_seconds(), Deadline.after(1)
+                if used - before < _IDLE:
+                    return Ok(None)
+            return Ok(None) if finished() else Pending("it is busy")
+
+        with suppress(WaitTimeout):
+            wait_until("the boot", probe, deadline=Deadline.after(_LONGEST_BOOT), interval=0.1)
+        self.release()
 
 
 class BootBudget:

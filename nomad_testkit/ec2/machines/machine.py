@@ -12,6 +12,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 from nomad_testkit.ec2.machines import container_storage
@@ -40,9 +41,6 @@ SHUTDOWN_GRACE = 240.0
 """Seconds that a host may take to shut down before it is killed: as on EC2, enough for a unit that drains."""
 REACHABLE_GRACE = 180.0
 """Seconds after which a host fails its status checks if its sshd has not answered."""
-_SLOT_SECONDS = 20.0
-"""The longest that a host counts as booting; an image may keep a processor busy for good."""
-_IDLE = 0.02  # CPU-seconds in a second
 _CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
 _REBOOT = 133  # systemd-nspawn's exit status with --keep-unit if the host wants to reboot
 _POWER_OFF = signal.SIGRTMIN + 4  # systemd(1): starts poweroff.target
@@ -342,7 +340,10 @@ class Machine:
                     self._leader = leader
                     self._signal()  # a request may have come while it booted
                 self._cloud.events.running(self.spec.instance_id)
-                threading.Thread(target=self._watch_ssh, args=(process, reached, slot), daemon=True).start()
+                threading.Thread(target=self._watch_ssh, args=(process, reached), daemon=True).start()
+                finished = partial(os.path.lexists, f"/proc/{leader}/root/run/cloud-init/result.json")
+                used = partial(self._cloud.cgroups.cpu_seconds, self.spec.instance_id)
+                threading.Thread(target=slot.release_once_booted, args=(finished, used), daemon=True).start()
             return process.wait()
 
     def _container(self) -> Container:
@@ -367,18 +368,10 @@ class Machine:
             processors=self._size.processors if self._size else "",
         )
 
-    def _watch_ssh(self, process: subprocess.Popen[bytes], reached: threading.Event, slot: Slot) -> None:
-        """Report to the status checks whether the host's sshd answers in time, and free its slot once it has booted."""
-        used, second, longest = 0.0, Deadline.after(1), Deadline.after(_SLOT_SECONDS)
+    def _watch_ssh(self, process: subprocess.Popen[bytes], reached: threading.Event) -> None:
+        """Report to the status checks whether the host's sshd answers in time."""
 
         def probe() -> Ok[None] | Pending | Broken:
-            nonlocal used, second
-            # A host whose sshd is missing, or on another port, has booted when it becomes idle.
-            if second.passed:
-                before, used = used, self._cloud.cgroups.cpu_seconds(self.spec.instance_id)
-                second = Deadline.after(1)
-                if used - before < _IDLE or longest.passed:
-                    slot.release()
             return Broken("the host has ended") if process.poll() is not None else sshd.probe()
 
         try:
@@ -390,7 +383,6 @@ class Machine:
                 self._cloud.events.reachable(self.spec.instance_id, False)
             return
         finally:
-            slot.release()
             self._cloud.cgroups.has_booted(self.spec.instance_id)
         reached.set()
         self._cloud.events.reachable(self.spec.instance_id, True)

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -60,3 +61,19 @@ def test_slots_that_stay_taken_delay_only_one_host(
         assert tries(budget) == 1
     assert "1 other hosts are booting" in caplog.text
     assert tries(budget) == 1
+
+
+@pytest.mark.parametrize(("finishes", "step"), [(True, 1.0), (False, 0.0)], ids=["finished", "idle"])
+def test_a_slot_is_released_once_its_host_has_booted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, finishes: bool, step: float
+) -> None:
+    monkeypatch.setattr(boot_budget, "_LONGEST_BOOT", 3600)
+    budget, looks = BootBudget(tmp_path, 1), list[int]()
+
+    def finished() -> bool:
+        looks.append(tries(budget))
+        assert len(looks) < 50
+        return finishes
+
+    budget.take("first", lambda: True).release_once_booted(finished, count(0, step).__next__)
+    assert (set(looks) - {5}, tries(budget)) == (set(), 1)
