@@ -33,13 +33,15 @@ USAGE = """usage: python3 -m nomad_testkit.setup COMMAND [ARGUMENT…]
 Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in PATH, for example:
 
     python3 -m nomad_testkit.setup tox -e colocated    the main job: a real cluster, checked
-    python3 -m nomad_testkit.setup tox                 the quick tests, three suites at a time
+    python3 -m nomad_testkit.setup tox                 the quick tests, two suites at a time
     python3 -m nomad_testkit.setup tox -m integration  the next tier; the last one is `extensive`
     python3 -m nomad_testkit.setup --install packer    what only some tests need: they install it by themselves
 
 It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slow (default: ~/.cache/nomad-testkit)."""
 
-_WITHOUT_CLUSTERS = frozenset({"lint", "unit", "isolated", "newest", "tools", "mutants", "report"})
+_WITHOUT_CLUSTERS = frozenset(
+    {"lint", "unit", "unit-quick", "unit-integration", "isolated", "newest", "tools", "mutants", "report"}
+)
 _SERVICES = ("docker-registry", "haproxy")
 """Debian enables these for the next boot, and the registry would listen on every address. Clouds run their own."""
 _NO_SERVICES = Path(__file__).with_name("no_services")
@@ -164,11 +166,11 @@ def uv_settings(pip_config: str) -> dict[str, str]:
 
 
 def environment(command: Sequence[str], tox: Path, pip_config: str) -> Mapping[str, str]:
-    """Return the command's environment, with tox first in PATH; tox runs a tier three suites at a time.
+    """Return the command's environment, with tox first in PATH; tox runs a tier two suites at a time.
 
-    Most suites wait more than they compute. A named suite runs alone, and shows its output live.
+    With three, their agents starve on two processors. A named suite runs alone, and shows its output live.
     """
-    at_once = {"TOX_PARALLEL": "3"} if _runs_tiers(command) else {}
+    at_once = {"TOX_PARALLEL": "2"} if _runs_tiers(command) else {}
     path = os.pathsep.join([str(tox / "bin"), os.environ.get("PATH", os.defpath)])
     # tox keeps its installers' command lines in .tox/NAME/log; a CI shows them, since its files are gone afterwards.
     quiet = {} if os.environ.get("CI") else {"TOX_QUIET": "1"}

@@ -19,10 +19,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def tier_of(item: pytest.Item) -> str:
-    """Return the tier of a test's marker. The faults run on two topologies, and the second is extensive."""
+    """Return the tier of a test's marker. The faults run on two topologies, and the second is extensive.
+
+    Tests without hosts are quick, except those that start whole pytest sessions.
+    """
     marks = {mark.name for mark in item.iter_markers()}
     if "extensive" in marks or {"faults", "separate"} <= marks:
         return "extensive"
+    if {HERE / "unit", HERE / "releases"} & set(item.path.parents):
+        return "integration" if "pytester" in getattr(item, "fixturenames", ()) else "quick"
     return "quick" if "quick" in marks else "integration"
 
 

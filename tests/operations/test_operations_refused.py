@@ -9,12 +9,8 @@ from nomad_testkit import Cluster
 from nomad_testkit.errors import UsageError
 from nomad_testkit.operations import drained, scale
 from nomad_testkit.suite.test_operations import *  # noqa: F403
-from nomad_testkit.suite.test_operations import (
-    test_a_drained_client_runs_nothing_and_is_used_again,
-    test_all_servers_are_replaced_one_by_one,
-)
+from nomad_testkit.suite.test_operations import test_all_servers_are_replaced_one_by_one
 
-pytest.mark.quick(test_a_drained_client_runs_nothing_and_is_used_again)
 pytest.mark.extensive(test_all_servers_are_replaced_one_by_one)
 
 

@@ -95,7 +95,6 @@ def test_an_ami_whose_nomad_does_not_start_is_rolled_back(
     require_healthy(nomad_cluster)
 
 
-@pytest.mark.quick
 def test_nomad_is_upgraded_without_a_lost_request(
     nomad_cluster: Cluster, nomad_settings: Settings, old: str, new: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

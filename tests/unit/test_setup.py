@@ -135,8 +135,8 @@ def test_without_a_command_it_shows_its_usage() -> None:
 @pytest.mark.parametrize(
     ("command", "own", "at_once"),
     [
-        ("tox", {}, "3"),
-        ("tox -m integration", {}, "3"),
+        ("tox", {}, "2"),
+        ("tox -m integration", {}, "2"),
         ("tox", {"TOX_PARALLEL": "0"}, "0"),
         ("tox -e unit", {}, None),
         ("pytest", {}, None),

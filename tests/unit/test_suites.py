@@ -36,13 +36,14 @@ def test_every_test_is_in_a_tier(folder: str) -> None:
     assert suites
     assert suites <= {*PARTS, *LABELS["quick"], *LABELS["integration"], *LABELS["extensive"]}
     text = "".join(path.read_text() for path in (ROOT / "tests" / folder).rglob("*.py"))
+    assert ("features" in suites) == bool(re.search(r"pytest\.mark\.quick", text))
     for suite in suites & PARTS.keys():
-        assert {"integration", *re.findall(r"pytest\.mark\.(quick|extensive)", text)} <= set(PARTS[suite])
+        assert {"integration", *re.findall(r"pytest\.mark\.(extensive)", text)} <= set(PARTS[suite])
 
 
-def test_the_readmes_command_runs_every_quick_part() -> None:
-    (listed,) = re.findall(r"\{(.*)\}-quick", TOX["tox"]["env_list"])
-    assert set(listed.split(",")) == {suite for suite, tiers in PARTS.items() if "quick" in tiers}
+def test_the_readmes_command_runs_the_first_tier() -> None:
+    parts = {f"{suite}-quick" for suite, tiers in PARTS.items() if "quick" in tiers}
+    assert set(TOX["tox"]["env_list"].split(", ")) == parts | LABELS["quick"] - {"quick"}
 
 
 def test_the_scheduled_workflow_runs_the_last_tier() -> None:
