@@ -24,7 +24,8 @@ def tier_of(item: pytest.Item) -> str:
     Tests without hosts are quick, except those that start whole pytest sessions.
     """
     marks = {mark.name for mark in item.iter_markers()}
-    if "extensive" in marks or {"faults", "separate"} <= marks:
+    topology = item.callspec.params.get("nomad_topology") if hasattr(item, "callspec") else None
+    if "extensive" in marks or ("faults" in marks and topology == "separate"):
         return "extensive"
     if {HERE / "unit", HERE / "releases"} & set(item.path.parents):
         return "integration" if "pytester" in getattr(item, "fixturenames", ()) else "quick"

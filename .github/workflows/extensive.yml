@@ -11,7 +11,7 @@ permissions: {}
 jobs:
   suite:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 210
     permissions:
       contents: read
     strategy:
@@ -20,6 +20,7 @@ jobs:
         suite:
           - docs
           - faults-extensive
+          - hosts-extensive
           - images
           - isolated
           - left-up
@@ -28,6 +29,7 @@ jobs:
           - nightly-extensive
           - operations-extensive
           - report
+          - rollout
           - terraform-extensive
           - upstream
           - versions

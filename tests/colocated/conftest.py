@@ -53,9 +53,9 @@ def cluster(nomad_cluster: Cluster) -> Iterator[Cluster]:
     nomad_cluster.require(*healthy, within=SECONDS)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def run_ids() -> list[str]:
-    """The runs that `deploy` has made so far; another worker's may be in the same cloud."""
+    """The runs that `deploy` has made for this test; others may be in the same cloud."""
     return []
 
 

@@ -167,6 +167,7 @@ def test_a_client_whose_nomad_is_started_again_and_again(cluster: Cluster) -> No
     assert any("restarted" in one and "times" in one for one in said)
 
 
+@pytest.mark.extensive
 def test_servers_that_are_cut_off_from_each_other_are_not_believed(cluster: Cluster) -> None:
     with cluster.submitted("web.nomad.hcl", count=CLIENTS) as job:
         stale: tuple[Check[Any], ...] = (

@@ -2,7 +2,7 @@
 
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import pytest
@@ -103,6 +103,19 @@ STUCK: dict[str, tuple[dict[str, Any], list[str]]] = {
 }
 
 
+def cases(table: Iterable[str], *in_ci: str) -> list[Any]:
+    """Each case costs a deployment, so most are extensive."""
+    return [pytest.param(case, marks=() if case in in_ci else pytest.mark.extensive) for case in table]
+
+
+@pytest.fixture(autouse=True)
+def _nothing_is_left(nomad_target: Target, run_ids: list[str]) -> Iterator[None]:
+    yield
+    assert run_ids
+    assert [left for run_id in run_ids for left in left_of(run_id, nomad_target)] == []
+    assert not {run.run_id for run in Run.every()} & set(run_ids)
+
+
 def failure(deploy: Deploy, example: Example, error: type[TestkitError], **settings: Any) -> str:
     """Deploy what cannot work, and return what is said of it."""
     with pytest.raises(error) as caught, deploy(example, **settings):
@@ -144,7 +157,7 @@ def stuck(deploy: Deploy, monkeypatch: pytest.MonkeyPatch) -> Stuck:
     return run
 
 
-@pytest.mark.parametrize("case", BROKEN)
+@pytest.mark.parametrize("case", cases(BROKEN, "a key that this version refuses", "user data that fails"))
 def test_what_can_never_work_ends_it_at_once(
     case: str, deploy: Deploy, variant: Variant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -155,7 +168,7 @@ def test_what_can_never_work_ends_it_at_once(
     assert [word for word in words if not re.search(word, said)] == [], said
 
 
-@pytest.mark.parametrize("case", STUCK)
+@pytest.mark.parametrize("case", cases(STUCK, "a tag that nobody has"))
 def test_each_host_says_where_it_is(case: str, stuck: Stuck, variant: Variant) -> None:
     given, words = STUCK[case]
     said = stuck(variant(**given), words)
@@ -168,6 +181,7 @@ def test_an_image_that_does_not_exist(deploy: Deploy, variant: Variant) -> None:
     assert "ami-0123456789abcdef0" in failure(deploy, variant(ami_id="ami-0123456789abcdef0"), DeployError)
 
 
+@pytest.mark.extensive
 def test_clients_whose_role_may_not_look_for_servers(stuck: Stuck, variant: Variant) -> None:
     example = variant(change=('"consul-iam-policies",', ""), num_clients=1)
     said = stuck(
@@ -180,6 +194,7 @@ def test_clients_whose_role_may_not_look_for_servers(stuck: Stuck, variant: Vari
     assert "servers-0 (i-" not in said.partition(" says:")[2]
 
 
+@pytest.mark.extensive
 def test_a_client_with_an_unknown_token(stuck: Stuck, variant: Variant) -> None:
     example = variant(of="nomad-consul-encrypted-cluster", group="client", first=ANOTHER_TOKEN, num_clients=1)
     words = ["consul.service warns:", "ACL not found"]
@@ -197,12 +212,7 @@ def test_a_second_deployment_with_the_same_tag_is_refused(deploy: Deploy, varian
         assert len(first.consul_servers[0].consul.peers()) == 1
 
 
-def test_nothing_of_the_failures_is_left(nomad_target: Target, run_ids: list[str]) -> None:
-    assert len(run_ids) >= len(BROKEN) + len(STUCK)
-    assert [left for run_id in run_ids for left in left_of(run_id, nomad_target)] == []
-    assert not {run.run_id for run in Run.every()} & set(run_ids)
-
-
+@pytest.mark.extensive
 def test_tags_that_arrive_late(deploy: Deploy, variant: Variant, nomad_target: EmbeddedTarget) -> None:
     """Servers whose instances get the tag by which they find each other only after they have started."""
     again = (

@@ -221,6 +221,7 @@ def test_a_block_that_ends_starts_agents_before_their_network_is_whole(attached:
     attached.require_nothing_left()
 
 
+@pytest.mark.extensive
 def test_check_undoes_what_can_be_undone_and_attaching_is_refused_while_something_is_left(attached: Attached) -> None:
     with opened_cluster(attached.run) as cluster:
         server = cluster.nomad_servers[0]
@@ -248,6 +249,7 @@ def test_check_undoes_what_can_be_undone_and_attaching_is_refused_while_somethin
     attached.require_nothing_left()
 
 
+@pytest.mark.extensive
 def test_agents_whose_disk_is_full_say_so_and_have_their_data_afterwards(attached: Attached) -> None:
     attached.project.write(FULL)
     status, text = attached.project.run("--nomad-attach", "dev", within=SECONDS)
@@ -255,6 +257,7 @@ def test_agents_whose_disk_is_full_say_so_and_have_their_data_afterwards(attache
     attached.require_nothing_left()
 
 
+@pytest.mark.extensive
 def test_attaching_waits_for_instances_that_were_ended(attached: Attached) -> None:
     with attached.killed_in(ENDED_INSTANCES, 3):
         assert {state for state, _ in attached.status()} == {"held"}

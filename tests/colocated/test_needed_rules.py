@@ -39,8 +39,14 @@ class Needed:
 NEEDED = [
     Needed(4646, RaftPeers(SERVERS, ("nomad",)), "did not answer", "this machine", "Nomad HTTP API"),
     Needed(8500, RaftPeers(SERVERS, ("consul",)), "did not answer", "this machine", "Consul HTTP API"),
-    Needed(8300, Leader(("consul",)), "no consul leader on", "servers", "Consul server RPC", "consul"),
-    Needed(8301, UnitsActive(("consul",)), "activating", "clients", "Consul Serf LAN", "consul"),
+    pytest.param(
+        Needed(8300, Leader(("consul",)), "no consul leader on", "servers", "Consul server RPC", "consul"),
+        marks=pytest.mark.extensive,
+    ),
+    pytest.param(
+        Needed(8301, UnitsActive(("consul",)), "activating", "clients", "Consul Serf LAN", "consul"),
+        marks=pytest.mark.extensive,
+    ),
     Needed(4647, NodesReady(CLIENTS), "1 node is ready", "clients", "Nomad RPC", "nomad"),
 ]
 

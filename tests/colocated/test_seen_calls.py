@@ -77,6 +77,7 @@ def test_whole_runs_make_the_recorded_calls(
     assert (calls - recorded, recorded - calls) == (set(), set()), "fixtures/recorded/aws-calls.json has others"
 
 
+@pytest.mark.extensive
 def test_faults_and_operations_make_the_recorded_calls(
     deploy: Deploy, nomad_target: EmbeddedTarget, monkeypatch: pytest.MonkeyPatch
 ) -> None:

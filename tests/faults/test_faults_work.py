@@ -10,7 +10,10 @@ import pytest
 from nomad_testkit import Cluster, Host
 from nomad_testkit.errors import FaultError
 from nomad_testkit.faults import Faults
+from nomad_testkit.suite import test_faults as bundled
 from nomad_testkit.suite.test_faults import *  # noqa: F403
+
+pytest.mark.extensive(bundled.test_terminated_servers_are_replaced_and_leave_no_stale_peer)
 
 CONSUL_HTTP = 8500
 

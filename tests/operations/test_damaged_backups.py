@@ -14,6 +14,9 @@ from nomad_testkit.operations import restore
 from nomad_testkit.suite.own_clusters import read_values, write_value
 from nomad_testkit.suite.test_backups import *  # noqa: F403
 from nomad_testkit.suite.test_backups import Lost
+from nomad_testkit.suite.test_backups import pytestmark as bundled_marks
+
+pytestmark = [*bundled_marks, pytest.mark.extensive]
 
 
 def test_a_damaged_snapshot_and_one_of_the_other_agent_are_refused(nomad_cluster: Cluster, lost: Lost) -> None:

@@ -8,10 +8,12 @@ import pytest
 from nomad_testkit import Cluster
 from nomad_testkit.errors import UsageError
 from nomad_testkit.operations import drained, scale
+from nomad_testkit.suite import test_operations as bundled
 from nomad_testkit.suite.test_operations import *  # noqa: F403
-from nomad_testkit.suite.test_operations import test_all_servers_are_replaced_one_by_one
 
-pytest.mark.extensive(test_all_servers_are_replaced_one_by_one)
+pytest.mark.extensive(bundled.test_all_servers_are_replaced_one_by_one)
+pytest.mark.extensive(bundled.test_a_cluster_without_power_comes_back_as_it_was)
+pytest.mark.extensive(bundled.test_servers_scaled_out_and_in_leave_no_stale_peer_and_the_leader_leads_throughout)
 
 
 def test_a_server_is_no_client_to_drain(nomad_cluster: Cluster) -> None:
