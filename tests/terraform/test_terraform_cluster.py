@@ -64,6 +64,7 @@ def _example() -> Example:
     return Example.load(CONFIGURATION).replace(**SMALL)
 
 
+@pytest.mark.extensive
 def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool: Tool) -> None:
     (project.folder / "conftest.py").unlink()  # its nomad_example would take the place of the setting's
     (project.folder / "test_rollout.py").write_text(ROLLOUT)
