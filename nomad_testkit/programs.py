@@ -38,6 +38,7 @@ OPTIONAL = {
     "bsdtar": "libarchive-tools",
     BUSYBOX_STATIC: "busybox-static",
     "chromium": "chromium",
+    "curl": "curl",
     "docker-registry": "docker-registry",  # for container images, with skopeo
     "fuse2fs": "fuse2fs",
     "go": "golang-go",

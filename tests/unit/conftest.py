@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import errno
 import os
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 from socketserver import BaseServer
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
+from own_servers import only_own_servers  # noqa: F401
 
 from nomad_testkit import programs, redaction
 
@@ -20,24 +19,6 @@ if TYPE_CHECKING:
     from release_keys import SigningKeys
 
 BaseServer.serve_forever.__defaults__ = (0.01,)  # so that they notice at once when they are to end
-
-
-OWN = ("127.0.0.", "localhost", "::1")
-"""Where tests serve. The hosts of fakes are in 127.31.0.0/16, which may be that of somebody's real cloud."""
-
-
-@pytest.fixture(autouse=True)
-def only_own_servers(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Refuse what a test sends to any other address, as a host would without agents."""
-    for name in ("connect", "sendto"):
-        send = getattr(socket.socket, name)
-
-        def guarded(self: socket.socket, *given: Any, send: Any = send) -> Any:
-            if self.family in (socket.AF_INET, socket.AF_INET6) and not str(given[-1][0]).startswith(OWN):
-                raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
-            return send(self, *given)
-
-        monkeypatch.setattr(socket.socket, name, guarded)
 
 
 HIDDEN = {*programs.OPTIONAL, *programs.NEEDED_WITH_GO}

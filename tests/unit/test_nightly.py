@@ -67,6 +67,7 @@ def test_a_tool_is_installed_only_if_it_matches_its_checksum(intact: bool, tmp_p
     dpkg() { echo amd64; }
     curl() { url=${*: -1}; file=site/${url#https://releases.hashicorp.com/packer/1.9.5/}
       if [ "$4" = --output ]; then cp "$file" "$5"; else cat "$file"; fi; }
+    unzip() { test "$1 $3 $4" = "-o packer -d" && python3 -m zipfile -e "$2" "$5"; }
     mkdir .venv; TOOLS=packer/1.9.5
     """
     done = subprocess.run(["bash", "-ec", stand_ins + script], cwd=tmp_path, capture_output=True, check=False)

@@ -5,10 +5,12 @@ import socketserver
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from api_lab import AMI, CREDENTIALS, REGION, Lab
+from api_lab import AMI, CREDENTIALS, REGION, Lab, cloud_lab
+from own_servers import only_own_servers  # noqa: F401
 from user_proxy import user_proxy
 
 from nomad_testkit.ec2.aws_proxy import Route, aws_proxy, route
@@ -23,6 +25,12 @@ def curl(proxy: str, url: str, *options: str) -> str:
     command = ["curl", "-sS", "--noproxy", "", *options, "--proxy", proxy, url]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return done.stdout or done.stderr
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with cloud_lab() as served:
+        yield served
 
 
 @pytest.fixture
