@@ -77,6 +77,7 @@ def engine(upstream: Upstream, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         "registry.example.org:5000/team/app:1",
     ],
 )
+@pytest.mark.quick
 def test_host_runs_loaded_image(nomad_cluster: Cluster, nomad_registry: Registry, tmp_path: Path, name: str) -> None:
     assert nomad_registry.load(saying(tmp_path, name)) == [name]
     assert nomad_cluster.clients[0].run(f"docker run --rm --network none {name}", sudo=True).stdout == name
@@ -109,7 +110,6 @@ def test_hosts_cannot_change_images(nomad_cluster: Cluster, nomad_registry: Regi
 
 
 @pytest.mark.parametrize("source", ["engine", "registry"])
-@pytest.mark.quick
 def test_job_run_loads_the_image(
     nomad_cluster: Cluster, engine: Path, upstream: Upstream, tmp_path: Path, source: str
 ) -> None:
