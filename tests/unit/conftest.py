@@ -33,6 +33,7 @@ HIDDEN |= {
     "ssh-keygen",
     "terraform",
     "tofu",
+    "unzip",
     "vault",
 }
 """What a fresh machine may lack, and what would install it."""
