@@ -100,7 +100,7 @@ def install(packages: Iterable[str]) -> None:
     if find("apt-get") is None:
         remedy = "use Debian or Ubuntu, or install them (the names are Debian's) by this system's own means"
         raise PreflightError([Requirement(f"packages, and apt-get to install them: {', '.join(packages)}", remedy)])
-    if shutil.which("invoke-rc.d", path=str(_NO_SERVICES)) is None:
+    if not all(shutil.which(name, path=str(_NO_SERVICES)) for name in ("invoke-rc.d", "deb-systemd-invoke")):
         raise TestkitError(f"{_NO_SERVICES}: expected executable files, or packages would start services; reinstall")
     say(f"installing missing system packages: {' '.join(packages)}")
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}

@@ -59,10 +59,12 @@ def test_packages_are_named_before_they_are_installed(
         setup.prepare_machine()
 
 
+@pytest.mark.parametrize("broken", ["invoke-rc.d", "deb-systemd-invoke"])
 def test_nothing_is_installed_if_services_could_start(
-    commands: list[list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    commands: list[list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path, broken: str
 ) -> None:
-    (tmp_path / "invoke-rc.d").touch(mode=0o644)
+    for program in setup._NO_SERVICES.iterdir():
+        (tmp_path / program.name).touch(mode=0o644 if program.name == broken else 0o755)
     monkeypatch.setattr(setup, "_NO_SERVICES", tmp_path)
     with pytest.raises(TestkitError, match="expected executable files"):
         setup.install(["haproxy"])
