@@ -67,6 +67,9 @@ def _qemu(folder: Path) -> Iterator[str | Path]:
         # 57-bit addresses would make each emulated access to memory longer. A second processor can execute a stale
         # translation of code that the kernel patches, which ends in a panic ("Oops: int3").
         yield from ("-accel", "tcg,tb-size=1024", "-cpu", "max,la57=off", "-smp", "1")
+        # The clock counts a nanosecond per instruction, so that the guest's time limits hold on any machine.
+        # Consul, for one, exits if its DNS server takes more than a second to start.
+        yield from ("-icount", "shift=0", "-rtc", "clock=vm")
         options += " mitigations=off nowatchdog tsc=reliable clocksource=tsc"
     yield from ("-m", MEMORY, "-no-reboot", "-display", "none", "-serial", "stdio")
     yield from ("-kernel", kernel, "-initrd", initrd, "-append", options)
