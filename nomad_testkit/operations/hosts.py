@@ -17,6 +17,7 @@ from nomad_testkit.faults.changes import protect, unprotect
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG
 from nomad_testkit.operations.health import WITHIN, await_leader, require_healthy
+from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -46,8 +47,8 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
     Servers are taken away one by one, and never so many that the others have no quorum.
 
     Leaders are protected from scale-in while other servers can be terminated, which saves an election. Raises
-    UsageError for an unknown group or one without auto scaling, DeployError if AWS refuses, WaitTimeout and
-    CheckFailed.
+    UsageError for an unknown group, one without auto scaling or one with weights, DeployError if AWS refuses,
+    WaitTimeout and CheckFailed.
 
     >>> scale(cluster, "servers", 5)  # doctest: +SKIP
     """
@@ -65,6 +66,7 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
             raise UsageError(
                 f"there is no group {group!r}; expected one of {', '.join(sorted(named))}{did_you_mean(group, named)}"
             )
+        require_unweighted(named[group])
         for size in _steps(group, len(cluster.in_groups(group)), count, servers=servers):
             leaders = _leaders(cluster, group) if servers and size < len(cluster.in_groups(group)) else []
             with (

@@ -15,8 +15,10 @@ from typing import Any
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import UsageError
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.faults.scaling import Json, restore_source, update
+from nomad_testkit.faults.scaling import LAUNCH_SECONDS, Json, restore_source, update
 from nomad_testkit.modules.steps import EXPIRES_TAG, GROUP_TAG, RUN_TAG, given, tag_specification
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, describe_error
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 _SAME = ("InstanceType", "KeyName", "UserData", "KernelId", "RamdiskId", "EbsOptimized", "MetadataOptions")
 """The settings that launch configurations and launch templates name alike."""
@@ -122,6 +124,22 @@ def launching(cluster: Cluster, group: Json, data: Mapping[str, Any]) -> Iterato
             LaunchTemplateData=data,
             TagSpecifications=[tag_specification("launch-template", tags)],
         )["LaunchTemplate"]
-        update(cluster, name, **source_of(group, {**template, "Version": "1"}))
+        _use_new_template(cluster, name, source_of(group, {**template, "Version": "1"}))
         yield
         succeeded = True
+
+
+def _use_new_template(cluster: Cluster, name: str, source: Json) -> None:
+    """Update a group, and retry while Auto Scaling does not know the new template yet. Raises AWS_ERRORS."""
+    deadline = Deadline.after(LAUNCH_SECONDS)
+
+    def probe() -> Ok[None] | Pending:
+        try:
+            update(cluster, name, **source)
+        except AWS_ERRORS as error:
+            if deadline.passed or "The specified launch template" not in describe_error(error):
+                raise
+            return Pending(describe_error(error))
+        return Ok(None)
+
+    wait_until(f"the new launch template of {name}", probe, deadline=deadline, interval=INTERVAL)

@@ -21,6 +21,7 @@ from nomad_testkit.operations.launch_templates import launch_data, launching, wi
 from nomad_testkit.operations.new_hosts import HostsJoined
 from nomad_testkit.operations.replacement import Replacer, in_order
 from nomad_testkit.targets import remedy_for_ami
+from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import find_image
 
@@ -131,6 +132,7 @@ def _scaling_groups(cluster: Cluster, names: Sequence[str]) -> dict[str, Json]:
         title = group["AutoScalingGroupName"]
         if stopped := {one["ProcessName"] for one in group.get("SuspendedProcesses", ())} & {"Launch", "Terminate"}:
             raise UsageError(f"{title} has suspended {' and '.join(sorted(stopped))}; resume that for a rollout")
+        require_unweighted(group)
         if group["DesiredCapacity"] != len(hosts):
             raise UsageError(
                 f"{title} has {len(hosts)} running hosts and the desired capacity {group['DesiredCapacity']}; expected "

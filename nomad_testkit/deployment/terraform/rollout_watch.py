@@ -21,6 +21,7 @@ from nomad_testkit.deployment.terraform.regrouping import tag_at_once
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.nodes.agents import AgentName
+from nomad_testkit.targets.aws.capacity import capacity_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -131,8 +132,9 @@ class RolloutWatch:
         for member in (member for member in members if member["LifecycleState"] != "InService"):
             state = member["LifecycleState"]
             yield f"{self._name(member['InstanceId'])} is {state}{self._hooks(group, state)}"
-        if sum(int(member.get("WeightedCapacity") or 1) for member in members) < group["DesiredCapacity"]:
-            yield f"{name} has {len(members)} of {group['DesiredCapacity']} hosts{self._launches.why([name])}"
+        if (present := capacity_of(members)) < group["DesiredCapacity"]:
+            unit = "hosts" if present == len(members) else "units of capacity"
+            yield f"{name} has {present} of {group['DesiredCapacity']} {unit}{self._launches.why([name])}"
 
     def _hooks(self, group: Mapping[str, Any], state: str) -> str:
         """Name the hooks that a member in this state waits for."""

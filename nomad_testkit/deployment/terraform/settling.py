@@ -14,12 +14,12 @@ from nomad_testkit.cluster.discovery import with_names
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.deployment.apply import Applied, Context
 from nomad_testkit.deployment.role_discovery import RoleDiscovery, is_bastion
-from nomad_testkit.deployment.terraform.adoption import adopt, find_groups, refuse_older
+from nomad_testkit.deployment.terraform.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.deployment.terraform.deploy import refuse_region
 from nomad_testkit.deployment.terraform.groups import Group, holders
 from nomad_testkit.deployment.terraform.login import with_login
 from nomad_testkit.deployment.terraform.recorded import report_recorded
-from nomad_testkit.deployment.terraform.regrouping import UNGROUPED, named, reshape
+from nomad_testkit.deployment.terraform.regrouping import UNGROUPED, named, reshape, run_tags
 from nomad_testkit.deployment.terraform.rollout_watch import INTERVAL, RolloutWatch
 from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.errors import BrokenError, TestkitError, WaitTimeout
@@ -70,6 +70,11 @@ def settle(
             if explanation := diagnosis(cluster).strip():
                 error.add_note(with_names(explanation, cluster.names))
         raise
+    # A look passes over a new group or host that AWS does not know yet. Hosts with a tag count as they are.
+    present = [replace(group, size=0) for group in groups]
+    adopt(present, run_id=cluster.run_id, target=context.target, tags=run_tags(cluster), deadline=deadline)
+    await_tags(groups, run_id=cluster.run_id, target=context.target, deadline=deadline)
+    cluster.refresh()
     _log_in_anew(
         watch, Applied(example, {}, {}, others=tuple(filter(None, cluster.other_groups)), state=state), context
     )
@@ -124,9 +129,9 @@ def _assign_roles(
     sizes = {name: count for name, count in sizes.items() if name not in cluster.other_groups}
     probe = RoleDiscovery(cluster.hosts, sizes, hints, divisible, deadline)
     layout = wait_until("the agents of the new hosts", probe, deadline=deadline, interval=INTERVAL)
-    for instance_id, name in layout.moved.items():
-        alone = [Group(name, instance_ids=(instance_id,))]
-        adopt(alone, run_id=cluster.run_id, target=context.target, tags={}, deadline=deadline)
+    if moved := [Group(name, instance_ids=(instance_id,)) for instance_id, name in layout.moved.items()]:
+        adopt(moved, run_id=cluster.run_id, target=context.target, tags={}, deadline=deadline)
+        await_tags(moved, run_id=cluster.run_id, target=context.target, deadline=deadline)
     others = [name for name in (*cluster.other_groups, *layout.others) if name != UNGROUPED]
     reshape(cluster, other_groups=tuple(dict.fromkeys(others)), roles=layout.roles)
     cluster.refresh()

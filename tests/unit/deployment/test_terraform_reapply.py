@@ -176,6 +176,15 @@ def deployed(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     lab.autoscaling.delete_auto_scaling_group(AutoScalingGroupName="group", ForceDelete=True)
 
 
+def test_a_new_host_that_aws_does_not_know_at_first_gets_its_group(
+    deployed: Deployed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rollout_watch, "tag_at_once", lambda *_: False)
+    deployed.plans(0)
+    deployed.again(once_planned=deployed.replace_server)
+    assert deployed.recorded_groups()[deployed.servers[0]] == "server"
+
+
 def test_inputs_stay_unless_they_are_changed(deployed: Deployed) -> None:
     first = {"golden": AMI, "team": "from-file", "zone": "from-environment", "license": SECRET}
     assert deployed.again({"size": 2}).note == "the apply replaced no host: its plan was empty"

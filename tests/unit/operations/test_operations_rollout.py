@@ -10,14 +10,15 @@ from typing import Any, cast
 
 import pytest
 from api_lab import AMI, DEBIAN, REGION, Lab, cloud_lab
+from botocore.exceptions import ClientError
 
 from nomad_testkit import Cluster, Host
-from nomad_testkit.errors import DeployError, UsageError
+from nomad_testkit.errors import DeployError, Lacking, UsageError
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.faults import scaling
 from nomad_testkit.faults.recovery import has_faults
 from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, tag_specification
-from nomad_testkit.operations import replacement, roll
+from nomad_testkit.operations import replacement, roll, scale
 from nomad_testkit.operations.launch_templates import launch_data
 from nomad_testkit.operations.rollout import stages
 from nomad_testkit.runs.run import run_folder
@@ -131,6 +132,39 @@ def test_servers_go_one_by_one_with_the_leader_last_and_clients_in_batches(scene
     assert [host.instance.image_id for host in cluster.hosts] == [NEW] * 7
     assert (scene.described(*KEPT), has_faults(RUN)) == (before, False)
     assert roll(cluster, ami=NEW) == []
+
+
+def test_a_new_launch_template_that_auto_scaling_does_not_know_yet_is_awaited(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    said = "You must use a valid fully-formed launch template. The specified launch template, lt-1, does not exist."
+    errors = [ClientError({"Error": {"Code": "ValidationError", "Message": said}}, "UpdateAutoScalingGroup")]
+
+    def refuse_once(**_: object) -> None:
+        if errors:
+            raise errors.pop()
+
+    monkeypatch.setattr("nomad_testkit.operations.launch_templates.INTERVAL", 0.0)
+    scene.group("servers", 2)
+    scene.lab.autoscaling.meta.events.register("before-call.*.UpdateAutoScalingGroup", refuse_once)
+    cluster = scene.cluster()
+    roll(cluster, ami=NEW)
+    assert (images(cluster, "servers"), errors) == ([NEW, NEW], [])
+
+
+def test_a_group_with_weights_is_neither_rolled_nor_scaled(scene: Scene) -> None:
+    def weigh(parsed: dict[str, Any], **_: object) -> None:
+        for member in (member for group in parsed["AutoScalingGroups"] for member in group["Instances"]):
+            member["WeightedCapacity"] = "2"
+
+    scene.group("servers", 3)
+    scene.lab.autoscaling.meta.events.register("after-call.*.DescribeAutoScalingGroups", weigh)
+    cluster, before = scene.cluster(), scene.described(*KEPT, *SOURCES)
+    with pytest.raises(Lacking, match="servers has weighted capacity; expected a group whose desired capacity is"):
+        roll(cluster, ami=NEW)
+    with pytest.raises(Lacking, match="weighted capacity"):
+        scale(cluster, "servers", 4)
+    assert scene.described(*KEPT, *SOURCES) == before
 
 
 def test_consul_servers_come_before_nomad_servers_and_those_before_clients() -> None:
