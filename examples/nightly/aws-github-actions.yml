@@ -67,14 +67,16 @@ jobs:
           ROLE_ARN: ${{ vars.NOMAD_NIGHTLY_ROLE_ARN }}
         run: echo "NOMAD_TESTKIT_AWS_ACCOUNT=$(cut -d ':' -f 5 <<< "$ROLE_ARN")" >> "$GITHUB_ENV"
       # The last good AMI is in the account, with a tag of this name.
+      # `exec`, because a cancelled job signals only the step's own process.
       - name: Build, test and roll out
         timeout-minutes: 150
-        run: PATH="$PWD/.venv/bin:$PATH" nomad-testkit nightly --name "$GITHUB_REPOSITORY"
-      # Whatever ended the tests: none of their hosts stays in the account.
+        run: PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$GITHUB_REPOSITORY"
+      # Whatever ended the tests: none of their hosts stays in the account. A cancelled step is killed after 10 seconds,
+      # too soon for its teardown; this one finishes that within the 5 minutes that a cancelled job has left.
       - name: Destroy what is left
         if: always()
         timeout-minutes: 15
-        run: PATH="$PWD/.venv/bin:$PATH" nomad-testkit sweep
+        run: PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --wait 4m
       - uses: actions/upload-artifact@v7
         if: always()
         with:
@@ -83,7 +85,7 @@ jobs:
           if-no-files-found: ignore
           retention-days: 7
 
-  # A job that is cancelled, or loses its runner, does not reach its last steps.
+  # For a job that lost its runner, or was cancelled and ran out of time.
   sweep:
     if: github.event.schedule == '47 7 * * *'
     runs-on: ubuntu-24.04
@@ -92,6 +94,9 @@ jobs:
     permissions:
       contents: read
       id-token: write
+    env:
+      # The night's version: it destroys from the state of a lost run.
+      TOOLS: terraform/1.9.8
     steps:
       - uses: actions/checkout@v7
         with:
@@ -104,6 +109,16 @@ jobs:
         run: |
           python -m venv .venv
           .venv/bin/pip install --requirement requirements.txt
+      - name: Install Terraform
+        run: |
+          for tool in $TOOLS; do
+            name=${tool%/*} version=${tool#*/} zip=${tool/\//_}_linux_$(dpkg --print-architecture).zip
+            curl -fsSL --retry 3 --output "$zip" "https://releases.hashicorp.com/$tool/$zip"
+            curl -fsSL --retry 3 "https://releases.hashicorp.com/$tool/${name}_${version}_SHA256SUMS" |
+              sha256sum --check --ignore-missing
+            unzip -o "$zip" "$name" -d .venv/bin
+            rm "$zip"
+          done
       - name: Take the role
         uses: aws-actions/configure-aws-credentials@v6
         with:
@@ -119,4 +134,4 @@ jobs:
       - name: Destroy what lost jobs left
         env:
           NOMAD_TESTKIT_REGION: ${{ vars.NOMAD_TESTKIT_REGION }}
-        run: .venv/bin/nomad-testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"
+        run: PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"

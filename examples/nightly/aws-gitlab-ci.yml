@@ -51,10 +51,10 @@ nomad-aws:
     - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
     - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
     # The last good AMI is in the account, with a tag of this name.
-    - PATH="$PWD/.venv/bin:$PATH" nomad-testkit nightly --name "$CI_PROJECT_PATH"
-  # Whatever ended the tests: none of their hosts stays in the account.
+    - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$CI_PROJECT_PATH"
+  # Whatever ended the tests, a cancellation too: none of their hosts stays in the account.
   after_script:
-    - PATH="$PWD/.venv/bin:$PATH" nomad-testkit sweep
+    - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --wait 4m
   artifacts:
     # A green night too: GitLab compares its tests with the next one's.
     when: always
@@ -73,4 +73,4 @@ nomad-sweep:
     # Nothing is changed in any other account, whatever credentials are found.
     - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
     - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
-    - .venv/bin/nomad-testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"
+    - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"

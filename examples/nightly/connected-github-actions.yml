@@ -34,8 +34,9 @@ jobs:
       # What should be there: the runner is new every night, and would otherwise take what it finds for the whole cluster.
       - run: nomad-testkit connect staging --servers 3 --clients 12
       - run: nomad-testkit check --name staging
+      # `exec`, because a cancelled job signals only the step's own process.
       - run: >-
-          pytest --pyargs nomad_testkit.suite -m "connected or audit" --nomad-attach staging -ra
+          exec pytest --pyargs nomad_testkit.suite -m "connected or audit" --nomad-attach staging -ra
           --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
       - uses: actions/upload-artifact@v7
         if: failure()

@@ -11,7 +11,7 @@ staging:
     - nomad-testkit connect staging --servers 3 --clients 12
     - nomad-testkit check --name staging
     - >-
-      pytest --pyargs nomad_testkit.suite -m "connected or audit" --nomad-attach staging -ra
+      exec pytest --pyargs nomad_testkit.suite -m "connected or audit" --nomad-attach staging -ra
       --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
   artifacts:
     when: always

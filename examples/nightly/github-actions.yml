@@ -59,12 +59,17 @@ jobs:
             sudo tar --extract --zstd --numeric-owner --xattrs --xattrs-include='*' -f nomad-testkit.tar.zst -C "$KEPT"
             rm nomad-testkit.tar.zst
           fi
-      - name: Build, test and roll out
+      - name: Prepare the machine
         run: |
           as_root() { sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" "$@"; }
           as_root python -m nomad_testkit.setup --install slirp4netns
           as_root nomad-testkit doctor --fix
-          as_root nomad-testkit nightly
+      # `exec`, because a cancelled job signals only the step's own process. sudo passes the signal on.
+      - name: Build, test and roll out
+        run: exec sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" nomad-testkit nightly
+      - name: Destroy what is left
+        if: always()
+        run: exec sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" nomad-testkit sweep --wait 4m
       # Only a night that passes changes the last good AMI.
       - name: Pack this night
         if: github.event_name != 'push'

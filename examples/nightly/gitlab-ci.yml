@@ -48,8 +48,11 @@ nomad-embedded:
     - export PATH="$PWD/.venv/bin:$PATH"
     - python -m nomad_testkit.setup --install slirp4netns
     - nomad-testkit doctor --fix
+    # No `exec`, since a command follows; GitLab signals every process of a cancelled job.
     - nomad-testkit nightly
     - tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.tar.zst -C "$KEPT" .
+  after_script:
+    - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --wait 4m
   artifacts:
     # A green night too: GitLab compares its tests with the next one's.
     when: always

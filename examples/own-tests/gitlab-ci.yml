@@ -11,8 +11,10 @@ nomad:
     - .venv/bin/pip install --requirement requirements.txt
     - export PATH="$PWD/.venv/bin:$PATH"
     - >-
-      python3 -m nomad_testkit.setup
+      exec python3 -m nomad_testkit.setup
       pytest --nomad-report nomad-artifacts/report.html --junitxml nomad-artifacts/junit.xml
+  after_script:
+    - test "$CI_JOB_STATUS" != canceled || exec .venv/bin/nomad-testkit sweep --wait 4m
   artifacts:
     when: always
     paths:

@@ -51,6 +51,7 @@ def runner_in(folder: Path, servers: int) -> Iterator[Runner]:
 def test_the_first_night_builds_tests_and_keeps_an_ami(tmp_path: Path) -> None:
     with runner_in(tmp_path, servers=1) as runner:
         assert runner.night("github"), runner.output
+        assert "there is nothing to destroy" in runner.output
         first = results(runner)
         assert all("passed" in first[module] for module in ("test_ami", "test_cluster", "test_audit")), first
         assert first["test_rollout"] == {"skipped"}
@@ -69,4 +70,5 @@ def test_the_second_night_rolls_out_from_the_first(tmp_path: Path) -> None:
         assert "passed" in results(runner)["test_rollout"]
         report = (runner.checkout / "nomad-artifacts/report.html").read_text()
         assert all(text in report for text in (old, new, "test_ami", "test_cluster", "test_audit", "test_rollout"))
+        assert "there is nothing to destroy" in runner.output
         assert not list(runner.kept.glob("state/runs/*"))

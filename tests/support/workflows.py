@@ -11,9 +11,9 @@ from typing import Any
 
 import yaml
 
-_INSTALLS = re.compile(r"apt-get|venv \.venv|pip install|\$TOOLS")
+INSTALLS = re.compile(r"apt-get|venv \.venv|pip install|\$TOOLS")
 """The steps that fetch programs. The tests' own Python and Packer stand in for these."""
-_SUDO = '#!/bin/sh\n[ "$1" != --preserve-env ] || shift\nexec "$@"\n'
+SUDO = '#!/bin/sh\ncase $1 in --preserve-env*) shift ;; esac\nexec "$@"\n'
 
 
 def load(path: Path) -> dict[str, Any]:
@@ -44,7 +44,7 @@ class Runner:
         shutil.rmtree(self.machine, ignore_errors=True)
         shutil.copytree(self.repository, self.checkout)
         (self.checkout / ".venv").symlink_to(self.programs)
-        write_program(self.machine / "bin/sudo", _SUDO)  # the tests are root already, or need not be
+        write_program(self.machine / "bin/sudo", SUDO)  # the tests are root already, or need not be
         self.output = ""
         return self._github(event) if ci == "github" else self._gitlab(event)
 
@@ -55,7 +55,7 @@ class Runner:
             conditions = {None: passed, "always()": True, "github.event_name != 'push'": passed and event != "push"}
             if not conditions[step.get("if")]:
                 continue
-            if "run" in step and not _INSTALLS.search(step["run"]):
+            if "run" in step and not INSTALLS.search(step["run"]):
                 passed &= self._shell(step["run"], job["env"])
             elif step.get("uses", "").startswith("actions/cache/"):
                 self._copy_cache(step["with"]["path"], save="/save@" in step["uses"])
@@ -67,8 +67,9 @@ class Runner:
         variables = job["variables"] | rule.get("variables", {})
         (path,) = job["cache"]["paths"]
         self._copy_cache(path, save=False)
-        lines = [line for line in (*job["before_script"], *job["script"]) if not _INSTALLS.search(line)]
+        lines = [line for line in (*job["before_script"], *job["script"]) if not INSTALLS.search(line)]
         passed = self._shell("\n".join(lines), variables)
+        self._shell("\n".join(job["after_script"]), variables)  # GitLab ignores its status
         if passed and "push" in variables[job["cache"]["policy"].removeprefix("$")]:
             self._copy_cache(path, save=True)
         return passed
