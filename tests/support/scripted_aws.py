@@ -52,7 +52,7 @@ class ScriptedAws:
     @property
     def actions(self) -> list[str]:
         """The calls as in a policy, for example ``ec2:RunInstances``."""
-        return sorted({f"{call.service}:{call.action}" for call in self.calls})
+        return sorted({f"{call.service}:{call.action}".replace("tagging:", "tag:") for call in self.calls})
 
 
 def first(fault: tuple[int, str] | str, *actions: str) -> Answer:

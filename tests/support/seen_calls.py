@@ -40,7 +40,7 @@ def noting(client: Any, calls: set[str]) -> Any:
     """Make a client add each of its calls to a set, and return the client."""
 
     def note(model: Any, **_: Any) -> None:
-        calls.add(f"{model.service_model.signing_name}:{model.name}")
+        calls.add(f"{model.service_model.signing_name}:{model.name}".replace("tagging:", "tag:"))
 
     client.meta.events.register("before-call", note)
     return client

@@ -58,6 +58,8 @@ class Ec2Permissions:
         given = _specified(params)
         if call in ("CreateTags", "DeleteTags"):
             context = {**context, **request_tags(tags_of(params.get("Tags")))}
+        if call == "ModifyImageAttribute" and (description := params.get("Description")):
+            context = {**context, "ec2:Attribute/Description": (str(description.get("Value", "")),)}
         created = _CREATED.get(call, ())
         existing = [(kind, name) for kind, name in self._existing(params) if kind not in created or call == "CopyImage"]
         if call == "CreateSecurityGroup" and not params.get("VpcId"):

@@ -40,6 +40,7 @@ _SINCE_0_1 = {
     "ec2:DescribeLaunchTemplateVersions": "the audit does not check the AMI of a launch template",
     "ec2:DescribeInstanceTypeOfferings": "zones without the instance type are not left out",
     "ec2:DescribeNetworkAcls": "errors do not name network ACLs that block traffic",
+    "tag:GetResources": "the teardown and the sweep cannot search other services for a run's resources",
 }
 """Calls that the policy of release 0.1 does not allow, and what is lost without them."""
 _WOULD_SUCCEED = "DryRunOperation"
@@ -262,7 +263,7 @@ def _instance_of(pattern: str, account: str, region: str) -> str:
     parts = pattern.split(":", 5)
     parts[3] = region if parts[3] == "*" else parts[3]
     parts[4] = account if parts[4] == "*" else parts[4]
-    name = parts[5].replace("*-nt-*", f"nomad-{_EXAMPLE_RUN}").replace("*", _EXAMPLE_RUN)
+    name = parts[5].replace("*-nt-????????-??????", f"nomad-{_EXAMPLE_RUN}").replace("*", _EXAMPLE_RUN)
     return ":".join([*parts[:5], name])
 
 

@@ -24,7 +24,7 @@ def policy_text(besides: Besides | None = None, partition: str = "aws") -> str:
 
 
 def seen_calls(*whose: str) -> tuple[str, ...]:
-    """List the recorded calls of runs, preflight, faults, rollouts, packer or terraform, as ``ec2:RunInstances``."""
+    """List the recorded calls of runs, preflight, faults, rollouts, packer, terraform or state, as IAM's actions."""
     recorded = json.loads((fixtures_dir() / "recorded" / "aws-calls.json").read_text())
     return tuple(sorted({call for part in whose for call in recorded[part]}))
 

@@ -1,6 +1,7 @@
 """The IAM policies in examples/nightly: AWS knows what they allow, and they allow what runs were seen to do.
 
-tests/unit/ec2/test_ec2_least_policy.py has that a whole run needs each permission of the first one.
+tests/unit/ec2/test_ec2_least_policy.py has that a whole run needs each permission of the first one, and
+test_aws_policy_reach.py what they allow on resources without the tag of a run.
 """
 
 import json
@@ -41,12 +42,15 @@ def kinds_taken(action: str) -> dict[str, set[str]]:
 
 
 def kind_of(arn: str) -> str:
+    if ":s3:::" in arn:
+        return "object" if "/" in arn else "bucket"
     return "*" if arn == "*" else arn.split(":", 5)[5].split("/")[0].split(":")[0]
 
 
 @pytest.mark.parametrize("besides", FILES)
 def test_a_policy_allows_the_seen_calls_and_fits_into_a_managed_one(besides: Besides | None) -> None:
     seen = set(seen_calls(besides) if besides else seen_calls("runs", "preflight", "faults", "rollouts"))
+    seen |= set(seen_calls("state") if besides == "terraform" else ())
     allowed = {action for statement in statements(besides) for action in statement["Action"]}
     assert seen - allowed - FREE == set()
     assert len(json.dumps(statements(besides), separators=(",", ":"))) < MOST_CHARACTERS - 50
@@ -63,14 +67,6 @@ def test_aws_knows_each_action_its_resources_and_its_conditions(statement: dict[
     if statement["Resource"] == "*":
         assert action.partition(":")[2].startswith(("Describe", "List", "Get", "Simulate")), "only reading is unlimited"
         return
-    assert condition or statement["Sid"] in (
-        "InVpc",
-        "LaunchFrom",
-        "KeyPair",
-        "SecurityGroup",
-        "Image",
-        "DescribeImage",
-    )
     resources = statement["Resource"]
     meant = taken.keys() & {kind_of(one) for one in ([resources] if isinstance(resources, str) else resources)}
     assert meant, f"{action} takes only {sorted(taken)}"
