@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -185,7 +186,7 @@ class NodeGone(Check[tuple[Answer[NodeLeft], ...]]):
         text += f" with {', '.join(services)}" if services else " without services"
         if "failed" in states:
             name = left[0].value.name or self.node
-            text += f"; it was lost without leaving: `consul force-leave -prune {name}` removes it"
+            text += f"; it was lost without leaving: `consul force-leave -prune {shlex.quote(name)}` removes it"
         return Pending(text)
 
 

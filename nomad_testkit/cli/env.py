@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import suppress
 from dataclasses import replace
 from itertools import product
@@ -50,7 +51,7 @@ def leading_servers(cluster: Cluster) -> dict[str, str]:
     for agent, host in product(agents, cluster.hosts):
         known, url = host.known_agents.get(agent), urlsplit(urls[agent])
         if known and known.route == SHELL and url.hostname == host.address:
-            forward = f"nomad-testkit port-forward {host.name} {url.port}"
+            forward = f"nomad-testkit port-forward {shlex.quote(host.name)} {url.port}"
             say(f"{urls[agent]} answers only through SSH; `{forward}` brings it to 127.0.0.1")
     return urls
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say, say_json
-from nomad_testkit.cli.job_scope import find_job, job_to_run, list_jobs, namespace_option
+from nomad_testkit.cli.job_scope import find_job, job_to_run, list_jobs, namespace_option, stop_command
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.cli.options import Seconds, Whole
 from nomad_testkit.cluster.discovery import with_names
@@ -80,7 +80,7 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
 @click.option(
     "--force",
     is_flag=True,
-    help="On a connected cluster, allow replacing or preempting another job, or joining an existing service.",
+    help="On a connected cluster, allow replacing or preempting another job, or possibly joining a service.",
 )
 @json_option
 def run(
@@ -120,10 +120,9 @@ def run(
                 failure = with_names(str(error), cluster.names)
         shown = _allocations(submitted)
         answer(_described(submitted, shown, failure), _text(submitted, shown, cluster.names), as_json=as_json)
-        scope = [f"--name {name}"] * bool(name)
-        scope += [f"--namespace {submitted.namespace}"] * (submitted.namespace != cluster.nomad.namespace)
+        elsewhere = submitted.namespace if submitted.namespace != cluster.nomad.namespace else None
     if failure is not None:
-        stop = " ".join(["nomad-testkit job stop", *scope, submitted.id])
+        stop = stop_command(submitted.id, name, elsewhere)
         raise TestkitError(f"{failure}\nthe job stays registered; `{stop}` stops it")
 
 

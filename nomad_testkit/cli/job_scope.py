@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -42,6 +43,12 @@ def find_job(nomad: NomadClient, job_id: str, namespace: str | None, *, to_chang
     if to_change and nomad.sharing:
         nomad.sharing.consent(chosen, job_id)
     return Job(nomad, nomad.in_namespace(chosen).job(job_id))
+
+
+def stop_command(job_id: str, name: str | None, namespace: str | None) -> str:
+    """Return the shell command that stops a job, whose id may contain any character."""
+    options = [word for pair in (("--name", name), ("--namespace", namespace)) if pair[1] for word in pair]
+    return shlex.join(["nomad-testkit", "job", "stop", *map(str, options), *["--"] * job_id.startswith("-"), job_id])
 
 
 def job_to_run(nomad: NomadClient, spec: dict[str, Any], namespace: str | None, *, force: bool) -> Job:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -61,11 +62,11 @@ def pytest_exception_interact(node: Any, call: pytest.CallInfo[Any], report: pyt
 
 def ways_in(cluster: Cluster) -> Sequence[str]:
     """Return the commands that enter a cluster's hosts and APIs from another terminal; each fits into 80 columns."""
-    run_id = cluster.run_id
+    run_id, first = cluster.run_id, [cluster.names[host.instance_id] for host in cluster.hosts[:1]]
     return [
         f"{run_id} is up; in another terminal:",
         f"  nomad-testkit status {run_id}",
-        *(f"  nomad-testkit ssh --name {run_id} {cluster.names[host.instance_id]}" for host in cluster.hosts[:1]),
+        *(f"  nomad-testkit ssh --name {run_id} {shlex.quote(name)}" for name in first),
         f'  eval "$(nomad-testkit env --name {run_id})"',
         f"  nomad-testkit ui --name {run_id}",
         f"  nomad-testkit shell {run_id}",
