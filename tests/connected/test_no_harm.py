@@ -48,6 +48,7 @@ def test_a_copy_stays_out_of_the_live_service(nomad_cluster):
     lambda cluster: cluster.nomad.deregister("web", purge=True),
     lambda cluster: cluster.nomad.put_variable("app/settings", {"owner": "a test"}),
     lambda cluster: cluster.nomad.put("/v1/var/of/prod", {"Namespace": "prod", "Items": {"owner": "a test"}}),
+    lambda cluster: cluster.nomad.get(f"/v1/client/allocation/{cluster.nomad.job_allocations('web')[0]['ID']}/restart"),
     lambda cluster: cluster.consul.delete_key("", recurse=True),
     lambda cluster: cluster.consul.force_leave("database"),
 ])
@@ -157,7 +158,7 @@ def test_a_test_harms_nobody_even_with_a_management_token(production: Production
     Path("shop.nomad.hcl").write_text(job_file("shop", "prod", SHOP))
     Path("agent.nomad.hcl").write_text(job_file("agent", kind="system"))
     Path("test_harmful.py").write_text(HARMFUL)
-    assert " 7 passed" in user.pytest("test_harmful.py")
+    assert " 8 passed" in user.pytest("test_harmful.py")
     assert production.writes() == {"POST /v1/jobs?namespace=dev", "DELETE /v1/job/nomad-testkit-shop?namespace=dev"}
 
 
@@ -171,6 +172,7 @@ def test_a_job_is_its_namespace_and_its_id(production: Production, user: User) -
         (hog, "would preempt allocations of dev/web, prod/"),
         (job_file("new", "prod"), "expected the connection's namespace dev, found prod"),
         (job_file("new", group=SHOP), "would join the existing service shop"),
+        (job_file("new", group=SHOP.replace("shop", "sh${meta.rest}")), "may join the existing service shop"),
         (job_file("new").replace("priority", 'region = "us"\n priority'), "region global, found us"),
     ):
         Path("job.nomad.hcl").write_text(text)

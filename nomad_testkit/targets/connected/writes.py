@@ -2,6 +2,7 @@
 
 Without `connect --allow-faults`, nothing that others made is changed. Allowed are only:
 
+- the requests that `reads` knows, whatever their method;
 - the jobs of tests, and in the connection's namespace other jobs that `harm` finds harmless;
 - a job that the user names on the command line;
 - Consul keys and Nomad variables that this process has created, or that begin with ``nomad-testkit/``;
@@ -14,12 +15,12 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
-from urllib.parse import parse_qs, quote, unquote, urlsplit
+from urllib.parse import parse_qs, quote, urlsplit
 
 from nomad_testkit.errors import AgentApiError, WriteRefused
 from nomad_testkit.nodes.clients.nomad import JOB_PREFIX, SUBMITTED
-from nomad_testkit.nodes.clients.transport import UNIX
-from nomad_testkit.nodes.job_services import provider_of, services_of
+from nomad_testkit.targets.connected.joining import joined_service
+from nomad_testkit.targets.connected.reads import JOB_CHANGES, api_paths, is_read
 
 if TYPE_CHECKING:
     import requests
@@ -28,11 +29,9 @@ if TYPE_CHECKING:
     from nomad_testkit.targets.connected.source import ConnectedSource
 
 KEY_PREFIX = "nomad-testkit/"
-_READ_BY_POST = re.compile(r"jobs/parse|jobs/statuses|validate/job|job/.+/plan|search(/fuzzy)?")
 _HARMLESS = re.compile(r"acl/login|session/renew/.+")
-_WRITE_BY_GET = re.compile(r"client/(allocation/[^/]+/)?gc")
-_JOB = re.compile(r"job/(.+?)(?:/(?:dispatch|dispatch/payload|evaluate|periodic/force|revert|scale|stable))?")
-_ALLOCATION = re.compile(r"(?:client/)?allocation/([^/]+)/(?:gc|restart|signal|stop)")
+_JOB = re.compile(rf"job/(.+?)(?:/({JOB_CHANGES}))?")
+_ALLOCATION = re.compile(r"(?:client/)?allocation/([^/]+)/(?:exec|gc|restart|signal|stop)")
 _DEPLOYMENT = re.compile(r"deployment/(?:allocation-health|fail|pause|promote|unblock)/([^/]+)")
 _KEY = re.compile(r"(?:kv|var)/.+")
 _SCOPE: tuple[str, ...] = ("region", "namespace", "dc", "ns", "partition")
@@ -48,6 +47,8 @@ class WritePolicy:
         self.region, self.allows_faults = source.connection.region, source.connection.allows_faults
         self._named: set[tuple[str, str]] = set()
         """The jobs that the user has named, by namespace and id."""
+        self._submitted: set[tuple[str, str]] = set()
+        """The jobs that this process has submitted; it may stop them, but each new version is judged."""
         self._created: set[tuple[str, ...]] = set()
         self._sessions_of_others: set[str] | None = None
         """The sessions that Consul had before this process created its first."""
@@ -62,19 +63,23 @@ class WritePolicy:
 
     def admit(self, session: AgentSession, request: requests.PreparedRequest) -> None:
         """Raise WriteRefused for a request that would change what it may not."""
-        url = urlsplit(str(request.url))
-        prefix = "" if session.address.startswith(UNIX) else urlsplit(session.address).path
-        path = unquote(url.path).removeprefix(unquote(prefix)).removeprefix("/v1/")
-        reads = (
-            not _WRITE_BY_GET.fullmatch(path) if request.method in ("GET", "HEAD") else _READ_BY_POST.fullmatch(path)
-        )
-        if reads or _HARMLESS.fullmatch(path) or self.allows_faults:
+        if self.allows_faults:
             return
-        query = {name: values[0] for name, values in parse_qs(url.query, keep_blank_values=True).items()}
-        if why := self._objection(session, path, query, _decoded(request.body)):
-            self.require_faults_allowed(f"{request.method} /v1/{path} {why}")
+        method, url = str(request.method), str(request.url)
+        query = {name: values[0] for name, values in parse_qs(urlsplit(url).query, keep_blank_values=True).items()}
+        for path in api_paths(session.address, url):
+            if is_read(session.agent, method, path):
+                continue
+            if method in ("GET", "HEAD") and not _ALLOCATION.fullmatch(path):
+                why = "is not a known read, and may change the cluster"
+            else:
+                why = self._objection(session, method, path, query, _decoded(request.body))
+            if why:
+                self.require_faults_allowed(f"{method} {'/v1/' * (not path.startswith('/'))}{path} {why}")
 
-    def _objection(self, session: AgentSession, path: str, query: dict[str, str], body: Any) -> str:
+    def _objection(self, session: AgentSession, method: str, path: str, query: dict[str, str], body: Any) -> str:
+        if _HARMLESS.fullmatch(path):
+            return ""
         scope = {name: query[name] for name in _SCOPE if name in query}
         fields = body if isinstance(body, dict) else {}
         if path.startswith("var/") and fields.get("Namespace"):  # for variables, Nomad prefers the body's
@@ -93,7 +98,12 @@ class WritePolicy:
         if path.startswith("session/"):
             return self._session_objection(path, read)
         if (named := _JOB.fullmatch(path)) or path == "jobs":
-            job = fields.get("Job") or {}
+            submits = method != "DELETE" and not (named and named[2])  # the others ignore a job in the body
+            job = (fields.get("Job") or {}) if submits else {}
+            if submits and not job:  # Nomad would also accept another spelling of the key
+                return "has no Job in its body"
+            if submits and fields.get("Region") not in (None, "", self.region):  # Nomad prefers it to the query's
+                return f"is for the region {fields['Region']}"
             job_id = str(job.get("ID") or (named[1] if named else ""))
             return self._job_objection(scope.get("namespace", "default"), job_id, job)
         for kind, pattern in (("allocation", _ALLOCATION), ("deployment", _DEPLOYMENT)):
@@ -104,7 +114,8 @@ class WritePolicy:
     def _job_objection(self, namespace: str, job_id: str, submitted: Mapping[str, Any]) -> str:
         if submitted.get("Multiregion"):
             return "is for several regions"
-        if job_id.startswith(JOB_PREFIX) or {(namespace, job_id), (namespace, job_id.rpartition("/")[0])} & self._named:
+        own = self._named if submitted else self._named | self._submitted
+        if job_id.startswith(JOB_PREFIX) or {(namespace, job_id), (namespace, job_id.rpartition("/")[0])} & own:
             return ""
         if namespace != self._source.connection.namespace:
             return f"is for the namespace {namespace}"
@@ -112,7 +123,7 @@ class WritePolicy:
             foreign = not job_id or self.is_foreign(namespace, job_id)
             return f"would change the job {job_id!r}, which nomad_testkit did not submit" if foreign else ""
         if not (why := self.harm(namespace, {**submitted, "ID": job_id})):
-            self.consent(namespace, job_id)  # its submitter may also stop it
+            self._submitted.add((namespace, job_id))
         return why
 
     def _key_objection(self, path: str, scope: Mapping[str, str], recurse: bool, read: Callable[..., Any]) -> str:
@@ -157,13 +168,17 @@ class WritePolicy:
     def harm(self, namespace: str, job: Mapping[str, Any]) -> str:
         """Describe what the submission of a job as it is would do to those of others; empty if nothing."""
         nomad = self._source.nomad.in_namespace(namespace)
-        if _is_foreign(earlier := nomad.find_job(job["ID"])):
+        earlier = nomad.find_job(job["ID"])
+        if _is_foreign(earlier) and (namespace, job["ID"]) not in self._submitted:
             return f"would replace the job {job['ID']!r}, which nomad_testkit did not submit"
-        own = [name for name, _ in services_of(earlier or {})]
-        for name, service in services_of(job):
-            registered = self.services(provider_of(service), namespace) or ()
-            if name not in own and name.lower() in map(str.lower, registered):
-                return f"would join the existing service {name}, and get a share of its requests"
+        if joined := joined_service(
+            nomad,
+            {**job, "Namespace": namespace},
+            earlier,
+            registered=lambda provider: self._registered(provider, namespace),
+            is_foreign=lambda other: _is_foreign(other) and (other["Namespace"], other["ID"]) not in self._submitted,
+        ):
+            return joined
         preempted = (nomad.plan(job, diff=True).get("Annotations") or {}).get("PreemptedAllocs") or ()
         if victims := sorted({f"{allocation['Namespace']}/{allocation['JobID']}" for allocation in preempted}):
             return f"would preempt allocations of {', '.join(victims)}"
@@ -176,16 +191,21 @@ class WritePolicy:
     def services(self, provider: str, namespace: str) -> set[str] | None:
         """Return the services that ``consul`` or ``nomad`` has registered; None if not all of them can be seen."""
         try:
-            if provider == "nomad":
-                listed = self._source.nomad.get("/v1/services", namespace=namespace)
-                return {service["ServiceName"] for row in listed for service in row["Services"]}
-            if (consul := self._source.consul) is None:
-                return None
-            names = set(self._source.consul_at(consul.address, complete=True).services())
-        except AgentApiError:
+            return self._registered(provider, namespace)
+        except (LookupError, AgentApiError):
             return None
+
+    def _registered(self, provider: str, namespace: str) -> set[str]:
+        if provider == "nomad":
+            listed = self._source.nomad.get("/v1/services", namespace=namespace)
+            return {service["ServiceName"] for row in listed for service in row["Services"]}
+        if (consul := self._source.consul) is None:
+            raise LookupError("the connection has no Consul (set CONSUL_HTTP_ADDR, and connect again)")
+        names = set(self._source.consul_at(consul.address, complete=True).services())
         # Consul does not tell an anonymous caller that it has hidden services; its own is always there.
-        return names if "consul" in names else None
+        if "consul" not in names:
+            raise LookupError('Consul hides services (set a CONSUL_HTTP_TOKEN that may read service_prefix "")')
+        return names
 
 
 def _is_foreign(job: Mapping[str, Any] | None) -> bool:

@@ -2,12 +2,13 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 import pytest
 from scripted_agent import ScriptedAgent, scripted_agent
 
-from nomad_testkit.errors import WriteRefused
+from nomad_testkit.errors import AgentApiError, WriteRefused
 from nomad_testkit.nodes.clients.nomad import SUBMITTED
 from nomad_testkit.targets.connected.source import ConnectedSource, Connection
 
@@ -21,6 +22,7 @@ STATE = {
     "/v1/deployment/d1": {"JobID": "theirs", "Namespace": "dev"},
     "/v1/job/hog/plan": {"Annotations": {"PreemptedAllocs": [{"Namespace": "prod", "JobID": "web"}]}},
     "/v1/catalog/services": {"consul": [], "shop": []},
+    "/v1/jobs": [],
     "/v1/session/list": [{"ID": "s1"}],
     "/v1/kv/app/": ["app/theirs"],
     "/v1/kv/app/theirs": [{}],
@@ -42,6 +44,11 @@ REFUSED: dict[str, Write] = {
     "a transaction": lambda nomad, consul: consul.put("/v1/txn", [{"KV": {"Verb": "set", "Key": "app/theirs"}}]),
     "another region": lambda nomad, consul: nomad.put("/v1/jobs?region=us", {"Job": {"ID": "new"}}),
     "several regions": lambda nomad, consul: nomad.register({"ID": "new", "Multiregion": {"Regions": []}}),
+    "a region in the body": lambda nomad, consul: nomad.put("/v1/jobs", {"Job": {"ID": "new"}, "Region": "us"}),
+    "another job in the body": lambda nomad, consul: nomad.put("/v1/job/theirs/scale", {"Job": {"ID": "new"}}),
+    "a job in lower case": lambda nomad, consul: nomad.put("/v1/job/new", {"job": {"ID": "new"}}),
+    "tag a version": lambda nomad, consul: nomad.put("/v1/job/theirs/versions/good/tag", {}),
+    "leave the prefix, encoded": lambda nomad, consul: consul.put("/v1/kv/nomad-testkit%2F..%2Fapp/theirs", ""),
     "drain": lambda nomad, consul: nomad.put("/v1/node/n1/drain", {}),
     "overwrite a variable": lambda nomad, consul: nomad.put_variable("app/theirs", {}),
     "overwrite a key": lambda nomad, consul: consul.put_key("app/theirs", ""),
@@ -118,9 +125,67 @@ def test_the_address_may_have_a_path(agent: ScriptedAgent) -> None:
     assert agent.writes == ["POST /api/v1/nomad/v1/jobs/parse"]
 
 
-def test_a_garbage_collection_is_a_write_though_it_is_a_get(agent: ScriptedAgent) -> None:
-    with connected(agent) as source, pytest.raises(WriteRefused):
-        source.nomad.get("/v1/client/gc")
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/v1/client/gc",
+        "/v1/client/allocation/a1/gc",
+        "/v1/client/allocation/a1/restart",
+        "/v1/client/allocation/a1/exec?task=t",
+        "/v1/client/allocation/a1/%72estart",
+        "/v1/client/allocation/a1%2Frestart",
+        "/v1//client/allocation/a1/restart",
+        "/v1/job/%2e%2e/client/allocation/a1/restart",
+        "/v1/var/..%2Fclient/gc",
+        "/v1/job/theirs/action?action=flush",
+        "/v1/job/%2Faction",
+        "/v1/agent/keyring/install",
+        "/v1/agent/keyring/remove",
+        "/v1/agent/keyring/use",
+        "/v1/of/a/later/release",
+        "/v2/jobs",
+    ],
+)
+def test_a_get_that_is_not_a_known_read_needs_permission(path: str, agent: ScriptedAgent) -> None:
+    with connected(agent) as source, pytest.raises(WriteRefused, match=r"^GET /v.*--allow-faults"):
+        source.nomad.get(path)
+    assert {sent for _, sent, _ in agent.requests} <= {"/v1/allocation/a1", "/v1/job/theirs"}
+    agent.requests.clear()
+    with connected(agent, allows_faults=True) as source, pytest.raises(AgentApiError, match="404"):
+        source.nomad.get(path)
+    assert len(agent.requests) == 1
+
+
+def test_the_libraries_and_redirects_pass_the_same_guard(agent: ScriptedAgent) -> None:
+    agent.public["/v1/nodes"] = (307, {"Location": "/v1/client/gc"})
+    with connected(agent) as source:
+        assert source.consul is not None
+        for call in (
+            partial(source.nomad.raw.client.gc_allocation.garbage_collect, "a1"),
+            source.nomad.raw.client.gc_all_allocations.garbage_collect,
+            partial(source.nomad.get, "/v1/nodes"),
+            partial(source.consul.raw.http.get, print, "/v1/agent/service/deregister/shop"),
+        ):
+            with pytest.raises(WriteRefused):
+                call()
+
+
+READS = {
+    "nomad": """/.well-known/jwks.json /v1//jobs /v1/job/action /v1/job/team/web /v1/job/a%2Fperiodic-1/summary
+        /v1/job/web/scale /v1/job/web/actions /v1/job/web/versions /v1/agent/keyring/list /v1/node/pool/all/nodes
+        /v1/client/allocation/a1/stats /v1/client/fs/logs/a1 /v1/var/app/restart /v1/operator/snapshot /v1/metrics
+        /v1/acl/token/self /v1/client/allocation/a2/restart""",
+    "consul": """/v1/kv/ /v1/kv/a//b%0Ac /v1/kv/client/gc /v1/agent/service/registers /v1/health/service/a/b
+        /v1/query/shop/execute /v1/config/service-defaults/shop /v1/operator/keyring /v1/snapshot /ui/""",
+}
+
+
+@pytest.mark.parametrize("product", READS)
+def test_reads_and_the_tests_own_allocations_need_no_permission(product: str, agent: ScriptedAgent) -> None:
+    with connected(agent) as source:
+        for path in READS[product].split():
+            with pytest.raises(AgentApiError, match="404"):
+                getattr(source, product).get(path)
 
 
 @pytest.mark.parametrize(
