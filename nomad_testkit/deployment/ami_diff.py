@@ -27,8 +27,9 @@ def diff_amis(
     ssh_user: str = "admin",
     old_ssh_user: str | None = None,
 ) -> AmiDiff:
-    """Return the agents, packages, enabled units and files in which two AMIs differ, with secrets masked.
+    """Return the agents, packages, enabled units and files in which two AMIs differ.
 
+    Content is included only where it is known to be safe.
     `ssh_user` is the login to an AMI that was not imported with its own; `old_ssh_user` if that of `old` is another.
 
     Raise UsageError if an AMI does not exist, DeployError, BrokenError, WaitTimeout or HostError if an instance cannot

@@ -103,7 +103,8 @@ def authorized_keys(host: Host) -> list[str]:
     found = []
     for path in _find(host, _DISKS, names):
         for number, line in enumerate(host.read(path, sudo=True).splitlines(), 1):
-            key = re.search(r"(?:ssh|ecdsa|sk)-\S+ +(\S+) *(.*)", line)
+            # A quoted option may hold a secret, and a word that begins like the type of a key.
+            key = re.search(r"(?:ssh|ecdsa|sk)-\S+ +(\S+) *(.*)", re.sub(r'="(?:[^"\\]|\\.)*"', "", line))
             # cloud-init adds the run's key for root too, with a command that refuses logins.
             if key and own not in line and not line.lstrip().startswith("#") and "cert-authority" not in line:
                 found.append(f"{path}:{number} has the key of {key[2] or 'an unnamed owner'}")

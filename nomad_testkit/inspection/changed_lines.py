@@ -1,62 +1,71 @@
-"""Show the lines in which two versions of a file differ, without their secrets."""
+"""Show the lines in which two versions of a file differ, as far as its format is known to be safe."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from difflib import SequenceMatcher
+from functools import partial
 
-from nomad_testkit.redaction import HIDDEN, is_secret_name, redact
+from nomad_testkit.inspection import safe_config, safe_units
+from nomad_testkit.inspection.safe_values import Lines
+from nomad_testkit.redaction import HIDDEN, redact
 
-_SECRET_FILE = re.compile(
-    r"(?i)(^|[/._-])(g?shadow|keys?|keyring|keystore|keytab|tokens?|secrets?|secret-id|passwords?|pass|pw|htpasswd"
-    r"|credentials?|creds|netrc|pgpass|gossip|licen[cs]e|hclic|private)([._-]\w+)?$|/(secrets?|private|keys|tokens)/"
-)
-_OPAQUE = re.compile(
-    r"""(?xa) \b[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b | \b[0-9a-fA-F]{32,}\b
-    | (?<![\w+/-]) (?=[\w+/-]*[a-z]) (?=[\w+/-]*[A-Z]) [\w+/-]{22,} ={1,2} (?=["']?(\s|$|[,;)\]}]))  # padded base64
-    | (?<![\w+/]) (?=[\w+/]*\d) (?=[\w+/]*[a-z]) (?=[\w+/]*[A-Z]) [A-Za-z0-9+/]{40,}
-    | (?<![\w+]) (?=[\w+]*\d) (?=[\w+]*[a-z]) (?=[\w+]*[A-Z]) [\w+]{20,}
+Mask = Callable[[str], Lines]
+
+_TABLES = {
+    r"/etc/passwd": r"[\w.-]+:[x*!]:\d+:\d+:(?P<hidden>[^:]*):[\w./-]*:[\w./-]*",
+    r"/etc/group": r"[\w.-]+:[x*!]:\d+:[\w.,-]*",
+    r"/etc/fstab": r"(/dev/[\w/-]+|(PART)?(UUID|LABEL)=[\w/-]+|tmpfs)\s+[\w./-]+\s+\w+\s+(?P<hidden>\S+)(\s+\d){0,2}",
+    r"/etc/sysctl\.conf|.*/sysctl\.d/[^/]+\.conf": r"-?(net|vm|fs|kernel|user)\.[\w.*-]+\s*=(\s*-?\d++)+",
+    r"/etc/modules|.*/modules-load\.d/[^/]+\.conf": r"[a-z][a-z0-9_-]{1,23}",
+    r"/etc/security/limits(\.d/[^/]+)?\.conf": r"[\w@*.-]+\s+(soft|hard|-)\s+[a-z]+\s+(-?\d+|unlimited)",
+    r"/etc/ssh/sshd_config(\.d/[^/]+)?": r"[A-Za-z1]+\s+(yes|no|prohibit-password|\d{1,5})",
+    r"/etc/dnsmasq(\.conf|\.d/[^/]+)": r"(server=(/[\w.-]+/)?|listen-address=)[\d.]+(#\d+)?|bind-interfaces|no-resolv",
+}
+"""Files with a setting on each line, and the form of a line that is safe but for its group `hidden`."""
+_UNIT = re.compile(r".*/systemd/.*\.(service|socket|timer|mount|path|target|slice|conf)")
+_ENVIRONMENT = re.compile(r"/etc/(environment|(default|sysconfig)/[^/]+)|.*\.env")
+
+
+def mask_for(path: str, *, is_agents: bool, private: bool) -> Mask | None:
+    """Return the function that masks a file, or None if nothing of it may be shown.
+
+    `is_agents` is whether an agent reads it. Such a configuration is often `private`; any other private file is hidden.
     """
-)
-"""Tokens and keys by their form: under a harmless name, as in `KEY=...`, the redactor cannot recognize them."""
+    if is_agents and path.endswith((".hcl", ".json")):
+        return safe_config.masked
+    if private:
+        return None
+    if path.endswith(".hcl") or path == "/etc/docker/daemon.json":
+        return safe_config.masked
+    if _UNIT.fullmatch(path):
+        return safe_units.masked_unit
+    if _ENVIRONMENT.fullmatch(path):
+        return safe_units.masked_environment
+    return next((partial(_masked_table, form) for where, form in _TABLES.items() if re.fullmatch(where, path)), None)
 
 
-def holds_only_secrets(path: str) -> bool:
-    """Return whether a file's name says that all of it is secret; in an agent's settings, secrets have names.
+def changed_lines(old: Lines, new: Lines) -> list[str]:
+    """List the removed and added lines, with ``-`` and ``+``. A line whose hidden part has changed is among them.
 
-    >>> [holds_only_secrets(path) for path in ("/etc/shadow", "/c/gossip.key", "/c/gossip.hcl", "/etc/passwd")]
-    [True, True, False, False]
-    """
-    if path == "/etc/passwd" or (path.endswith(".hcl") and "/secret" not in path):
-        return False
-    return bool(_SECRET_FILE.search(path)) or is_secret_name(path.rpartition("/")[2])
-
-
-def changed_lines(old: str, new: str) -> list[str]:
-    """List the removed and added lines, with ``-`` and ``+``. A line whose secret has changed is among them.
-
-    >>> changed_lines('server = true\\nencrypt = "b2xk"\\n', 'server = true\\nencrypt = "bmV3"\\n')
+    >>> changed_lines(safe_config.masked('encrypt = "b2xk"'), safe_config.masked('encrypt = "bmV3"'))
     ['- encrypt = "(hidden)"', '+ encrypt = "(hidden)"']
     """
-    before, after = _masked(old), _masked(new)
     lines = []
-    for kind, begin, end, new_begin, new_end in SequenceMatcher(None, before, after).get_opcodes():
+    for kind, begin, end, new_begin, new_end in SequenceMatcher(None, old, new).get_opcodes():
         if kind != "equal":
-            lines += [f"- {shown}" for shown, _ in before[begin:end]]
-            lines += [f"+ {shown}" for shown, _ in after[new_begin:new_end]]
+            lines += [f"- {redact(shown)}" for shown, _ in old[begin:end]]
+            lines += [f"+ {redact(shown)}" for shown, _ in new[new_begin:new_end]]
     return lines
 
 
-def _masked(text: str) -> list[tuple[str, str]]:
-    """Return each line as it may be shown, with the text that it stands for.
+def _masked_table(form: str, text: str) -> Lines:
+    def shown(line: str) -> str:
+        if not (found := re.fullmatch(form, line)):
+            return HIDDEN
+        if not found.groupdict().get("hidden"):
+            return line
+        return line[: found.start("hidden")] + HIDDEN + line[found.end("hidden") :]
 
-    The text is redacted as a whole, since a secret may span lines; these become fewer.
-    """
-    real, shown = text.splitlines(), _OPAQUE.sub(HIDDEN, redact(text)).splitlines()
-    pairs: list[tuple[str, str]] = []
-    for _, begin, end, shown_begin, shown_end in SequenceMatcher(None, real, shown).get_opcodes():
-        if end - begin == shown_end - shown_begin:
-            pairs += zip(shown[shown_begin:shown_end], real[begin:end], strict=True)
-        else:
-            pairs += [(line, "\n".join(real[begin:end])) for line in shown[shown_begin:shown_end] or [HIDDEN]]
-    return pairs
+    return [(shown(line), line) for line in map(str.strip, text.split("\n")) if line and not line.startswith("#")]

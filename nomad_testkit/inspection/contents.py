@@ -1,8 +1,9 @@
-"""List what an image contains: its agents' versions, packages, enabled units, and the files that configure it."""
+"""List what an image contains: its agents' versions, packages, enabled units, and the text of its files."""
 
 from __future__ import annotations
 
 import base64
+import io
 import re
 import shlex
 from collections.abc import Mapping, Sequence
@@ -10,18 +11,9 @@ from dataclasses import dataclass, field
 
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
-from nomad_testkit.inspection.baked_in import LIBRARIES, SEARCH_SECONDS
+from nomad_testkit.inspection.baked_in import SEARCH_SECONDS
 from nomad_testkit.inspection.configuration import config_files, config_paths
 
-_ROOTS = ("/etc", "/opt", "/usr/local", "/var/lib/cloud/scripts", "/var/spool/cron")
-_PRUNED = (*LIBRARIES, "__pycache__", "aws-cli", ".git", "log", "logs")
-_NOISE = re.compile(
-    r"/etc/(machine-id|hostname|mailname|mtab|adjtime|ld\.so\.cache|\.pwd\.lock|\.updated|udev/hwdb\.bin"
-    r"|(passwd|group|g?shadow|sub[ug]id)-|ssh/ssh_host_.*|ssl/(certs|private)/ssl-cert-snakeoil\..*"
-    r"|(netplan|network/interfaces\.d|sudoers\.d)/\d+-cloud-init.*|lvm/(archive|backup)/.*"
-    r"|systemd/system/[^/]+\.(wants|requires)/.*|rc\w\.d/.*)|.*\.(log|pid)"
-)
-"""Identities, caches and logs, which the build's own boot may have left, and the links of enabled units."""
 _AMENDED = ("/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow", "/etc/fstab", "/etc/ssh/sshd_config")
 """cloud-init changes these at boot, in the same way on every host."""
 _PACKAGES = r"""
@@ -34,7 +26,7 @@ _BATCH = 200
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A regular file or a symbolic link."""
+    """An entry of a directory."""
 
     mode: str
     owner: str
@@ -46,6 +38,11 @@ class File:
     """Whether the instance wrote it, so that the image has another content or none."""
     enclosed: bool = False
     """Whether a directory above it is closed to other users."""
+    kind: str = "file"
+    """``file``, ``directory``, ``link`` or ``special file``."""
+    dangling: bool = field(default=False, compare=False)
+    stamp: str = field(default="", compare=False)
+    """Its mtime and ctime, if precise. Only the kernel sets a ctime, so the same stamp means the same origin."""
 
 
 def agent_versions(host: Host) -> dict[str, str]:
@@ -68,6 +65,17 @@ def packages(host: Host) -> dict[str, str]:
     return {name: ", ".join(sorted(found)) for name, found in versions.items()}
 
 
+def package_files(host: Host, names: Sequence[str]) -> set[str]:
+    """Return the paths that some packages have installed. Raise HostError."""
+    if not names:
+        return set()
+    script = "if dpkg-query -W dpkg >/dev/null 2>&1; then xargs dpkg-query -L; else xargs rpm -ql; fi"
+    listed = io.BytesIO("\n".join(names).encode())
+    paths = host.ssh.run(script, sudo=True, check=False, timeout=SEARCH_SECONDS, stdin=listed).stdout.splitlines()
+    # A package may name /bin or /lib, which are links to those in /usr.
+    return {*paths, *(f"/usr{path}" for path in paths)}
+
+
 def units(host: Host) -> dict[str, str]:
     """Return the state of each unit that is enabled or masked. Raise HostError."""
     listed = host.run("systemctl list-unit-files --no-legend --no-pager --full", sudo=True, timeout=SEARCH_SECONDS)
@@ -86,30 +94,10 @@ def agent_paths(host: Host) -> list[str]:
         shown = host.run(f"systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {named}").stdout
         paths += re.findall(r"(?<=[= ])/\S+", shown)
         paths += re.findall(r"\bpath=(/\S+)", host.run(f"systemctl show -p ExecStart,ExecStartPre {named}").stdout)
-    return [*paths, *(agent.binary for agent in agents if agent.binary)]
-
-
-def files(host: Host, launched: float, of_agents: Sequence[str]) -> dict[str, File]:
-    """List the files in the usual places and at the agents' paths, by path. Raise HostError.
-
-    `launched` is the instance's launch time, in seconds since 1970.
-    """
-    pruned = " -o ".join(f"-name {shlex.quote(name)}" for name in _PRUNED)
-    # A later root wins, so a link among the agents' paths stands for its target.
-    find = f"LC_ALL=C find -H {shlex.join([*_ROOTS, *of_agents])} -xdev \\( {pruned} \\) -prune -o"
-    listing = f"date +%s; {find} \\( -type f -o -type l \\) -printf '%p\\0%m\\0%u:%g\\0%s\\0%l\\0%T@\\0'"
-    now, _, listed = _search(host, listing).partition("\n")
-    directories = f"{find} -type d ! -perm -o+x -print0"
-    closed = host.run(directories, sudo=True, check=False, timeout=SEARCH_SECONDS).stdout.split("\0")[:-1]
-    digests = _digests(_search(host, f"{find} -type f -print0 | LC_ALL=C sort -zu | LC_ALL=C xargs -0 sha256sum"))
-    values = iter(listed.split("\0"))
-    found = {}
-    for path, mode, owner, size, link, changed in zip(*[values] * 6, strict=False):
-        if not _NOISE.fullmatch(path):
-            # An archive may have given a file of the image a date in the future.
-            from_boot = int(launched) <= float(changed) <= int(now) + SEARCH_SECONDS
-            found[path] = File(mode, owner, int(size), link, digests.get(path, ""), from_boot, is_below(path, closed))
-    return found
+    paths += [agent.binary for agent in agents if agent.binary]
+    # The listing of the disk follows no link.
+    real = host.run(f"realpath -zm -- {shlex.join(paths)}", sudo=True).stdout.split("\0")[:-1] if paths else []
+    return [*paths, *real]
 
 
 def is_below(path: str, roots: Sequence[str]) -> bool:
@@ -149,25 +137,3 @@ def identity(host: Host) -> Mapping[str, str]:
         machine_id: "MACHINE_ID",
     }
     return {value: f"<{what}>" for value, what in known.items() if value}
-
-
-def _search(host: Host, command: str) -> str:
-    result = host.run(command, sudo=True, check=False, timeout=SEARCH_SECONDS)
-    # A root may be absent, and a file may vanish meanwhile.
-    errors = [line for line in result.stderr.splitlines() if re.match("(find|sha256sum): ", line)]
-    if "/etc/passwd" not in result.stdout or any("No such file" not in line for line in errors):
-        raise HostError(f"{host}: expected to list files with find and sha256sum, found: {result.stderr[-500:]}")
-    return result.stdout
-
-
-def _digests(output: str) -> dict[str, str]:
-    r"""Read the output of sha256sum, which escapes odd names.
-
-    >>> _digests("0a  /etc/a b\n\\0b  /etc/a\\nb\n")
-    {'/etc/a b': '0a', '/etc/a\nb': '0b'}
-    """
-    characters = {"n": "\n", "r": "\r"}
-    return {
-        re.sub(r"\\(.)", lambda found: characters.get(found[1], found[1]), path) if escaped else path: digest
-        for escaped, digest, path in re.findall(r"(?m)^(\\?)(\w+)  (.*)$", output)
-    }

@@ -35,9 +35,9 @@ class FileChange:
     path: str
     change: str
     details: tuple[str, ...] = ()
-    """Its mode, owner or link if these differ, and why it has no `lines`."""
+    """Its type, mode, owner or link if these differ, and why it has no `lines`."""
     lines: tuple[str, ...] = ()
-    """The removed and added lines, with secrets masked."""
+    """The removed and added lines, in which all is masked that is not known to be safe."""
 
     def __str__(self) -> str:
         sign = {"added": "+", "removed": "-"}.get(self.change, "~")
@@ -54,8 +54,9 @@ class AmiDiff:
     packages: tuple[Change, ...] = ()
     units: tuple[Change, ...] = ()
     files: tuple[FileChange, ...] = ()
-    """Those of the agents come first."""
+    """Those of the agents come first, and those of changed packages last."""
     not_compared: tuple[str, ...] = ()
+    """Where a difference would not have been found."""
 
     @property
     def same(self) -> bool:
@@ -72,7 +73,12 @@ class AmiDiff:
         for title in ("agents", "packages", "units", "files"):
             found: Sequence[Change | FileChange] = getattr(self, title)
             shown = found if whole else found[: _MOST.get(title)]
-            lines.append(f"{title}: {len(found)} changed" if found else f"{title}: no difference")
+            none = "no difference"
+            if title == "files" and self.not_compared:
+                none = "no difference in those that were compared"
+            elif any(why.startswith(f"{title},") for why in self.not_compared):
+                none = "not compared"
+            lines.append(f"{title}: {len(found)} changed" if found else f"{title}: {none}")
             room = _FILE_LINES
             for one in shown:
                 lines.append(f"  {one}")

@@ -30,7 +30,11 @@ echo {WORD} | install -m 600 /dev/stdin '/etc/odd
 $(name)'
 mkdir -m 700 /opt/app && echo {WORD} > /opt/app/users.txt
 chmod 600 /etc/issue
-rm /etc/issue.net
+rm /etc/issue.net /usr/bin/tac
+rmdir /usr/games
+mkdir /root/.docker && echo {WORD} > /root/.docker/config.json
+ln -s {WORD} /srv/link
+cp -p /usr/bin/yes /tmp/yes && printf X | dd of=/usr/bin/yes conv=notrunc && touch -r /tmp/yes /usr/bin/yes
 mkdir -p /tmp/probe/DEBIAN && cd /tmp/probe/DEBIAN
 printf 'Package: probe\\nVersion: 1.0\\nArchitecture: all\\nMaintainer: a\\nDescription: a\\n' > control
 dpkg-deb --build /tmp/probe && dpkg --install /tmp/probe.deb
@@ -62,16 +66,24 @@ def test_every_change_is_shown_and_nothing_else(user: Project, image: str, nomad
     assert list(map(str, found.units)) == ["- discovery.service enabled"]
     files = {one.path.replace("/usr/lib/", "/lib/"): (*one.lines, *one.details) for one in found.files}
     assert files.pop("/usr/bin/nomad")[0].startswith("binary or large")
-    assert files.pop("/etc/issue.net") == ("- Debian GNU/Linux 12",)
+    assert files.pop("/usr/bin/tac")
     assert files == {
         "/etc/consul.d/consul.hcl": ("-   http = 18500", "+   http = 18501"),
         "/etc/consul.d/more.hcl": ('+ encrypt = "(hidden)"',),
         "/lib/systemd/system/scheduler.service": ("- RestartSec=5", "+ EnvironmentFile=/srv/scheduler.env"),
-        "/srv/scheduler.env": ("+ NOMAD_TOKEN=(hidden)",),
+        "/srv/scheduler.env": ("content hidden",),
+        "/etc/issue.net": ("content hidden",),
+        "/usr/bin/yes": ("content changed, hidden",),
+        "/usr/games": ("directory",),
+        "/root/.docker": ("directory",),
+        "/root/.docker/config.json": ("content hidden",),
+        "/srv/link": ("link to (hidden), which is missing",),
+        "/opt/app": ("directory",),
         "/etc/shadow": ("content changed, hidden",),
         "/etc/odd\n$(name)": ("content hidden",),
         "/opt/app/users.txt": ("content hidden",),
         "/etc/issue": ("mode 644 -> 600",),
     }
+    assert not [why for why in found.not_compared if "could not be read" in why]
     shown = json.dumps(found.describe()) + found.text(whole=True)
     assert not [secret for secret in (KEY[:20], TOKEN, WORD) if secret in shown]
