@@ -71,7 +71,7 @@ def changed(path: str, old: str, new: str, file: File = OPEN) -> FileChange:
     ids=lambda value: str(value)[:40],
 )
 def test_a_changed_secret_is_a_change_without_its_value(path: str, text: str, shown: str | None) -> None:
-    change = changed(path, *(text.replace("§", word) for word in WORDS))
+    change = changed(path, text.replace("§", WORDS[0]), text.replace("§", WORDS[1]))
     assert change.lines == ((f"- {shown}", f"+ {shown}") if shown else ())
     assert change.lines or change.details
     assert not [word for word in WORDS if word in repr(change)]
@@ -136,13 +136,15 @@ def compared(monkeypatch: pytest.MonkeyPatch, old: dict[str, File], new: dict[st
     agents = {"nomad": Agent("nomad", data_dir="/opt/nomad")}
     hosts = [Mock(files=files, version=version, known_agents=agents) for files, version in ((old, "1"), (new, "2"))]
     fakes: dict[str, Any] = {
+        "agent_versions": lambda _: {},
+        "units": lambda _: {},
         "packages": lambda host: {"p": host.version},
         "package_files": lambda *_: {"/usr/bin/packaged"},
         "agent_paths": lambda _: [HCL],
         "texts": lambda host, paths: dict.fromkeys(paths, f"ports {{ http = {host.version} }}"),
         "identity": lambda _: {"i-1": "<INSTANCE_ID>"},
     }
-    for name, fake in (fakes | dict.fromkeys(("agent_versions", "units"), lambda _: {})).items():
+    for name, fake in fakes.items():
         monkeypatch.setattr(contents, name, fake)
     monkeypatch.setattr(disk, "listing", lambda host, *_: disk.Disk(dict(host.files), ["/efs"]))
     monkeypatch.setattr(disk, "digests", lambda host, paths: {one: host.version for one in paths if one != "/unread"})
