@@ -57,7 +57,9 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="Read template variables from an HCL2 or JSON file; can be repeated.",
 )
-@settings_options("target", "region", "machine_ports", "egress", "cached_releases", "unlimited", *AGENTS)
+@settings_options(
+    "target", "region", "machine_ports", "egress", "cached_releases", "unlimited", "allow_outside", *AGENTS
+)
 @json_option
 def build(
     template: Path | None,

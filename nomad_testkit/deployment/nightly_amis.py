@@ -10,12 +10,17 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
+from nomad_testkit.deployment.ami_claims import destroy_copies
 from nomad_testkit.deployment.amis import BuiltAmi
+from nomad_testkit.deployment.inventory import unless_missing
+from nomad_testkit.deployment.patience import patiently
 from nomad_testkit.errors import DeployError
 from nomad_testkit.events import Progress
-from nomad_testkit.modules.steps import RUN_TAG, tag_list, tag_value
+from nomad_testkit.modules.steps import EXPIRES_TAG, NEVER, RUN_TAG, tag_list, tag_value
+from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
@@ -70,6 +75,7 @@ class NightlyAmis:
             with build(self.settings, target=target, progress=self.progress) as made:
                 _tag(target, made.ami_id, {RUN_TAG: made.run_id, NAME_TAG: self.name, ID_TAG: made.ami_id})
                 run = Run.find(made.run_id)
+                destroy_copies(run, target, self.progress)  # no later night would
                 run.leave_up()
             run.forget()
         return NightlyAmi(made.ami_id, made.run_id)
@@ -87,9 +93,7 @@ class NightlyAmis:
             if users := find_instances(ec2, {"image-id": [ami.ami_id], "instance-state-name": states}):
                 self.progress(f"{ami.ami_id} is not deleted while {min(users)} uses it")
             elif image := find_image(ec2, ami.ami_id):
-                ec2.deregister_image(ImageId=ami.ami_id)
-                for snapshot in snapshots_of(image):
-                    ec2.delete_snapshot(SnapshotId=snapshot)
+                _delete(ec2, ami, image)
                 self.progress(f"deleted {ami.ami_id}")
 
     def _tags(self) -> Mapping[str, Any]:
@@ -133,8 +137,25 @@ class _Stored(NightlyAmis):
         return {image.ami_id: image.attributes.get("Tags", ()) for image in imported.imported_images()}
 
 
+def _delete(ec2: Any, ami: NightlyAmi, image: Mapping[str, Any]) -> None:
+    snapshots = snapshots_of(image)
+    # Only the AMI leads to its snapshots. Once they have expired, a sweep deletes whatever this process does not.
+    if tag_value(image.get("Tags", ()), EXPIRES_TAG) == NEVER:
+        tags = tag_list({RUN_TAG: ami.run_id, **expiry_tags(0)})
+        patiently(partial(ec2.create_tags, Resources=[ami.ami_id, *snapshots], Tags=tags))
+    patiently(partial(unless_missing, partial(ec2.deregister_image, ImageId=ami.ami_id)))
+    faults = []
+    for snapshot in snapshots:
+        try:
+            patiently(partial(unless_missing, partial(ec2.delete_snapshot, SnapshotId=snapshot)))
+        except AWS_ERRORS as error:
+            faults.append(f"{snapshot} ({describe_error(error)})")
+    if faults:
+        raise DeployError(f"{ami.ami_id} is deleted, but not {', '.join(faults)}; run `nomad-testkit sweep --expired`")
+
+
 def _tag(target: Target, ami: str, tags: Mapping[str, str]) -> None:
-    target.client("ec2").create_tags(Resources=[ami], Tags=tag_list(tags))
+    patiently(partial(target.client("ec2").create_tags, Resources=[ami], Tags=tag_list(tags)))
 
 
 def _now() -> str:

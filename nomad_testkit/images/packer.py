@@ -33,6 +33,7 @@ REMEDY = "apt-get install packer, or see https://developer.hashicorp.com/packer/
 _LAST_LINES = 20
 _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Waiting for AMI|Terminating).*)")
 """The output lines that users see as progress."""
+_COPYING = re.compile(r": Copying to: ([a-z]+(?:-[a-z]+)+-[0-9]+)$")
 _SOURCE_REMEDY = "An embedded EC2 has Debian 12 and the AMIs of `nomad-testkit ami list`; `ami import` adds others."
 _REMEDIES = {
     'type "required_plugins"': "This block needs Packer 1.7: see https://developer.hashicorp.com/packer/install",
@@ -41,11 +42,11 @@ _REMEDIES = {
     "InvalidAMIID": _SOURCE_REMEDY,
 }
 """What to do about an error, by a part of Packer's output."""
-_HCL = (".pkr.hcl", ".pkr.json")
+HCL = (".pkr.hcl", ".pkr.json")
 _VARIABLE = re.compile(r'^var\.([\w-]+): "(.*?)"?$', re.MULTILINE)
 _SOURCES = re.compile(r"^ +sources:$(.*?)^ +provisioners:$", re.MULTILINE | re.DOTALL)
 """The variables and the builds, as `packer inspect` prints them for HCL2."""
-_USER = re.compile(r'\buser +(?:`|\\")([\w-]+)')
+USER = re.compile(r'\buser +(?:`|\\")([\w-]+)')
 """The use of a variable in a JSON template, which needs no declaration."""
 
 
@@ -81,7 +82,7 @@ class Template:
             raise PackerError(f"there is no Packer template at {self.path}; expected a file *.pkr.hcl or its folder")
         if not self.path.is_dir():
             return self.path.absolute()
-        files = [path for path in sorted(self.path.iterdir()) if path.name.endswith(_HCL)]
+        files = [path for path in sorted(self.path.iterdir()) if path.name.endswith(HCL)]
         if not files:
             files = [path for path in sorted(self.path.glob("*.json")) if "builders" in _json_template(path)]
             if len(files) != 1:
@@ -102,6 +103,16 @@ class Declarations:
     builds: Sequence[tuple[str, str]]
     """The glob that selects each build, and the type of its builder."""
     files: Sequence[Path]
+
+
+@dataclass
+class Made:
+    """What Packer has reported so far."""
+
+    images: dict[str, str] = field(default_factory=dict)
+    """The region of each AMI."""
+    regions: set[str] = field(default_factory=set)
+    """The regions to which it has begun to copy an AMI."""
 
 
 def preflight() -> list[Requirement]:
@@ -128,9 +139,9 @@ def validate(template: Template, environment: Mapping[str, str]) -> None:
 def inspect(template: Template, environment: Mapping[str, str]) -> Declarations:
     """Return what a template declares; of an invalid one, as much as can be read. Raises PackerError."""
     argument = _initialized(template, environment)
-    if not _is_hcl(argument):
+    if not is_hcl(argument):
         document = _json_template(argument)
-        used = dict.fromkeys(_USER.findall(json.dumps(document)), "")
+        used = dict.fromkeys(USER.findall(json.dumps(document)), "")
         try:
             declared = {name: value and str(value) for name, value in document.get("variables", {}).items()}
             builds = [(one.get("name", one["type"]), one["type"]) for one in document.get("builders", ())]
@@ -142,7 +153,7 @@ def inspect(template: Template, environment: Mapping[str, str]) -> Declarations:
     return Declarations(
         {name: None if value == "<unknown>" else value for name, value in _VARIABLE.findall(text)},
         [(f"*{name}", name.partition(".")[0]) for name in sources],
-        [path for path in sorted(argument.iterdir()) if path.name.endswith(_HCL)] if argument.is_dir() else [argument],
+        [path for path in sorted(argument.iterdir()) if path.name.endswith(HCL)] if argument.is_dir() else [argument],
     )
 
 
@@ -150,14 +161,15 @@ def _initialized(template: Template, environment: Mapping[str, str]) -> Path:
     """Install the plugins that a template requires, and return its path for Packer's command line."""
     version = packer_version()
     argument = template.argument(version)
-    if version >= FIRST_WITH_PLUGINS and _is_hcl(argument):
+    if version >= FIRST_WITH_PLUGINS and is_hcl(argument):
         said = _run(["init", str(argument)], environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
         _refuse(said, f"Packer cannot get the plugins of {template.path}")
     return argument
 
 
-def _is_hcl(argument: Path) -> bool:
-    return argument.is_dir() or argument.name.endswith(_HCL)
+def is_hcl(argument: Path) -> bool:
+    """Return whether Packer reads a path as HCL2, and not as a legacy JSON template."""
+    return argument.is_dir() or argument.name.endswith(HCL)
 
 
 def _json_template(file: Path) -> dict[str, Any]:
@@ -168,20 +180,33 @@ def _json_template(file: Path) -> dict[str, Any]:
         return {}
 
 
-def build(template: Template, environment: Mapping[str, str], *, deadline: Deadline, progress: Progress) -> str:
-    """Build the only AMI of a template, and return its id. Raises PackerError.
+def build(
+    template: Template,
+    environment: Mapping[str, str],
+    *,
+    deadline: Deadline,
+    progress: Progress,
+    made: Made | None = None,
+    region: str | None = None,
+) -> str:
+    """Build the only AMI of a template, and return its id; copies outside `region` do not count. Raises PackerError.
 
-    At the deadline, or if this process is interrupted, Packer is interrupted too, and cleans up.
+    At the deadline, or if this process is interrupted, Packer is interrupted too, and cleans up. `made` is filled even
+    if the build fails.
     """
     argument = template.argument(packer_version())
     command = ["build", "-color=false", *template.options(), str(argument)]
-    done = _run(command, environment, deadline, progress, template.secrets)
+    done = _run(command, environment, deadline, progress, template.secrets, made)
     _refuse(done, f"Packer could not build {template.path}")
-    if len(done.images) != 1:
-        made = ", ".join(done.images) or "none"
+    images = [ami for ami, where in done.made.images.items() if region in (None, where)]
+    if done.made.images and not images:
+        found = ", ".join(f"{ami} in {where}" for ami, where in done.made.images.items())
+        raise PackerError(f"Packer built {found}; expected an AMI in {region}: pass its region with --nomad-region")
+    if len(images) != 1:
+        found = ", ".join(images) or "none"
         which = f"the builds {template.only!r}" if template.only else "all builds"
-        raise PackerError(f"{which} of {template.path} made these AMIs: {made}; expected one, which --only can choose")
-    return done.images[0]
+        raise PackerError(f"{which} of {template.path} made these AMIs: {found}; expected one, which --only can choose")
+    return images[0]
 
 
 def environment(*, endpoint_url: str | None, region: str, credentials: Mapping[str, str] | None) -> dict[str, str]:
@@ -205,10 +230,10 @@ class _Said:
     """Packer's output so far (https://developer.hashicorp.com/packer/docs/commands#machine-readable-output)."""
 
     secrets: KnownSecrets
+    made: Made
     status: int = -1
     texts: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
-    images: list[str] = field(default_factory=list)
 
     def hear(self, line: str) -> str | None:
         """Add a line of output, and return its text for users, if it has any."""
@@ -219,10 +244,12 @@ class _Said:
             self.texts.append(text.strip())
             if words[0] == "error":
                 self.errors.append(text.strip())
+            self.made.regions.update(_COPYING.findall(words[1]))
             return text
         if kind == "artifact" and words and words[-1].startswith("id,"):
             # For each region, as us-east-1:ami-0abc
-            self.images += [image.rpartition(":")[2] for image in words[-1].removeprefix("id,").split(",")]
+            found = re.findall(r"([\w-]+):(ami-\w+)", words[-1])
+            self.made.images.update({ami: region for region, ami in found})
         return None
 
     def own_words(self) -> str:
@@ -248,9 +275,10 @@ def _run(
     deadline: Deadline,
     progress: Progress | None = None,
     secrets: KnownSecrets | None = None,
+    made: Made | None = None,
 ) -> _Said:
     """Run Packer until it ends; interrupt it at the deadline, and if this process is interrupted."""
-    said = _Said(secrets or KnownSecrets())
+    said = _Said(secrets or KnownSecrets(), made or Made())
     try:
         process = subprocess.Popen(
             ["packer", *arguments[:1], "-machine-readable", *arguments[1:]],

@@ -17,21 +17,12 @@ from nomad_testkit.targets.embedded import image_builder
 
 SECONDS = 1800
 TEMPLATE = """
-variable "ec2_endpoint" { default = "" }
-variable "tags" {
-  type    = map(string)
-  default = {}
-}
-
 source "amazon-ebs" "node" {
   region                  = "us-east-1"
   source_ami              = "SOURCE"
   instance_type           = "t3.micro"
-  ami_name                = "node-NIGHT"
+  ami_name                = "node"
   ssh_username            = "admin"
-  run_tags                = var.tags
-  run_volume_tags         = var.tags
-  custom_endpoint_ec2     = var.ec2_endpoint
   skip_region_validation  = true
   skip_metadata_api_check = true
 }
@@ -80,9 +71,9 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
         assert run.await_end(SECONDS) == exits, run.text
         return json.loads(run.text[run.text.rindex("\n{\n") :]) if "--json" in words else run.text
 
-    def night(name: str, script: str, exits: int) -> Any:
+    def night(script: str, exits: int) -> Any:
         shutil.rmtree(project.state, ignore_errors=True)  # a new runner
-        project.write(TEMPLATE.replace("SOURCE", source).replace("NIGHT", name), "image/node.pkr.hcl")
+        project.write(TEMPLATE.replace("SOURCE", source), "image/node.pkr.hcl")
         project.write(f"#!/bin/sh\ncloud-init status --wait\n{script}\n", "image/install.sh")
         result = command("nightly", "--json", *where, exits=exits)
         for search in ([], ["--older-than=1s", "--region=us-east-1", f"--endpoint-url={cloud.endpoint_url}"]):
@@ -90,13 +81,13 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
         return result
 
     def kept() -> set[str]:
-        images = cloud.client("ec2").describe_images(Filters=[{"Name": "name", "Values": ["node-*"]}])["Images"]
+        images = cloud.client("ec2").describe_images(Filters=[{"Name": "name", "Values": ["testkit-nt-*"]}])["Images"]
         return {image["ImageId"] for image in images}
 
-    first = night("first", "true", 0)
-    red = night("red", "echo 'token = \"7d1f3c52-9a64-4be8-b0c7-52e6a1f4d903\"' | sudo tee /etc/app.conf >/dev/null", 1)
+    first = night("true", 0)
+    red = night("echo 'token = \"7d1f3c52-9a64-4be8-b0c7-52e6a1f4d903\"' | sudo tee /etc/app.conf >/dev/null", 1)
     assert (first["from_ami"], red["from_ami"], kept()) == (None, first["ami"], {first["ami"], red["ami"]})
     found = command("ami", "diff", first["ami"], red["ami"], "--json", *where)
     assert [(one["path"], one["lines"]) for one in found["files"]] == [("/etc/app.conf", ['+ token = "(hidden)"'])]
-    green = night("green", "true", 0)
+    green = night("true", 0)
     assert (green["from_ami"], kept()) == (first["ami"], {green["ami"]})

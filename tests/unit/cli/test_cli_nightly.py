@@ -2,17 +2,20 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from botocore.exceptions import ClientError
 from command_line import call, json_answer
 from moto_account import launch, moto_account, snapshots
 
 from nomad_testkit.cli import nightly
-from nomad_testkit.deployment import nightly_amis
-from nomad_testkit.deployment.amis import BuiltAmi
+from nomad_testkit.deployment import nightly_amis, patience
+from nomad_testkit.deployment.amis import BuiltAmi, keep_image
+from nomad_testkit.deployment.lost_runs import destroy_lost, find_lost
 from nomad_testkit.plugin.template_hooks import Recipe
 from nomad_testkit.runs.run import Run
 
@@ -34,7 +37,21 @@ class Nights:
     def built(self, *args: Any, **kwargs: Any) -> Iterator[BuiltAmi]:
         run = Run.new("")
         run.note({"target": {"name": "aws"}})
-        yield BuiltAmi(self.ec2.create_image(InstanceId=self.instance, Name=run.run_id)["ImageId"], run.run_id)
+        ami = self.ec2.create_image(InstanceId=self.instance, Name=run.run_id)["ImageId"]
+        yield BuiltAmi(ami, run.run_id)
+        keep_image(self.ec2, ami, run.run_id)
+
+    def refuse(self, monkeypatch: pytest.MonkeyPatch, action: str, *codes: str) -> None:
+        """Make the next calls of an action fail."""
+        real, left = getattr(self.ec2, action), list(codes)
+
+        def refused(**arguments: Any) -> Any:
+            if left:
+                raise ClientError({"Error": {"Code": left.pop()}}, action)
+            return real(**arguments)
+
+        monkeypatch.setattr(self.ec2, action, refused)
+        monkeypatch.setattr(patience, "INTERVAL", 0.001)
 
     def run_suites(self, options: Sequence[str], *, quiet: bool) -> bool:
         self.options = options
@@ -71,6 +88,33 @@ def test_a_rollout_starts_from_the_last_night_that_passed(nights: Nights) -> Non
     assert (green["from_ami"], nights.amis() - nights.others) == (first["ami"], {green["ami"]})
     assert len(snapshots(nights.client)) == before + 1
     assert Run.every() == []  # or `sweep` would delete the AMI
+
+
+@pytest.mark.parametrize(
+    ("action", "code"),
+    [
+        ("delete_snapshot", "InvalidSnapshot.InUse"),
+        ("create_tags", "InvalidAMIID.NotFound"),
+        ("deregister_image", "RequestLimitExceeded"),
+    ],
+)
+def test_a_night_waits_for_aws(action: str, code: str, nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
+    nights.night(True)
+    before = len(snapshots(nights.client))
+    nights.refuse(monkeypatch, action, code, code)
+    assert {nights.night(True)["ami"]} == nights.amis() - nights.others
+    assert len(snapshots(nights.client)) == before
+
+
+def test_a_sweep_deletes_the_snapshot_that_a_night_could_not(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = snapshots(nights.client)
+    nights.night(True)
+    (old,) = snapshots(nights.client) - before
+    nights.refuse(monkeypatch, "delete_snapshot", "UnauthorizedOperation")
+    assert f"is deleted, but not {old}" in call("nightly", "--target", "aws").stderr
+    regions = {"us-east-1": nights.client}
+    (lost,) = find_lost(regions, older_than=timedelta(0))
+    assert destroy_lost(lost, regions) == [f"snapshot {old}"]
 
 
 def test_amis_that_others_need_stay(nights: Nights) -> None:

@@ -1,0 +1,33 @@
+"""Retry a call until AWS has caught up with an earlier one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_in_use, is_not_found, is_transient
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+T = TypeVar("T")
+
+SECONDS = 120.0
+INTERVAL = 0.2
+
+
+def patiently(call: Callable[[], T]) -> T:
+    """Retry an idempotent call while a new resource is not found, a freed one is in use, or the error is transient.
+
+    Raise boto3's last error after SECONDS, and any other at once.
+    """
+    deadline = Deadline.after(SECONDS)
+
+    def probe() -> Ok[T] | Pending:
+        try:
+            return Ok(call())
+        except AWS_ERRORS as error:
+            if deadline.passed or not (is_not_found(error) or is_in_use(error) or is_transient(error)):
+                raise
+            return Pending(describe_error(error))
+
+    # With a later deadline of its own, so that the probe's error comes first.
+    return wait_until("AWS to catch up", probe, deadline=Deadline.after(2 * SECONDS + 60), interval=INTERVAL, longest=5)
