@@ -101,8 +101,10 @@ def _edit(outline: Outline, changes: Changes) -> None:
                 if key in own or changes.removes(build, key):
                     block.remove(key)
         if is_first:
-            for key, value in (*own.items(), *changes.tag_blocks(build)):
+            for key, value in own.items():
                 build.blocks[0].add(key, value)
+            for key, tag in changes.tag_blocks(build):
+                build.blocks[0].add(key, tag)
     for step in outline.loaded:
         if step.type == "amazon-ami" and step.block:
             own = changes.endpoint(step.block.keys())
