@@ -134,6 +134,9 @@ SERVICES = {
     ),
     "ecr": AwsService("ECR", records="repositories and their policies; there is no registry to push to or pull from"),
     "lambda": AwsService("Lambda", records="functions, permissions, event sources; no function runs"),
+    "tagging": AwsService(
+        "Resource Groups Tagging API", "GetResources, which as on AWS omits auto scaling groups, IAM roles and users"
+    ),
 }
 """The services by the names in their signatures."""
 

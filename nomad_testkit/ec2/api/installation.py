@@ -26,6 +26,7 @@ from moto import settings
 from moto.backends import get_backend
 from moto.core.authorization import ActionAuthenticatorMixin
 from moto.core.base_backend import BackendDict
+from moto.resourcegroupstaggingapi.models import ResourceGroupsTaggingAPIBackend
 from moto.s3.models import FakeBucket
 from moto.s3.responses import S3Response
 
@@ -41,6 +42,7 @@ from nomad_testkit.ec2.api.parts import ec2_backend
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance, CloudInterface
 from nomad_testkit.ec2.api.s3 import put_bucket_with_tags
 from nomad_testkit.ec2.api.serialization import CachedAttributePicker
+from nomad_testkit.ec2.api.tagging import matching_resources
 from nomad_testkit.ec2.aws_services import SERVICES
 from nomad_testkit.ec2.vpc.names import API_SERVICES
 from nomad_testkit.errors import Ec2Error
@@ -87,6 +89,7 @@ def install(hardware: Hardware) -> Iterator[None]:
         (ActionAuthenticatorMixin, "_authenticate_and_authorize_s3_action", authorize_s3),
         (FakeBucket, "get_permission", lambda *_: None),  # moto denies every statement that has a condition
         (S3Response, "_bucket_response_put", put_bucket_with_tags),
+        (ResourceGroupsTaggingAPIBackend, "_get_resources_generator", matching_resources),
         (settings, "ACM_VALIDATION_WAIT", -1),  # Terraform waits until a certificate is issued
         (ec2_models.ec2_backends, "backend", ec2_backend(hardware)),
         (iam_models.iam_backends, "backend", CloudIamBackend),

@@ -40,6 +40,7 @@ LISTINGS = {
     "elasticfilesystem": ("efs", "describe_file_systems"),
     "ecr": ("ecr", "describe_repositories"),
     "lambda": ("lambda", "list_functions"),
+    "tagging": ("resourcegroupstaggingapi", "get_resources"),
     "servicediscovery": ("servicediscovery", "list_services"),  # not in the table
 }
 
@@ -51,7 +52,8 @@ def test_every_service_answers_and_checks_signature_region_and_permission(lab: L
         assert getattr(lab.client(name), call)()["ResponseMetadata"]["HTTPStatusCode"] == 200
         refused("SignatureDoesNotMatch", getattr(lab.client(name, aws_secret_access_key="wrong"), call))
         client = lab.client(name, **nobody)
-        action = f"{'elasticloadbalancing' if name == 'elbv2' else 'elasticfilesystem' if name == 'efs' else name}:"
+        prefixes = {"elbv2": "elasticloadbalancing", "efs": "elasticfilesystem", "resourcegroupstaggingapi": "tag"}
+        action = f"{prefixes.get(name, name)}:"
         with pytest.raises(client.exceptions.ClientError, match=rf"\(AccessDenied.* to perform: {action}\w+ because"):
             getattr(client, call)()
         if name != "route53":
