@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from datetime import timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import json_option, main, say, say_json
 from nomad_testkit.cli.options import Age
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, WaitTimeout
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.source import is_connected
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+if TYPE_CHECKING:
+    from nomad_testkit.deployment.lost_runs import LostRun
+    from nomad_testkit.deployment.tag_search import Clients
 
 
 @main.command(short_help="Destroy all clusters that are not in use.")
@@ -29,6 +36,13 @@ from nomad_testkit.targets.source import is_connected
     is_flag=True,
     help="Destroy expired runs in an AWS account, found by the tag nomad-testkit-expires. Other machines' runs that "
     "may still be in use are kept.",
+)
+@click.option(
+    "--wait",
+    type=Age(),
+    metavar="AGE",
+    help="Wait up to AGE, such as 10m, for runs that are in use on this machine, and destroy what they leave. Exit "
+    "with 1 if one is still in use then.",
 )
 @click.option("--dry-run", is_flag=True, help="Only list what would be destroyed.")
 @click.option(
@@ -54,6 +68,7 @@ from nomad_testkit.targets.source import is_connected
 def sweep(
     older_than: float | None,
     expired: bool,
+    wait: float | None,
     dry_run: bool,
     regions: tuple[str, ...],
     endpoint_url: str | None,
@@ -64,7 +79,7 @@ def sweep(
 
     With --older-than or --expired, search an AWS account instead, and destroy abandoned runs from any machine.
     """
-    outcomes = _Outcomes(as_json)
+    outcomes = _Outcomes(as_json, None if dry_run else wait)
     if older_than is not None or expired:
         if not endpoint_url:
             _look_at_account(aws_account, dry_run=dry_run, region=regions[0] if regions else None)
@@ -73,8 +88,35 @@ def sweep(
         return
     if regions or endpoint_url:
         raise click.UsageError("--region and --endpoint-url require --expired or --older-than, such as --older-than 6h")
+    tried: set[str] = set()
+    _sweep_machine(outcomes, tried, dry_run=dry_run)
+    if outcomes.wait is not None:
+        _await_release(lambda: [run for run in _deployed() if run.used], outcomes.wait)
+        _sweep_machine(outcomes, tried, dry_run=dry_run)
+    outcomes.end("clusters", [run for run in _deployed() if run.run_id not in tried])
+
+
+def _deployed() -> list[Run]:
+    """List this machine's runs, without connections to existing clusters."""
     connected = {run.run_id for run, description in Run.described() if is_connected(description)}
-    for run in [run for run in Run.every() if not run.used and run.run_id not in connected]:
+    return [run for run in Run.every() if run.run_id not in connected]
+
+
+def _await_release(in_use: Callable[[], Sequence[Run]], seconds: float) -> None:
+    """Wait until no run is in use, or the time is up."""
+
+    def probe() -> Ok[None] | Pending:
+        names = ", ".join(map(str, in_use()))
+        return Pending(f"waiting for runs that are in use: {names}") if names else Ok(None)
+
+    with suppress(WaitTimeout):
+        wait_until("the runs to be released", probe, deadline=Deadline.after(seconds), on_pending=say)
+
+
+def _sweep_machine(outcomes: _Outcomes, tried: set[str], *, dry_run: bool) -> None:
+    """Destroy the runs that are neither in use nor `tried`, and add them to that set."""
+    for run in [run for run in _deployed() if not run.used and run.run_id not in tried]:
+        tried.add(run.run_id)
         if dry_run:
             left = "".join(f"\n  {entry.kind} {entry.name}" for entry in run.journal.left())
             outcomes.add(run.run_id, f"{run.run_id} would be destroyed{left}")
@@ -83,14 +125,13 @@ def sweep(
             outcomes.add(run.run_id, destroy_run(run))
         except TestkitError as error:
             outcomes.add(run.run_id, f"{run.run_id}: {error}", failed=True)
-    outcomes.end("clusters")
 
 
 class _Outcomes:
     """What became of each run: lines as they come, or JSON at the end."""
 
-    def __init__(self, as_json: bool) -> None:
-        self.as_json = as_json
+    def __init__(self, as_json: bool, wait: float | None) -> None:
+        self.as_json, self.wait = as_json, wait
         self.runs: list[dict[str, Any]] = []
 
     def add(self, run_id: str, outcome: str, *, failed: bool = False) -> None:
@@ -98,11 +139,17 @@ class _Outcomes:
         if not self.as_json:
             click.echo(outcome, err=failed)
 
-    def end(self, runs: str) -> None:
-        """Finish the answer. Raises ClickException if a run could not be destroyed."""
+    def end(self, runs: str, in_use: Sequence[Run], *, searched: bool = True) -> None:
+        """Finish the answer. Raises ClickException if a run could not be destroyed, or was awaited in vain."""
+        for run in in_use:
+            if self.wait is not None:
+                outcome = f"{run} is still in use after {self.wait:.0f} s; stop its process, then sweep again"
+                self.add(run.run_id, outcome, failed=True)
+            elif not self.as_json:
+                click.echo(f"{run} is in use and is not destroyed; --wait 10m waits for it")
         if self.as_json:
-            say_json({"runs": self.runs})
-        elif not self.runs:
+            say_json({"runs": self.runs} | ({"in_use": [run.run_id for run in in_use]} if in_use else {}))
+        elif searched and not self.runs and not in_use:
             click.echo("there is nothing to destroy")
         if failed := sum(run["failed"] for run in self.runs):
             raise click.ClickException(f"{failed} of {len(self.runs)} {runs} could not be destroyed")
@@ -135,23 +182,31 @@ def _sweep_account(
     names: Sequence[str],
     endpoint_url: str | None,
 ) -> None:
-    from nomad_testkit.deployment.lost_runs import destroy_lost, find_lost
-    from nomad_testkit.deployment.terraform.deploy import made_by_terraform
+    from nomad_testkit.deployment.lost_runs import find_lost
+    from nomad_testkit.deployment.tag_search import HOME, home_clients
     from nomad_testkit.targets.aws import account
 
     names = names or account.enabled_regions(endpoint_url=endpoint_url)
     regions = {name: account.clients(name, endpoint_url=endpoint_url) for name in names}
-    used = {run.run_id for run in Run.every() if run.used}
-    here = {
-        run.run_id: run
-        for run, description in Run.described()
-        if run.run_id not in used and description.get("target", {}).get("endpoint_url", "") == endpoint_url
-    }
-    journals = {run_id: run.journal for run_id, run in here.items()}
+    home = None if HOME in regions else home_clients(names[0], endpoint_url)
     unasked: list[str] = []
-    lost = find_lost(regions, older_than=older_than, expired=expired, in_use=used, journals=journals, unasked=unasked)
+
+    def search() -> tuple[list[LostRun], list[Run]]:
+        """Return the lost runs, and the runs of this machine that would be lost if they were not in use."""
+        unasked.clear()
+        journals = {run_id: run.journal for run_id, run in _idle_runs(endpoint_url).items()}
+        was_used = {run.run_id: run for run in Run.every() if run.used}
+        old = find_lost(regions, older_than=older_than, expired=expired, journals=journals, unasked=unasked, home=home)
+        used = was_used | {run.run_id: run for run in Run.every() if run.used}
+        return [run for run in old if run.run_id not in used], [used[run.run_id] for run in old if run.run_id in used]
+
+    lost, used = search()
+    if used and outcomes.wait is not None:
+        _await_release(lambda: [run for run in used if run.used], outcomes.wait)
+        lost, used = search()
     for line in unasked:
         click.echo(line, err=True)
+    here = _idle_runs(endpoint_url)
     for run in lost:
         if dry_run:
             outcomes.add(run.run_id, f"{run}\n  would be destroyed")
@@ -159,17 +214,39 @@ def _sweep_account(
         if not outcomes.as_json:
             click.echo(str(run))
         try:
-            if run.run_id in here and made_by_terraform(here[run.run_id].folder):
-                # Only the Terraform state lists all resources, and it ends with the run's folder.
-                outcomes.add(run.run_id, destroy_run(here[run.run_id]))
-                continue
-            gone = destroy_lost(run, regions, journal=journals.get(run.run_id), progress=say)
+            outcomes.add(run.run_id, _destroy_lost(run, here.get(run.run_id), regions, home))
         except TestkitError as error:
             outcomes.add(run.run_id, f"{run.run_id}: {error}", failed=True)
-        else:
-            if run.run_id in here:
-                here[run.run_id].forget()
-            outcomes.add(run.run_id, f"{run.run_id} is destroyed: {len(gone)} resources")
-    outcomes.end("lost runs")
+    outcomes.end("lost runs", used, searched=not unasked)
     if unasked:
         raise click.ClickException(f"{len(unasked)} of {len(regions)} regions could not be searched; see above")
+
+
+def _idle_runs(endpoint_url: str | None) -> dict[str, Run]:
+    """Return this machine's runs at an endpoint that are not in use, by id."""
+    return {
+        run.run_id: run
+        for run, description in Run.described()
+        if not run.used and description.get("target", {}).get("endpoint_url", "") == endpoint_url
+    }
+
+
+def _destroy_lost(run: LostRun, local: Run | None, regions: Mapping[str, Clients], home: Clients | None) -> str:
+    """Destroy a lost run, which is `local` if this machine has its folder, and return the outcome.
+
+    Raises TestkitError if something is left.
+    """
+    from nomad_testkit.deployment.lost_runs import destroy_lost
+    from nomad_testkit.deployment.terraform.deploy import made_by_terraform
+
+    if local is not None and made_by_terraform(local.folder):
+        # Only the Terraform state lists all resources, and it ends with the run's folder.
+        own = local.description()["target"].get("region")
+        outcome = destroy_run(local)
+        if elsewhere := {region: found for region, found in run.resources.items() if region != own}:
+            destroy_lost(replace(run, resources=elsewhere), regions, progress=say, home=home)
+        return outcome
+    gone = destroy_lost(run, regions, journal=local.journal if local else None, progress=say, home=home)
+    if local is not None:
+        local.forget()
+    return f"{run.run_id} is destroyed: {len(gone)} resources"

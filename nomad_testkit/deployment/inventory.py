@@ -30,7 +30,8 @@ from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found
 
 T = TypeVar("T")
 
-_RUN_NAME = re.compile(r".*-nt-[0-9]{8}-[0-9a-f]{6}")
+RUN_NAME = re.compile(r".*-nt-[0-9]{8}-[0-9a-f]{6}")
+DEFAULT = "sweep never deletes a default; if its VPC is not the run's, remove the tag"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +50,8 @@ class Resource:
     """The time in its tag nomad-testkit-expires; None without that tag."""
     is_kept: bool = field(default=False, compare=False)
     """Whether it never expires, by that tag."""
+    stays: str = field(default="", compare=False)
+    """Why the sweep does not delete it; empty if it does."""
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name}" if self.id == self.name else f"{self.kind} {self.name} ({self.id})"
@@ -87,6 +90,8 @@ class Kind:
         return self.listed(getattr(client, self.describe)(**asked))
 
 
+_FILTER_VALUES = 190
+"""EC2 takes 200 in one request, including the states."""
 _LIVING = {"instance-state-name": ["pending", "running", "shutting-down", "stopping", "stopped"]}
 _DETACHED = ["available", "error"]
 """An attached volume is deleted with its instance, or found once the instance has ended."""
@@ -123,6 +128,9 @@ class Inventory:
     `client` makes the boto3 client of a service. With `untagged_images` an AMI without the tag counts too if its name
     contains the run's id: Packer leaves one if it is killed between two calls. AMIs that are to be kept are left out if
     `spare_kept` is true, and by default from the list of all runs.
+
+    With `follow`, an untagged auto scaling group counts if it uses a tagged launch template and is not older than it,
+    and so do the instances of all groups: Terraform's default tags reach neither.
     """
 
     def __init__(
@@ -132,7 +140,15 @@ class Inventory:
         *,
         untagged_images: bool = False,
         spare_kept: bool | None = None,
+        follow: bool = False,
     ) -> None:
+        self._follow = follow
+        self._followed: dict[str, str] = {}
+        """The run's id by the ARN of each untagged group, which may outlast its template."""
+        self.untagged_groups: set[str] = set()
+        """The names of those in the last listing that AWS is not deleting."""
+        self.members: dict[str, Resource] = {}
+        """The group of each instance that was seen in one, by the instance's id."""
         self._spare_kept = run_id is None if spare_kept is None else spare_kept
         self._ec2, self._autoscaling, self._iam = client("ec2"), client("autoscaling"), client("iam")
         self._run_id, self._untagged_images, self._attached_volumes = run_id, untagged_images, False
@@ -150,10 +166,34 @@ class Inventory:
             return list(self._of_iam(kind, "list_roles", "Roles", "RoleName"))
         if kind == INSTANCE_PROFILE:
             return list(self._of_iam(kind, "list_instance_profiles", "InstanceProfiles", "InstanceProfileName"))
+        if kind == AUTO_SCALING_GROUP and self._follow:
+            return self.groups()
         listed = self._listing(kind, self._tag)
+        if kind == INSTANCE and (members := sorted(self.members.keys() - {one.id for one in listed})):
+            for start in range(0, len(members), _FILTER_VALUES):
+                found = self._listing(kind, {"instance-id": members[start : start + _FILTER_VALUES]})
+                listed += [replace(one, run_id=self.members[one.id].run_id) for one in found if not one.run_id]
         if kind == IMAGE and self._untagged_images:
             listed += [image for image in self._listing(kind, {"name": [f"*-{self._run_id}-*"]}) if image not in listed]
         return listed
+
+    def groups(self) -> list[Resource]:
+        """List the auto scaling groups as with `follow`. Raise boto3's errors unchanged."""
+        templates = self._listing(LAUNCH_TEMPLATE, self._tag)
+        pages = self._autoscaling.get_paginator("describe_auto_scaling_groups").paginate()
+        groups, untagged = [], set()
+        for facts in (facts for page in pages for facts in KINDS[AUTO_SCALING_GROUP].listed(page)):
+            (group,) = _resources(AUTO_SCALING_GROUP, [facts])
+            arn, run_id = facts.get("AutoScalingGroupARN", group.id), group.run_id
+            if not run_id:
+                own = (one.run_id for one in templates if _was_made_from(facts, one))
+                run_id = self._followed[arn] = self._followed.get(arn) or next(own, "")
+            if run_id and self._run_id in (None, run_id) and not (group.is_kept and self._spare_kept):
+                groups.append(replace(group, run_id=run_id))
+                untagged |= set() if group.run_id or group.state else {group.id}
+                self.members |= {member["InstanceId"]: groups[-1] for member in facts.get("Instances", ())}
+        self.untagged_groups = untagged
+        return groups
 
     def everything(self) -> list[Resource]:
         """List all resources that bear the tag. Raise boto3's errors unchanged."""
@@ -171,10 +211,10 @@ class Inventory:
         if kind in (AUTO_SCALING_GROUP, LAUNCH_TEMPLATE, KEY_PAIR, SECURITY_GROUP):
             yield from _resources(kind, KINDS[kind].find(self._client(kind), name))
         elif kind == ROLE:
-            yield _resource(ROLE, name, self._iam.list_role_tags(RoleName=name)["Tags"])
+            yield tagged_resource(ROLE, name, self._iam.list_role_tags(RoleName=name)["Tags"])
         elif kind == INSTANCE_PROFILE:
             profile = self._iam.get_instance_profile(InstanceProfileName=name)["InstanceProfile"]
-            yield _resource(kind, name, profile.get("Tags", ()), profile.get("CreateDate"))
+            yield tagged_resource(kind, name, profile.get("Tags", ()), profile.get("CreateDate"))
         elif kind == INSTANCE and id.startswith("i-"):
             yield from _resources(kind, KINDS[kind].find(self._ec2, id))
 
@@ -213,7 +253,17 @@ class Inventory:
                 yield replace(resource, created=made)
 
     def _belongs_to_run(self, name: str) -> bool:
-        return bool(_RUN_NAME.fullmatch(name)) if self._run_id is None else name.endswith(f"-{self._run_id}")
+        return bool(RUN_NAME.fullmatch(name)) if self._run_id is None else name.endswith(f"-{self._run_id}")
+
+
+def _was_made_from(group: Mapping[str, Any], template: Resource) -> bool:
+    """Return whether a group uses a launch template and is not older than it; an older one was only pointed at it."""
+    mixed = group.get("MixedInstancesPolicy", {}).get("LaunchTemplate", {})
+    parts = (mixed, *mixed.get("Overrides", ()))
+    used = [group.get("LaunchTemplate", {}), *(part.get("LaunchTemplateSpecification", {}) for part in parts)]
+    named = {one.get("LaunchTemplateId") or one.get("LaunchTemplateName") for one in used}
+    is_later = template.created is not None and group.get("CreatedTime") and group["CreatedTime"] >= template.created
+    return bool(is_later) and not named.isdisjoint({template.id, template.name})
 
 
 def _resources(kind: str, found: Iterable[Mapping[str, Any]]) -> Iterator[Resource]:
@@ -222,10 +272,11 @@ def _resources(kind: str, found: Iterable[Mapping[str, Any]]) -> Iterator[Resour
         state = facts.get("State", facts.get("Status", ""))
         state = state["Name"] if isinstance(state, dict) else state
         name, tags, made = facts.get(look.name, ""), facts.get("Tags", ()), facts.get(look.created)
-        yield _resource(kind, name, tags, made, id=facts[look.id or look.name], state=state)
+        resource = tagged_resource(kind, name, tags, made, id=facts[look.id or look.name], state=state)
+        yield replace(resource, stays=DEFAULT) if (kind, name) == (SECURITY_GROUP, "default") else resource
 
 
-def _resource(
+def tagged_resource(
     kind: str,
     name: str,
     tags: Iterable[Mapping[str, Any]],
@@ -234,6 +285,7 @@ def _resource(
     id: str = "",
     state: str = "",
 ) -> Resource:
+    """Return a resource with the run and the expiry that its tags name."""
     tags = list(tags)
     created = datetime.fromisoformat(created) if isinstance(created, str) else created
     is_kept = tag_value(tags, EXPIRES_TAG) == NEVER

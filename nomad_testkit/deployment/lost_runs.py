@@ -4,28 +4,22 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from nomad_testkit.deployment.inventory import Inventory, Resource
 from nomad_testkit.deployment.sweep import sweep
+from nomad_testkit.deployment.tag_search import Clients, Scope, TagSearch, is_account_wide
 from nomad_testkit.errors import TeardownError, TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.modules.steps import INSTANCE_PROFILE, ROLE
 from nomad_testkit.runs.journal import Entry, Journal
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
 
-Clients = Callable[[str], Any]
-"""Returns the boto3 client of a service in one region."""
-
 _RUN_ID = re.compile(r"nt-([0-9]{8})-[0-9a-f]{6}")
-_GLOBAL = (ROLE, INSTANCE_PROFILE)
-"""Kinds that belong to the account and are visible from each region."""
 SWEEP_SECONDS = 600.0
 """For the end of one run's resources in one region: AWS takes minutes to terminate an instance."""
 
@@ -40,7 +34,7 @@ class LostRun:
     expires: datetime | None
     """The expiry in the resources' tags; None without such a tag."""
     resources: Mapping[str, tuple[Resource, ...]]
-    """By region; roles and instance profiles, which have no region, are listed with the first."""
+    """By region; those without a region, such as roles, are listed with the first."""
 
     def __str__(self) -> str:
         count = sum(map(len, self.resources.values()))
@@ -60,43 +54,53 @@ def find_lost(
     in_use: Iterable[str] = (),
     journals: Mapping[str, Journal] | None = None,
     unasked: list[str] | None = None,
+    home: Clients | None = None,
 ) -> list[LostRun]:
     """Find the runs whose oldest resource is older than `older_than`, except those `in_use`.
 
     With `expired`, runs whose expiry tag has passed are found too.
 
     Only resources whose tag nomad-testkit-run holds a run's id count. Journals, by the run's id, name resources that
-    the tag index does not show yet; those count if they bear the tag. AWS reports no age for a security group: a run
-    that has nothing else left counts as created at the end of the day in its id.
+    the tag index does not show yet; those count if they bear the tag. AWS reports no age for many kinds, such as VPCs:
+    a run that has nothing else left counts as created at the end of the day in its id, or at its expiry if earlier.
 
     A region that refuses, for instance by a policy of the organisation, does not stop the search: a line about it is
-    added to `unasked`. Raise TeardownError if `unasked` is None, or if every region refused.
+    added to `unasked`. Raise TeardownError if `unasked` is None, or if every region refused. A tag index that cannot be
+    read is reported in the same way, but all else in its region is still searched. `home` is that of `TagSearch`.
     """
     now = now or datetime.now(UTC)
     runs: dict[str, dict[str, list[Resource]]] = {}
     spared, seen = set(in_use), set()
     failures: list[str] = []
-    for region, client in regions.items():
+    for number, (region, client) in enumerate(regions.items()):
+        is_first = number == len(failures)
+        search = TagSearch(client, None, Scope.SERVICES, home=home if is_first else None, iam=is_first)
         try:
-            resources_there = _look(region, client, journals or {})
+            resources_there = _look(region, client, journals or {}) + search.find()
         except TeardownError as error:
             failures.append(str(error))
             if unasked is None or len(failures) == len(regions):
                 raise TeardownError("\n".join(failures)) from error
             unasked.append(str(error))
             continue
+        if search.unsearched:
+            line = f"{region}: {'; '.join(search.unsearched.values())}"
+            if unasked is None:
+                raise TeardownError(line)
+            unasked.append(line)
         for resource in resources_there:
             day = _RUN_ID.fullmatch(resource.run_id)
             if day is None:
                 logger.warning("%s in %s is left alone: no run is called %r", resource, region, resource.run_id)
-            elif resource.run_id not in spared and (resource.kind not in _GLOBAL or resource not in seen):
+            elif resource.run_id not in spared and (not is_account_wide(resource) or resource not in seen):
                 seen.add(resource)
                 runs.setdefault(resource.run_id, {}).setdefault(region, []).append(resource)
     lost = []
     for run_id, by_region in runs.items():
         left = [resource for resources in by_region.values() for resource in resources]
-        started = min((resource.created for resource in left if resource.created), default=_end_of_day(run_id))
         expires = max((resource.expires for resource in left if resource.expires), default=None)
+        latest = min(filter(None, (_end_of_day(run_id), expires)))
+        started = min((resource.created for resource in left if resource.created), default=latest)
         old = older_than is not None and now - started > older_than
         if old or (expired and expires is not None and now > expires):
             found_in = {region: tuple(resources) for region, resources in by_region.items()}
@@ -105,7 +109,12 @@ def find_lost(
 
 
 def destroy_lost(
-    run: LostRun, regions: Mapping[str, Clients], *, journal: Journal | None = None, progress: Progress | None = None
+    run: LostRun,
+    regions: Mapping[str, Clients],
+    *,
+    journal: Journal | None = None,
+    progress: Progress | None = None,
+    home: Clients | None = None,
 ) -> list[str]:
     """Destroy the remaining resources of a run in each of its regions, prove it, and return what was destroyed.
 
@@ -115,9 +124,16 @@ def destroy_lost(
     failures: list[str] = []
     for region in run.resources:
         try:
-            deadline = Deadline.after(SWEEP_SECONDS)
             destroyed += sweep(
-                regions[region], run.run_id, journal, deadline=deadline, progress=progress, spare_kept=True
+                regions[region],
+                run.run_id,
+                journal,
+                deadline=Deadline.after(SWEEP_SECONDS),
+                progress=progress,
+                spare_kept=True,
+                scope=Scope.SERVICES,
+                home=home,
+                strict=True,
             )
         except TeardownError as error:
             failures.append(f"{region}: {error}")
@@ -127,7 +143,7 @@ def destroy_lost(
 
 
 def _look(region: str, client: Clients, journals: Mapping[str, Journal]) -> list[Resource]:
-    inventory = Inventory(client, None)
+    inventory = Inventory(client, None, follow=True)
     try:
         resources = retry_transient(f"a look at {region}", inventory.everything, deadline=Deadline.after(RETRY_SECONDS))
         known = {(resource.kind, resource.name) for resource in resources}

@@ -8,8 +8,11 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.deployment.deletion import Deletions
+from nomad_testkit.deployment.blockers import blocked
+from nomad_testkit.deployment.deletion import AFTER_SECURITY_GROUPS, BEFORE_SECURITY_GROUPS, Deletions
 from nomad_testkit.deployment.inventory import Inventory, Resource
+from nomad_testkit.deployment.service_kinds import is_missing
+from nomad_testkit.deployment.tag_search import Clients, Scope, TagSearch
 from nomad_testkit.errors import TeardownError, TestkitError, WaitTimeout
 from nomad_testkit.modules.steps import (
     AUTO_SCALING_GROUP,
@@ -50,6 +53,8 @@ SHOWN_SECONDS = 20.0
 INSTANCE_SHOWN_SECONDS = 300.0
 """The longest that AWS expects (https://docs.aws.amazon.com/ec2/latest/devguide/eventual-consistency.html). Instances
 cost money, and are shown for an hour after their end."""
+PATIENCE = 20.0
+"""Seconds without progress after which the sweep checks whether what is in use will ever be released."""
 
 
 def sweep(
@@ -60,18 +65,28 @@ def sweep(
     deadline: Deadline,
     progress: Progress | None = None,
     spare_kept: bool = False,
+    scope: Scope = Scope.INDEX,
+    home: Clients | None = None,
+    strict: bool = False,
 ) -> list[str]:
     """Destroy everything that bears the run's tag, and return what it was.
 
     The journal names resources that the tag index does not show yet; the sweep waits until AWS shows them. A resource
-    without the tag is never destroyed, except an AMI that is in the journal and has the run's id in its name, and an
-    AMI's own snapshots. With `spare_kept`, AMIs that `keep_image` has marked stay.
+    without the tag is never destroyed, except an AMI that is in the journal and has the run's id in its name, an
+    AMI's own snapshots, and what `Inventory` follows. With `spare_kept`, AMIs that `keep_image` has marked stay.
+    `scope` and `home` are those of `TagSearch`. An index that cannot be read is a warning, or with `strict` an error.
 
     A call that AWS throttles or does not answer is retried for up to RETRY_SECONDS, and the deletion of a resource in
     use until the deadline. Every step runs even if another fails, unless the deadline has passed and the API does not
     answer. Raise TeardownError, with what is left and which calls AWS refused, if something is left.
     """
-    return _Sweep(client, run_id, journal, deadline, progress or (lambda line: None), spare_kept=spare_kept).run()
+    search, report = TagSearch(client, run_id, scope, home=home), progress or (lambda line: None)
+    destroyed = _Sweep(client, run_id, journal, deadline, report, search, spare_kept=spare_kept).run()
+    if unsearched := "\n".join(search.unsearched.values()):
+        if strict:
+            raise TeardownError(f"run {run_id} may have more than the {len(destroyed)} deleted resources: {unsearched}")
+        logger.warning("warning: %s may have left resources of other kinds: %s", run_id, unsearched)
+    return destroyed
 
 
 class _Sweep:
@@ -82,12 +97,15 @@ class _Sweep:
         journal: Journal | None,
         deadline: Deadline,
         progress: Progress,
+        search: TagSearch,
         *,
         spare_kept: bool,
     ) -> None:
         self.ec2, self.autoscaling = client("ec2"), client("autoscaling")
         self.run_id, self.journal, self.deadline, self.progress = run_id, journal, deadline, progress
-        self.deletions = Deletions(client, run_id)
+        self.deletions, self.search, self.follow = Deletions(client, run_id), search, search.scope is not Scope.MODULES
+        self.unchanged: tuple[Set[str], float] = frozenset(), deadline.clock()
+        """The ids of what is left to delete, and since when."""
         self.destroyed: dict[str, None] = {}
         self.faults: dict[str, None] = {}
         self.terminating: dict[str, Resource] = {}
@@ -104,7 +122,7 @@ class _Sweep:
         """When AWS shows each resource of the journal, if it exists."""
         built_image = any(entry.kind == IMAGE for entry in entries)
         untagged = built_image and not spare_kept
-        self.inventory = Inventory(client, run_id, untagged_images=untagged, spare_kept=spare_kept)
+        self.inventory = Inventory(client, run_id, untagged_images=untagged, spare_kept=spare_kept, follow=self.follow)
 
     def _shown_at(self, entry: Entry) -> float:
         begun = datetime.fromisoformat(entry.facts.get("at", "2000-01-01T00:00:00+00:00"))
@@ -121,28 +139,47 @@ class _Sweep:
         for group in find(AUTO_SCALING_GROUP):
             if group.state:  # AWS is deleting it, and refuses every other call
                 continue
+            if group.id in self.inventory.untagged_groups:
+                self.deletions.claim(group)
             # Otherwise the group would replace each terminated instance.
             suspend = partial(self.autoscaling.suspend_processes, AutoScalingGroupName=group.id)
-            self.attempt(f"suspending {group}", suspend)
+            is_suspended = self.attempt(f"suspending {group}", suspend)
             self.destroy(group)
+            if group.id in self.refused and not is_suspended:
+                self.refused |= {name for name, its in self.inventory.members.items() if its.id == group.id}
         self.terminate(find(INSTANCE))
         # An instance that is shutting down needs none of these.
-        for kind in (LAUNCH_TEMPLATE, KEY_PAIR, INSTANCE_PROFILE, ROLE, IMAGE, SNAPSHOT):
+        self.destroy_templates(find(LAUNCH_TEMPLATE))
+        for kind in (KEY_PAIR, INSTANCE_PROFILE, ROLE, IMAGE, SNAPSHOT):
             for resource in find(kind):
                 self.destroy(resource)
         # A group that is still there would launch instances for ever.
         if not any(resource.kind == AUTO_SCALING_GROUP for resource, _ in self.in_use.values()):
             self.attempt("waiting for the instances to terminate", self.await_instances)
-        for volume in find(VOLUME):
-            self.destroy(volume)
+        for kind in (VOLUME, *BEFORE_SECURITY_GROUPS):
+            for resource in find(kind):
+                self.destroy(resource)
         security_groups = find(SECURITY_GROUP)
         for resource in security_groups:
             self.attempt(f"the rules of {resource}", partial(self.deletions.unlink, resource, security_groups))
-        for resource in security_groups:
+        for resource in (*security_groups, *(one for kind in AFTER_SECURITY_GROUPS for one in find(kind))):
             self.destroy(resource)
 
+    def destroy_templates(self, templates: Sequence[Resource]) -> None:
+        """Delete launch templates, unless an untagged group remains: only they lead a later sweep to it."""
+        if templates and self.follow:
+            listed = self.attempt(f"looking for each {AUTO_SCALING_GROUP}", self.inventory.groups)
+            if not listed or self.inventory.untagged_groups & self.refused:
+                self.refused |= {template.id for template in templates}
+            if not listed or self.inventory.untagged_groups:
+                return
+        for template in templates:
+            self.destroy(template)
+
     def found(self, kind: str) -> list[Resource]:
-        """Find the remaining resources of one kind, by tag and by journal."""
+        """Find the remaining resources of one kind, by tag and by journal; `prove` finds the other kinds."""
+        if kind in (*BEFORE_SECURITY_GROUPS, *AFTER_SECURITY_GROUPS):
+            return []
         resources = self.look(f"each {kind}", partial(self.inventory.tagged, kind))
         return resources + self.named(entry for entry in self.unlisted(resources) if entry.kind == kind)
 
@@ -210,6 +247,8 @@ class _Sweep:
 
     def destroy(self, resource: Resource) -> None:
         """Delete one resource and note that it is gone; a missing resource counts as deleted, unless it is new."""
+        if resource.stays or resource.state == "deleting":
+            return
         if self.in_use.pop(resource.id, None) is None:
             self.progress(f"destroying {resource}")
         also: list[Resource] = []
@@ -221,7 +260,7 @@ class _Sweep:
             try:
                 also.extend(self.deletions.delete(resource))
             except AWS_ERRORS as error:
-                if not is_not_found(error):
+                if not is_missing(error):
                     raise
                 # An earlier attempt may have deleted it; else AWS does not know a new resource everywhere yet.
                 if tries == 1 and not was_retried(error) and self.is_new(resource.kind, resource.name):
@@ -293,21 +332,36 @@ class _Sweep:
                 if instance.id not in left and (INSTANCE, instance.id) not in self.over:
                     self.gone(instance)
 
+    def give_up(self, hopeful: Sequence[Resource]) -> None:
+        """Count as refused what stays in use, once everything else has been gone for PATIENCE."""
+        ids, now = {resource.id for resource in hopeful}, self.deadline.clock()
+        if ids != self.unchanged[0] or not ids <= self.in_use.keys():
+            self.unchanged = ids, now
+        elif now - self.unchanged[1] >= PATIENCE:
+            self.unchanged = ids, now
+            for resource, holders in blocked(self.deletions.client, hopeful):
+                self.fault(f"destroying {resource}: {self.in_use.pop(resource.id)[1]}{holders}")
+                self.refused.add(resource.id)
+
     def prove(self) -> None:
         """Delete again what is still there, and raise TeardownError if that does not help until the deadline."""
         left: list[str] = []
         self.inventory.look_anew(attached_volumes=not self.refused)
 
         def probe() -> Ok[None] | Pending:
-            resources = self.inventory.everything()
+            # In an embedded EC2, the tag on a default security group does no harm.
+            resources = [one for one in self.inventory.everything() if self.follow or not one.stays]
+            # Some services show a resource for a minute after its deletion; EC2 shows how far that has come.
+            resources += [one for one in self.search.find(self.deadline) if one.state or str(one) not in self.destroyed]
             resources += self.named(entry for entry in self.unlisted(resources) if self.is_new(entry.kind, entry.name))
             ids = {resource.id for resource in resources}
             resources += [resource for resource, _ in self.in_use.values() if resource.id not in ids]
             hidden = [entry for entry in self.unlisted(resources) if self.is_new(entry.kind, entry.name)]
-            left[:] = [str(resource) for resource in resources]
+            left[:] = map(self.search.line, resources)
             left.extend(f"{entry.kind} {entry.id or entry.name}, which AWS does not show yet" for entry in hidden)
             # Waiting does not help against refused calls.
-            hopeful = [resource for resource in resources if resource.id not in self.refused]
+            self.give_up([resource for resource in resources if resource.id not in self.refused and not resource.stays])
+            hopeful = [resource for resource in resources if resource.id not in self.refused and not resource.stays]
             if not hidden and not hopeful:
                 return Ok(None)
             self.destroy_all(lambda kind: [resource for resource in hopeful if resource.kind == kind])
@@ -320,9 +374,10 @@ class _Sweep:
         if left or not proved:
             faults = [*self.faults, *(f"destroying {resource}: {why}" for resource, why in self.in_use.values())]
             listed = "\n".join(f"  - {line}" for line in left or ["unknown: it could not be listed"])
-            refused = "\n".join(f"  - {line}" for line in faults)
+            refused = "".join(f"  - {line}\n" for line in [*faults, *self.search.unsearched.values()])
+            refused = refused and f"refused:\n{refused}"
             raise TeardownError(
-                f"run {self.run_id} is not destroyed; left:\n{listed}\nrefused:\n{refused}\n"
+                f"run {self.run_id} is not destroyed; left:\n{listed}\n{refused}"
                 f"Sweep it again, or delete what bears the tag nomad-testkit-run = {self.run_id} by hand."
             )
 

@@ -73,7 +73,7 @@ def test_whole_runs_make_the_recorded_calls(
         image = ec2.create_image(InstanceId=host.instance_id, Name="mine", TagSpecifications=kinds)["ImageId"]
         ec2.get_waiter("image_available").wait(ImageIds=[image], WaiterConfig=OFTEN)
     iam.delete_policy(PolicyArn=policy)
-    recorded = set(seen_calls("runs"))
+    recorded = set(seen_calls("runs")) - {"tag:GetResources"}  # only the aws target searches the tag index
     assert (calls - recorded, recorded - calls) == (set(), set()), "fixtures/recorded/aws-calls.json has others"
 
 

@@ -131,9 +131,10 @@ def test_workers_share_a_cluster_beside_another_session_whose_cluster_is_kept_an
         assert "AKIA" not in told + project.journal() + kept.text
         assert account.credentials.secret_access_key not in told + project.journal() + kept.text
 
-        where = ("--region", REGION, "--endpoint-url", api.url)
+        # Not through the proxy: a sweep also tries services that the policy need not allow.
+        where = ("--region", REGION, "--endpoint-url", account.endpoint_url)
         swept = project.start_module("nomad_testkit", "sweep", "--expired", *where)
-        assert (swept.await_end(), swept.text) == (0, "there is nothing to destroy\n")
+        assert (swept.await_end(), swept.text.splitlines()[-1]) == (0, "there is nothing to destroy")
         down = project.start_module("nomad_testkit", "down", run_id)
         assert down.await_end() == 0, down.text
         assert f"{run_id} is destroyed" in down.text

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from nomad_testkit.deployment.apply import Applied, Context, apply
 from nomad_testkit.deployment.plan import plan
@@ -10,8 +11,13 @@ from nomad_testkit.deployment.provisioners.base import Provisioner
 from nomad_testkit.deployment.survey import survey
 from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.deployment.tag_in_use import claim_tags, refuse_tags_in_use
+from nomad_testkit.deployment.tag_search import Scope, home_clients
+from nomad_testkit.deployment.terraform.deploy import KIND
+from nomad_testkit.deployment.terraform.workspace import Workspace
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
+from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import LaunchRequest
 from nomad_testkit.wait import Deadline
@@ -57,8 +63,23 @@ class Modules(Provisioner):
 
     def destroy(self, progress: Progress) -> list[str]:
         """Sweep the run's resources. Raise TeardownError if something is left."""
-        deadline = Deadline.after(self.target.teardown_seconds)
-        return sweep(self.target.client, self.run.run_id, self.run.journal, deadline=deadline, progress=progress)
+        run, target = self.run, self.target
+        deadline = Deadline.after(target.teardown_seconds)
+        destroy = partial(sweep, target.client, run.run_id, run.journal, deadline=deadline, progress=progress)
+        if target.describe()["name"] != "aws":  # nothing there costs money, and all of it ends with the cloud
+            return destroy(scope=Scope.MODULES)
+        if Workspace.load(run.folder) is None:
+            return destroy(scope=Scope.INDEX)
+        home = home_clients(target.region, target.endpoint_url)
+        return destroy(scope=Scope.SERVICES, home=home, strict=_may_have_strays(run))
+
+
+def _may_have_strays(run: Run) -> bool:
+    """Return whether an apply has begun but not finished, so that its state may lack resources."""
+    try:
+        return any(entry.kind == KIND for entry in run.journal.entries()) and "hosts" not in run.description()
+    except TestkitError:
+        return True
 
 
 def capacity_seconds(launches: Iterable[LaunchRequest], settings: Settings) -> dict[str, float | None]:

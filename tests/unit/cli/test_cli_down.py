@@ -1,6 +1,8 @@
 """`down` and `sweep`: what they destroy, forget and spare."""
 
+from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from account_run import AccountTarget, left_up
@@ -73,6 +75,39 @@ def test_sweep_spares_runs_in_use_and_remembers_what_it_cannot_destroy(
     assert "left: i-1" in result.stderr
     assert "1 of 2 clusters could not be destroyed" in result.stderr
     assert ({run.run_id for run in Run.every()}, account.ended) == ({used.run_id, first.run_id}, 0)
+
+
+@pytest.mark.parametrize(
+    ("options", "status", "said"),
+    [
+        ([], 0, "is in use and is not destroyed"),
+        (["--wait", "10m", "--dry-run"], 0, "is in use and is not destroyed"),
+        (["--wait", "1s"], 1, "is still in use after 1 s"),
+    ],
+)
+def test_sweep_names_a_run_that_stays_in_use(options: list[str], status: int, said: str) -> None:
+    run = left_up()
+    lock = run.lock
+    assert lock.try_acquire()
+    result, answer = call("sweep", *options), json_answer("sweep")
+    lock.release()
+    assert (result.exit_code, left_of(run)) == (status, [3])
+    assert f"{run.run_id} {said}" in result.output
+    assert "nothing to destroy" not in result.output
+    assert answer == {"runs": [], "in_use": [run.run_id]}
+
+
+@pytest.mark.parametrize("how", [[], ["--older-than", "1s", "--region", "us-east-1"]])
+def test_sweep_waits_for_a_run_and_destroys_what_it_leaves(how: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    later = datetime.now(UTC) + timedelta(hours=1)
+    monkeypatch.setattr("nomad_testkit.deployment.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: later))
+    run = left_up()
+    lock = run.lock
+    assert lock.try_acquire()
+    monkeypatch.setattr("nomad_testkit.cli.sweep.say", lambda line: lock.release() if "waiting" in line else None)
+    result = call("sweep", "--wait", "10m", *how)
+    assert (result.exit_code, left_of(run)) == (0, [0])
+    assert f"{run.run_id} is destroyed: 3 resources" in result.stdout
 
 
 def test_an_interrupt_destroys_what_was_just_left_up() -> None:
