@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 import re
 import textwrap
 from typing import Any
@@ -53,6 +54,23 @@ def literal(value: Any) -> Any:
     if isinstance(value, dict):
         return {unquoted(str(key)): literal(item) for key, item in value.items() if not _METADATA.fullmatch(str(key))}
     return value
+
+
+def expression(value: Any) -> str:
+    """Write a part of a document in the native syntax again.
+
+    >>> expression({"Team": '"web"', "Zones": ["${var.zone}", 2]})
+    '{"Team" = "web", "Zones" = [var.zone, 2]}'
+    """
+    if isinstance(value, list):
+        return f"[{', '.join(map(expression, value))}]"
+    if isinstance(value, dict):
+        items = {key: item for key, item in value.items() if not _METADATA.fullmatch(key)}
+        keys = {key: expression(key) if key.startswith(('"', "${")) else f'"{key}"' for key in items}
+        return f"{{{', '.join(f'{keys[key]} = {expression(item)}' for key, item in items.items())}}}"
+    if not isinstance(value, str):
+        return json.dumps(value)
+    return value[2:-1] if value.startswith("${") else value
 
 
 def unquoted(text: str) -> str:

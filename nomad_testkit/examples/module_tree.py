@@ -64,6 +64,11 @@ class Module:
             "", {entry["Key"]: folder / entry["Dir"] for entry in entries if entry["Key"]}
         )
 
+    @classmethod
+    def alone(cls, folder: Path) -> Module:
+        """Read one module, without those that it calls."""
+        return cls(folder)._read_files()
+
     def walk(self) -> Iterator[Module]:
         """Yield this module and all below it."""
         yield self
@@ -97,19 +102,17 @@ class Module:
         source = re.sub(r"^registry\.(terraform\.io|opentofu\.org)/", "", source.lower())
         return re.sub(r"^(opentofu/|(?=[^/]*$))", "hashicorp/", source)
 
-    def _read(self, key: str, installed: Mapping[str, Path]) -> Module:
+    def _read_files(self) -> Module:
         for file in source_files(self.folder):
             text = file.read_text(encoding="utf-8-sig", errors="replace")
             try:
-                read = _native(json.loads(text, object_pairs_hook=_all_of)) if file.suffix == ".json" else parse(text)
-                self.blocks += [
-                    Block(kind, labels, body)
-                    for _, document in _labelled(read, 0)
-                    for kind, value in document.items()
-                    for labels, body in _labelled(value, _LABELS.get(kind, 0))
-                ]
+                self.blocks += blocks_in(text, is_json=file.suffix == ".json")
             except ValueError:
                 self.unread[file.name] = text
+        return self
+
+    def _read(self, key: str, installed: Mapping[str, Path]) -> Module:
+        self._read_files()
         names = [block.labels[0] for block in self.of_kind("module")]
         sources = {name: unquoted(str(self.merged("module", name).get("source"))) for name in names}
         if not installed:  # the calls in a file that cannot be parsed are known only by their sources
@@ -127,11 +130,27 @@ class Module:
         return self.folder == folder or (self.parent is not None and self.parent._is_called_by(folder))
 
 
+def blocks_in(text: str, *, is_json: bool = False) -> list[Block]:
+    """List the blocks of a file. Raise ValueError if it cannot be parsed."""
+    read = _native(json.loads(text, object_pairs_hook=_all_of)) if is_json else parse(text)
+    return [
+        Block(kind, labels, body)
+        for _, document in _labelled(read, 0)
+        for kind, value in document.items()
+        for labels, body in _labelled(value, _LABELS.get(kind, 0))
+    ]
+
+
 def source_files(folder: Path) -> list[Path]:
     """List the user's files that Terraform or OpenTofu reads, override files last."""
     paths = [path for path in folder.iterdir() if path.name.endswith(_SUFFIXES) and path.is_file()]
     own = [path for path in paths if not path.name.startswith((".", GENERATED))]
-    return sorted(own, key=lambda path: (bool(re.search(r"(^|_)override\.", path.name)), path.name))
+    return sorted(own, key=lambda path: (is_override(path), path.name))
+
+
+def is_override(path: Path) -> bool:
+    """Return whether Terraform merges a file's blocks into those of the others."""
+    return bool(re.search(r"(^|_)override\.", path.name))
 
 
 def _labelled(value: Any, labels: int) -> Iterator[tuple[tuple[str, ...], dict[str, Any]]]:

@@ -75,7 +75,7 @@ def _reaches_out(module: Module, block: Block, values: Mapping[str, Any]) -> boo
         return unquoted(str(body.get("backend"))) not in ("local", "s3")
     if type_ in _FILES and (block.kind == "resource" or type_ == "archive_file"):
         return any(re.match(r'"?/|.*pathexpand\(', text) for text in _texts(module, body.get(_FILES[type_]), values))
-    return type_ == "tls_certificate" and "url" in body
+    return type_ == "aws_lambda_invocation" or (type_ == "tls_certificate" and "url" in body)
 
 
 def _texts(module: Module, value: Any, values: Mapping[str, Any]) -> list[str]:

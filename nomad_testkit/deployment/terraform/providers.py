@@ -5,46 +5,72 @@ from __future__ import annotations
 import json
 import re
 import shutil
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.examples.module_tree import GENERATED, source_files
+from nomad_testkit.deployment.terraform.overrides import yield_to_overrides
+from nomad_testkit.examples.hcl import unquoted
+from nomad_testkit.examples.module_tree import GENERATED, Block, Module, blocks_in
 from nomad_testkit.files.private import write_private
 
 PREFIX = GENERATED
-_SOURCE = re.compile(r"""([\w-]+)"?\s*[=:]\s*\{[^{}]*\bsource"?\s*[=:]\s*"(?:[\w.-]+/)?hashicorp/aws\"""")
-"""A provider's name in a configuration; by default it is ``aws``."""
-_BLOCK = re.compile(r"""^\s*provider\s+"?([\w-]+)"?\s*\{""", re.MULTILINE)
-_COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
-_EMPTY = re.compile(r'(\s|(#|//).*\n|(alias|version)\s*=\s*"[^"]*")*')
-_ALIAS = re.compile(r'\balias\s*=\s*"([\w-]+)"')
+_BEGINNING = re.compile(r"""^[ \t]*(provider\s+"?[\w-]+"?|terraform)\s*\{""", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
 class Provider:
-    """A provider block."""
+    """A provider's configuration, merged from its block and the user's override files."""
 
     name: str
     alias: str
-    body: str
-    """Its arguments in the native syntax."""
+    arguments: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """As python-hcl2 reads them."""
+
+    def nested(self, kind: str) -> Mapping[str, Any]:
+        """Return the arguments of a block in this one; empty if there is none."""
+        return next((block.body for block in Block("provider", (), self.arguments).nested(kind)), {})
+
+    def header(self) -> str:
+        """Return the first lines of a block that overrides this one."""
+        return f'provider "{self.name}" {{\n' + (f'  alias = "{self.alias}"\n' if self.alias else "")
+
+
+def installed_versions(directory: Path) -> list[Path]:
+    """List the folders of the AWS provider's installed versions, of any registry and publisher."""
+    return list(directory.glob(".terraform/providers/*/*/aws/*"))
 
 
 def aws_providers(directory: Path) -> Iterator[tuple[Path, set[str], list[Provider]]]:
     """Yield the folder of each module, with its names for the AWS provider and the blocks of these names."""
-    if not any(directory.glob(".terraform/providers/*/hashicorp/aws")):
+    if not any(directory.glob(".terraform/providers/*/*/aws")):
         return
     index = directory / ".terraform/modules/modules.json"
     modules = _copied_modules(index) if index.exists() else []
     for folder in dict.fromkeys([directory, *(directory / module["Dir"] for module in modules)]):
-        own = source_files(folder)
-        texts = [_COMMENT.sub("", file.read_text(encoding="utf-8-sig", errors="replace")) for file in own]
-        names = {name for text in texts for name in _SOURCE.findall(text)} or {"aws"}
-        blocks = [provider for text in texts for provider in _providers(text) if provider.name in names]
+        yield_to_overrides(folder)
+        module = Module.alone(folder)
+        module.blocks += [block for text in module.unread.values() for block in _rescued(text)]
+        named = {*module.provider_names(), *(block.labels[0] for block in module.of_kind("provider"))}
+        names = {name for name in named if module.provider_source(name).endswith("/aws")} or {"aws"}
+        merged: dict[tuple[str, str], dict[str, Any]] = {}
+        for block in (block for block in module.of_kind("provider") if block.labels[0] in names):
+            arguments = merged.setdefault((block.labels[0], unquoted(block.body.get("alias", ""))), {})
+            arguments |= {name: value for name, value in block.body.items() if not name.startswith(("__", "//"))}
         # In a child module an empty block only stands for the caller's provider; an override would end that.
-        yield folder, names, [one for one in blocks if folder == directory or not _EMPTY.fullmatch(one.body)]
+        own = {key: one for key, one in merged.items() if folder == directory or one.keys() - {"alias", "version"}}
+        yield folder, names, [Provider(name, alias, arguments) for (name, alias), arguments in own.items()]
+
+
+def configured_providers(directory: Path) -> Iterator[tuple[Path, list[Provider]]]:
+    """Yield each folder that configures the AWS provider, with its configurations; the root always has one."""
+    for folder, names, providers in aws_providers(directory):
+        # An absent block is an empty one, but only the root may configure what it passes on to its modules.
+        absent = names - {one.name for one in providers if not one.alias} if folder == directory else set()
+        if every := [*providers, *(Provider(name, "") for name in absent)]:
+            yield folder, sorted(every, key=lambda one: (one.name, one.alias))
 
 
 def _copied_modules(index: Path) -> list[dict[str, str]]:
@@ -63,30 +89,16 @@ def _copied_modules(index: Path) -> list[dict[str, str]]:
     return modules
 
 
-def _providers(text: str) -> Iterator[Provider]:
-    """Yield each provider block, in either syntax."""
-    if text.lstrip().startswith("{"):
-        for blocks in _listed(json.loads(text).get("provider", {})):
-            for name, bodies in blocks.items():
-                for body in _listed(bodies):
-                    lines = [f"{argument} = {json.dumps(value)}" for argument, value in body.items() if value]
-                    yield Provider(name, body.get("alias", ""), "\n".join(lines))
-        return
-    for block in _BLOCK.finditer(text):
-        native = block_body(text[block.end() :])
-        alias = _ALIAS.search(native)
-        yield Provider(block[1], alias[1] if alias else "", native)
+def _rescued(text: str) -> Iterator[Block]:
+    """Yield the provider and terraform blocks of a file that cannot be parsed as a whole.
 
-
-def _listed(blocks: Any) -> list[Any]:
-    return blocks if isinstance(blocks, list) else [blocks]
-
-
-def block_body(text: str) -> str:
-    """Return the text until the brace that closes a block."""
-    depth = 1
-    for brace in re.finditer(r"[{}]", text):
-        depth += 1 if brace[0] == "{" else -1
-        if depth == 0:
-            return text[: brace.start()]
-    return text
+    This may miss one. On AWS, the plan's guard then refuses the provider that has no limit.
+    """
+    for beginning in _BEGINNING.finditer(text):
+        depth = 0
+        for brace in re.finditer(r"[{}]", rest := text[beginning.start() :]):
+            depth += 1 if brace[0] == "{" else -1
+            if depth == 0:
+                with suppress(ValueError):
+                    yield from blocks_in(rest[: brace.end()] + "\n")
+                break

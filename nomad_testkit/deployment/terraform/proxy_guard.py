@@ -16,10 +16,9 @@ from nomad_testkit.files.private import write_private
 
 OVERRIDE = f"{PREFIX}proxy_override.tf.json"
 _ARGUMENT = re.compile(
-    r"^\s*(https?_proxy|no_proxy|custom_ca_bundle|profile|shared_(?:config|credentials)_files?|allowed_account_ids)\s*=",
-    re.MULTILINE,
+    r"https?_proxy|no_proxy|custom_ca_bundle|profile|shared_(config|credentials)_files?|allowed_account_ids"
 )
-_OWN_KEY = re.compile(r"""^\s*access_key\s*=\s*(var\.|"\$\{var\.|"[^$])""", re.MULTILINE)
+_OWN_KEY = re.compile(r'"?\$\{var\.|"[^$]')
 """An access key from outside; one that the configuration creates is the embedded EC2's."""
 _KEY = ("access_key", "secret_key", "token")
 
@@ -32,8 +31,8 @@ def guard_proxy(directory: Path) -> None:
     for folder, _, providers in aws_providers(directory):
         blocks: dict[str, list[dict[str, Any]]] = {}
         for provider in providers:
-            keys = _KEY if _OWN_KEY.search(provider.body) else ()
-            if unset := dict.fromkeys([*_ARGUMENT.findall(provider.body), *keys]):
+            keys = _KEY if _OWN_KEY.match(str(provider.arguments.get("access_key"))) else ()
+            if unset := dict.fromkeys([*filter(_ARGUMENT.fullmatch, provider.arguments), *keys]):
                 blocks.setdefault(provider.name, []).append(
                     unset | ({"alias": provider.alias} if provider.alias else {})
                 )

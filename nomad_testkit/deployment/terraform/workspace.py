@@ -13,6 +13,7 @@ from typing import Any
 
 from nomad_testkit.deployment.terraform.environment import variable_text
 from nomad_testkit.deployment.terraform.messages import Output, plain
+from nomad_testkit.deployment.terraform.overrides import require_own_backend, yield_to_overrides
 from nomad_testkit.deployment.terraform.process import Runner
 from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
@@ -97,6 +98,7 @@ class Workspace:
         texts = {name: variable_text(value) for name, value in suggested.items()} | in_environment(environ)
         variables = {name: value for name, value in texts.items() if name in declared}
         # Keep the state in this run, whatever the configuration's backend.
+        yield_to_overrides(directory)
         write_private(directory / _OVERRIDE, 'terraform {\n  backend "local" {}\n}\n')
         values = {name: value for name, value in given.items() if name in declared}
         write_private(folder / _GIVEN, json.dumps(values, indent=1))
@@ -189,6 +191,7 @@ class Workspace:
             lock.release()
         if status:
             raise self._refused("init", runner.tool, said)
+        require_own_backend(self.directory, self.origin)
 
     def apply(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
         """Apply the configuration.
@@ -196,15 +199,19 @@ class Workspace:
         Raise ExampleError if it is invalid, and TerraformError if the apply fails; both have the program's output.
         """
         status, said = runner.work(["apply", "-auto-approve", *self.options()], deadline=deadline, progress=progress)
-        if status and not self.in_state(runner):
-            # The apply validates too, so this takes its seconds only to tell the two errors apart.
-            invalid, why = runner.work(["validate", "-no-color"], deadline=deadline, progress=progress)
-            if invalid:
-                raise self._refused("validate", runner.tool, why)
         if status:
+            self.refuse_invalid(runner, deadline=deadline, progress=progress)
             raise TerraformError(
                 f"{runner.tool.product} could not apply {self.origin}; its output:\n{said.own_words()}"
             )
+
+    def refuse_invalid(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
+        """After a failed plan or apply that has created nothing, raise ExampleError if the configuration is invalid."""
+        if not self.in_state(runner):
+            # Both validate too, so this takes its seconds only to tell the two errors apart.
+            invalid, why = runner.work(["validate", "-no-color"], deadline=deadline, progress=progress)
+            if invalid:
+                raise self._refused("validate", runner.tool, why)
 
     def state(self, runner: Runner) -> State:
         """Read the state. Raise TerraformError if that fails."""

@@ -7,11 +7,13 @@ from typing import Any
 import pytest
 
 from nomad_testkit.deployment.terraform import proxy_guard
-from nomad_testkit.deployment.terraform.account_guard import OVERRIDE, guard_account
+from nomad_testkit.deployment.terraform.account_guard import OVERRIDE, guard_account, unlimited_providers
+from nomad_testkit.deployment.terraform.overrides import require_own_backend
 from nomad_testkit.errors import ExampleError
 
 ACCOUNT = "123456789012"
 ONLY = {"allowed_account_ids": [ACCOUNT]}
+OTHER = 'provider "aws" {\n  alias = "b"\n  profile = "prod"\n}\n'
 
 
 def configuration(folder: Path, provider: str = "hashicorp/aws", **modules: str) -> Path:
@@ -53,8 +55,14 @@ def limits(folder: Path) -> Any:
         ),
         ('{"provider": {"aws": [{"profile": "prod"}, {"alias": "b"}]}}', {"aws": [ONLY, {**ONLY, "alias": "b"}]}),
         (f'provider "aws" {{\n  allowed_account_ids = ["1", "{ACCOUNT}"]\n}}\n', {"aws": [ONLY]}),
+        (
+            f'locals {{ objects = "arn:aws:s3:::logs/*" }}\n{OTHER}/* the end */\n',
+            {"aws": [ONLY, {**ONLY, "alias": "b"}]},
+        ),
+        (f"not HCL ][\n{OTHER}", {"aws": [ONLY, {**ONLY, "alias": "b"}]}),
+        ('provider "aws" { forbidden_account_ids = ["1"] }', {"aws": [{**ONLY, "forbidden_account_ids": None}]}),
     ],
-    ids=["no block", "profile", "aliases", "another name", "JSON", "own list"],
+    ids=["no block", "profile", "aliases", "another name", "JSON", "own list", "wildcard", "unparsable", "forbidden"],
 )
 def test_each_provider_is_limited_to_the_account(tmp_path: Path, text: str, expected: object) -> None:
     guard_account(configuration(tmp_path, root=text), ACCOUNT)
@@ -75,11 +83,39 @@ def test_a_configuration_without_the_aws_provider_does_not_get_it(tmp_path: Path
     assert limits(tmp_path) is None
 
 
-@pytest.mark.parametrize("given", ['["210987654321"]', "var.accounts"])
-def test_a_provider_that_excludes_the_account_is_refused(tmp_path: Path, given: str) -> None:
-    folder = configuration(tmp_path, root=f'provider "aws" {{\n  allowed_account_ids = {given}\n}}\n')
-    with pytest.raises(ExampleError, match=r"the provider 'aws' has allowed_account_ids = .*expected a list with '123"):
+def test_the_provider_of_another_publisher_is_limited(tmp_path: Path) -> None:
+    text = 'terraform {\n  required_providers {\n    amazon = { source = "opentofu/aws" }\n  }\n}\n'
+    guard_account(configuration(tmp_path, provider="opentofu/aws", root=text), ACCOUNT)
+    assert limits(tmp_path) == {"amazon": [ONLY]}
+
+
+@pytest.mark.parametrize("line", ['allowed_account_ids = ["210987654321"]', f"forbidden_account_ids = [{ACCOUNT}]"])
+def test_a_provider_that_excludes_the_account_is_refused(tmp_path: Path, line: str) -> None:
+    folder = configuration(tmp_path, root=f'provider "aws" {{\n  {line}\n}}\n')
+    with pytest.raises(ExampleError, match=r"the provider 'aws' has \w+ = .*expected a list with(out)? '123"):
         guard_account(folder, ACCOUNT)
+
+
+def test_a_provider_that_the_plan_shows_without_the_limit_is_found(tmp_path: Path) -> None:
+    profile = {"profile": {"constant_value": "prod"}}
+    arguments = {
+        "aws": {**profile, "allowed_account_ids": {"constant_value": [ACCOUNT]}},
+        "aws.bare": {},
+        "aws.missed": profile,
+        "aws.wider": {"allowed_account_ids": {"constant_value": [ACCOUNT, "210987654321"]}},
+    }
+    name = {"name": "aws", "full_name": "registry.opentofu.org/hashicorp/aws"}
+    plan = {"configuration": {"provider_config": {key: {**name, "expressions": one} for key, one in arguments.items()}}}
+    assert list(unlimited_providers(plan, configuration(tmp_path, root=""), ACCOUNT)) == ["aws.missed", "aws.wider"]
+
+
+@pytest.mark.parametrize(
+    "backend", [{"type": "s3", "config": {}}, {"type": "local", "config": {"path": "/team"}}, None]
+)
+def test_a_backend_that_is_not_the_runs_is_refused(tmp_path: Path, backend: object) -> None:
+    (configuration(tmp_path, root="") / ".terraform/terraform.tfstate").write_text(json.dumps({"backend": backend}))
+    with pytest.raises(ExampleError, match="could not replace by its own state; nothing has been planned"):
+        require_own_backend(tmp_path, tmp_path)
 
 
 def test_a_providers_own_proxy_is_unset_for_the_embedded_ec2(tmp_path: Path) -> None:

@@ -43,6 +43,7 @@ variable "allowed_ssh_cidr_blocks" { type = list(string) }
 PROGRAM = """#!/bin/sh
 case $1 in
   version) echo "OpenTofu v1.10.10" ;;
+  init) mkdir -p .terraform; echo '{"backend": {"type": "local", "config": {}}}' > .terraform/terraform.tfstate ;;
   validate) echo '{"valid": true}' ;;
   apply) cp state.json terraform.tfstate; env > ../applied.env; cp ../given.tfvars.json ../applied.json ;;
   destroy) touch destroyed; echo '{"resources": []}' > terraform.tfstate ;;

@@ -57,6 +57,7 @@ PROGRAM = """#!/bin/sh
 here=$(dirname "$0")
 case $1 in
   version) echo "OpenTofu v1.10.10" ;;
+  init) mkdir -p .terraform; echo '{"backend": {"type": "local", "config": {}}}' > .terraform/terraform.tfstate ;;
   plan) [ -e "$here/plan.json" ] && exit 2 ;;
   show) cat "$here/plan.json" ;;
   apply) cp "$here/state.json" terraform.tfstate; echo once >> written; [ -e "$here/fails" ] && exit 1 ;;
