@@ -214,7 +214,7 @@ def _sweep_account(
         if not outcomes.as_json:
             click.echo(str(run))
         try:
-            outcomes.add(run.run_id, _destroy_lost(run, here.get(run.run_id), regions, home))
+            outcomes.add(run.run_id, _destroy_lost(run, here.get(run.run_id), regions, home, endpoint_url))
         except TestkitError as error:
             outcomes.add(run.run_id, f"{run.run_id}: {error}", failed=True)
     outcomes.end("lost runs", used, searched=not unasked)
@@ -231,21 +231,30 @@ def _idle_runs(endpoint_url: str | None) -> dict[str, Run]:
     }
 
 
-def _destroy_lost(run: LostRun, local: Run | None, regions: Mapping[str, Clients], home: Clients | None) -> str:
+def _destroy_lost(
+    run: LostRun, local: Run | None, regions: Mapping[str, Clients], home: Clients | None, endpoint_url: str | None
+) -> str:
     """Destroy a lost run, which is `local` if this machine has its folder, and return the outcome.
 
     Raises TestkitError if something is left.
     """
     from nomad_testkit.deployment.lost_runs import destroy_lost
     from nomad_testkit.deployment.terraform.deploy import made_by_terraform
+    from nomad_testkit.deployment.terraform.state_bucket import restored
 
+    if local is None and Run.by_id(run.run_id) is None:
+        try:
+            local = restored(run.run_id, regions[next(iter(run.resources), None) or next(iter(regions))], endpoint_url)
+        except TestkitError as error:  # the sweep by tag lists its bucket
+            say(f"warning: {error}")
     if local is not None and made_by_terraform(local.folder):
         # Only the Terraform state lists all resources, and it ends with the run's folder.
         own = local.description()["target"].get("region")
-        outcome = destroy_run(local)
-        if elsewhere := {region: found for region, found in run.resources.items() if region != own}:
-            destroy_lost(replace(run, resources=elsewhere), regions, progress=say, home=home)
-        return outcome
+        try:
+            return destroy_run(local)
+        finally:
+            if elsewhere := {region: found for region, found in run.resources.items() if region != own}:
+                destroy_lost(replace(run, resources=elsewhere), regions, progress=say, home=home)
     gone = destroy_lost(run, regions, journal=local.journal if local else None, progress=say, home=home)
     if local is not None:
         local.forget()

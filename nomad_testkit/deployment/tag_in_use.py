@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from nomad_testkit.deployment.apply import Context, apply
+from nomad_testkit.deployment.join_tags import join_tags
 from nomad_testkit.deployment.plan import DiscoveryTag, Plan, key_pair_step
 from nomad_testkit.errors import DeployError, UsageError
 from nomad_testkit.examples.configuration import discovery_arguments
@@ -19,6 +21,8 @@ from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe
 from nomad_testkit.targets.base import Target, find_instances
 from nomad_testkit.wait import Deadline
 
+AUTO_JOIN = "auto-join"
+"""The name in the setting `allow_outside` by which a run on AWS may join other instances."""
 _ALIVE = ("pending", "running", "stopping", "stopped")
 """A stopped instance may be started again and join."""
 _SHOWN = 3
@@ -43,6 +47,7 @@ def terraform_tags(example: TerraformExample) -> list[DiscoveryTag]:
     ]
     arguments = discovery_arguments(example.folder)
     pairs += [(_value_of(key, variables), _value_of(value, variables)) for key, value in arguments]
+    pairs += [(tag.key, tag.value) for tag in join_tags(json.dumps(dict(variables), default=str)) if tag.is_whole]
     # A run sets its own value of this variable unless the user has.
     chosen = example.given.get("cluster_tag_value") or "cluster_tag_value" in example.assigned
     own = not chosen and variables.get("cluster_tag_value")
@@ -58,20 +63,23 @@ def _value_of(expression: str, variables: Mapping[str, Any]) -> str:
 def refuse_tags_in_use(tags: Iterable[DiscoveryTag], target: Target, run_id: str) -> None:
     """Raise UsageError if other instances bear one of the tags, and DeployError if DescribeInstances fails."""
     for tag in tags:
-        filters = {f"tag:{tag.key}": [tag.value], "instance-state-name": _ALIVE}
-        look = partial(find_instances, target.client("ec2"), filters)
-        what = f"the instances with the tag {tag}"
-        try:
-            instances = retry_transient(what, look, deadline=Deadline.after(RETRY_SECONDS))
-        except AWS_ERRORS as error:
-            raise DeployError(f"{what} cannot be listed: {describe_error(error)}") from error
-        others: dict[str, list[str]] = {}
-        for instance_id, facts in instances.items():
-            run = tag_value(facts.get("Tags", ()), RUN_TAG)
-            if run != run_id:
-                others.setdefault(run, []).append(instance_id)
-        if others:
+        if others := others_bearing(target.client, tag.key, tag.value, run_id):
             raise _in_use(tag, target, others)
+
+
+def others_bearing(client: Callable[[str], Any], key: str, value: str, run_id: str) -> dict[str, list[str]]:
+    """Return the instances with a tag that are not this run's, by their run. Raise DeployError if AWS refuses."""
+    look = partial(find_instances, client("ec2"), {f"tag:{key}": [value], "instance-state-name": _ALIVE})
+    what = f"the instances with the tag {key}={value}"
+    try:
+        instances = retry_transient(what, look, deadline=Deadline.after(RETRY_SECONDS))
+    except AWS_ERRORS as error:
+        raise DeployError(f"{what} cannot be listed: {describe_error(error)}") from error
+    others: dict[str, list[str]] = {}
+    for instance_id, facts in instances.items():
+        if (run := tag_value(facts.get("Tags", ()), RUN_TAG)) != run_id:
+            others.setdefault(run, []).append(instance_id)
+    return others
 
 
 def claim_tags(tags: Iterable[DiscoveryTag], context: Context, deadline: Deadline) -> None:
@@ -103,7 +111,8 @@ def _claimant(target: Target, tag: DiscoveryTag) -> str:
     return tag_value(key_pair.get("Tags", ()), RUN_TAG)
 
 
-def _in_use(tag: DiscoveryTag, target: Target, others: Mapping[str, list[str]]) -> UsageError:
+def bearers_of(others: Mapping[str, list[str]]) -> str:
+    """Describe the result of `others_bearing`."""
     lines = []
     for run, ids in sorted(others.items()):
         more = f" and {len(ids) - _SHOWN} more" if len(ids) > _SHOWN else ""
@@ -111,8 +120,12 @@ def _in_use(tag: DiscoveryTag, target: Target, others: Mapping[str, list[str]]) 
         who = f"the run {run}" if run else "instances of no run of nomad-testkit"
         end = f"; `nomad-testkit down {run}` ends it, on the machine that deployed it" if run else ""
         lines.append(f"{who}{listed}{end}")
+    return "; and by ".join(lines)
+
+
+def _in_use(tag: DiscoveryTag, target: Target, others: Mapping[str, list[str]]) -> UsageError:
     return UsageError(
-        f"the discovery tag {tag} is in use in {target.region} by {'; and by '.join(lines)}. Agents join hosts "
+        f"the discovery tag {tag} is in use in {target.region} by {bearers_of(others)}. Agents join hosts "
         "with this tag, so both clusters would merge. Expected another value, or a variable of the type "
         "cluster-tag-value, which each run sets to its own"
     )

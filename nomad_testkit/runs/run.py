@@ -18,7 +18,7 @@ from platformdirs import user_state_path
 
 from nomad_testkit.errors import TestkitError, UsageError, WaitTimeout, near_miss
 from nomad_testkit.files.locks import FileLock, locked_folder
-from nomad_testkit.files.private import create_private
+from nomad_testkit.files.private import create_private, private_folder
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.record import amend_record, read_record, write_record
 from nomad_testkit.runs.terraform_secrets import remember_secrets
@@ -70,6 +70,13 @@ class Run:
         except OSError as error:
             remedy = f"set {ENVIRONMENT_VARIABLE} to a folder that can be written"
             raise TestkitError(f"the run's folder cannot be made: {error}; {remedy}") from error
+        return run
+
+    @classmethod
+    def again(cls, run_id: str) -> Run:
+        """Create the folder of a run that another machine has started. Raises OSError."""
+        run = cls(run_id, private_folder(run_folder(run_id)))
+        (run.folder / _LOCK).touch(0o600)
         return run
 
     @classmethod

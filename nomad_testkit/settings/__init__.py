@@ -236,7 +236,7 @@ class Settings:
         None,
         read.names,
         "NAME,...",
-        "Terraform providers and provisioners that may act outside the target, such as vault,local-exec",
+        "what Terraform and Packer may do outside the run, by the names in their refusal, such as vault,local-exec",
     )
     audit_strict: bool = setting_field(False, read.switch, None, "treat audit warnings as errors")
     from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that rollout tests start from")

@@ -181,7 +181,7 @@ def file(text: str) -> Path:
 def names(text: str) -> tuple[str, ...]:
     """Read names, with commas between them."""
     parts = tuple(part.strip() for part in text.split(","))
-    if not all(re.fullmatch(r"[\w-]+", part) for part in parts):
+    if not all(re.fullmatch(r"[\w-]+(\.[\w-]+)*", part) for part in parts):
         raise Wrong("names with commas between them, such as cloudflare,local-exec")
     return parts
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from nomad_testkit.deployment.apply import Applied, Context
 from nomad_testkit.deployment.provisioners.modules import Create, Modules
 from nomad_testkit.deployment.tag_in_use import claim_tags, refuse_tags_in_use, terraform_tags
 from nomad_testkit.deployment.terraform.deploy import apply_terraform, destroy_terraform
+from nomad_testkit.errors import TeardownError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.terraform import TerraformExample
@@ -20,7 +23,8 @@ class Terraform(Modules):
         assert isinstance(example, TerraformExample)
         self.target.check_capacity(None, progress=context.progress)
         tags = terraform_tags(example)
-        refuse_tags_in_use(tags, self.target, self.run.run_id)
+        if self.target.time_limit is None:  # on AWS the plan tells more, and all refusals are reported together
+            refuse_tags_in_use(tags, self.target, self.run.run_id)
 
         def create(deadline: Deadline, report: Progress) -> Applied:
             claim_tags(tags, context, deadline)
@@ -29,5 +33,18 @@ class Terraform(Modules):
         return create
 
     def destroy(self, progress: Progress) -> list[str]:
-        """Destroy what is in Terraform's state, then whatever else has the run's tag."""
-        return [*destroy_terraform(self.run, target=self.target, progress=progress), *super().destroy(progress)]
+        """Destroy what is in Terraform's state, then whatever else has the run's tag, also if the first step fails."""
+        if self.run.description().get("state_is_behind"):
+            # For minutes, `destroy` would retry the deletion of a network that holds something unknown to it.
+            with suppress(TeardownError):
+                super().destroy(progress)
+        try:
+            gone = destroy_terraform(self.run, target=self.target, progress=progress)
+        except TestkitError as error:
+            try:
+                swept = super().destroy(progress)
+                error.add_note(f"What has the run's tag is destroyed nevertheless: {', '.join(swept) or 'nothing'}.")
+            except TeardownError as left:
+                error.add_note(f"Then what has the run's tag was swept: {left}")
+            raise
+        return [*gone, *super().destroy(progress)]

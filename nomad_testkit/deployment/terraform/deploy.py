@@ -18,12 +18,15 @@ from nomad_testkit.deployment.apply import Applied, Context, apply
 from nomad_testkit.deployment.plan import Plan, key_pair_step
 from nomad_testkit.deployment.role_discovery import is_bastion
 from nomad_testkit.deployment.terraform.account_guard import guard_account
-from nomad_testkit.deployment.terraform.adoption import adopt, find_groups, refuse_older
+from nomad_testkit.deployment.terraform.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.deployment.terraform.environment import environment, ignored_values
+from nomad_testkit.deployment.terraform.plan_guard import guard_plan, lift_prevent_destroy
 from nomad_testkit.deployment.terraform.process import Runner
 from nomad_testkit.deployment.terraform.proxy_guard import guard_proxy
 from nomad_testkit.deployment.terraform.recorded import report_recorded
+from nomad_testkit.deployment.terraform.saved_plans import PLAN, apply_plan, saved_plan
 from nomad_testkit.deployment.terraform.stand_in import choose_stand_in, reporting_stand_in, stand_in_variables
+from nomad_testkit.deployment.terraform.state_bucket import delete_state, state_kept
 from nomad_testkit.deployment.terraform.strays import terminate_strays
 from nomad_testkit.deployment.terraform.tag_guard import ignore_run_tags
 from nomad_testkit.deployment.terraform.workspace import STATE, Workspace
@@ -53,9 +56,9 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
 
     The setting `terraform` names the program, by default one in PATH; `progress` gets its output.
 
-    Raise PreflightError if no suitable program is found, ExampleError if it rejects the configuration, TerraformError
-    if the apply fails, and DeployError if it has no hosts. What was created so far is in the state:
-    `destroy_terraform` destroys it.
+    Raise PreflightError if no suitable program is found, ExampleError if it rejects the configuration or if the plan
+    is not safe in an AWS account, TerraformError if the apply fails, and DeployError if it has no hosts. What was
+    created so far is in the state: `destroy_terraform` destroys it.
     """
     run, target, tags = context.run, context.target, context.tags
     started = datetime.now(UTC)
@@ -69,10 +72,18 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
         if needs_key_pair:
             key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, tags),))
             apply(key_pair, target.client, run.journal, deadline=deadline)
-        run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
         try:
-            with reporting_stand_in(workspace, target, run.run_id, context.progress):
-                workspace.apply(runner, deadline=deadline, progress=progress)
+            if target.time_limit is None:
+                run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
+                with reporting_stand_in(workspace, target, run.run_id, context.progress):
+                    workspace.apply(runner, deadline=deadline, progress=progress)
+            else:  # an account of the user, which may hold what the configuration describes
+                guard_plan(
+                    saved_plan(workspace, runner, workspace.folder / PLAN, deadline) or {}, workspace, example, context
+                )
+                run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
+                with state_kept(workspace, context):
+                    apply_plan(workspace, runner, deadline, progress)
         except TerraformError as error:
             if deadline.passed:
                 error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
@@ -85,6 +96,7 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
     refuse_older(groups, state, target, started)
     others = _others([group.name for group in groups], context)
     hosts = adopt(groups, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
+    await_tags(groups, run_id=run.run_id, target=target, deadline=deadline)
     if others := tuple(dict.fromkeys([*others, *_unrelated(example, context)])):
         context.progress(f"not part of the cluster: {', '.join(others)}")
     port = str(example.variables.get("ssh_port", ""))
@@ -127,9 +139,10 @@ def guarded_copy(
     choose_stand_in(workspace, example, target, run_id, stand_in)
     if target.time_limit is not None:  # an account of the user, and maybe one of several
         guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
+        ignore_run_tags(workspace.directory, {RUN_TAG: run_id, **context.tags})
     else:
         guard_proxy(workspace.directory)
-    ignore_run_tags(workspace.directory)
+        ignore_run_tags(workspace.directory)
     return workspace, needs_key_pair
 
 
@@ -148,16 +161,20 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress) -> list[s
     if target.time_limit is None and made_by_terraform(run.folder):  # earlier releases applied it without the guard
         guard_proxy(workspace.directory)
     with _running(workspace, tool, run.run_id, target, {}) as runner:
+        deadline = Deadline.after(DESTROY_SECONDS)
+        if (workspace.directory / STATE).exists() and run.description().get("restored"):
+            workspace.prepare(runner, deadline=deadline, progress=progress)
+        lift_prevent_destroy(workspace)
         strays = terminate_strays(workspace, runner, target, run.run_id)
         gone = workspace.destroy(
             runner,
             remedy=f"Run `python -m nomad_testkit down {run.run_id}` again once the cause is removed.",
-            deadline=Deadline.after(DESTROY_SECONDS),
+            deadline=deadline,
             progress=progress,
         )
     if any(entry.kind == KIND for entry in run.journal.left()):
         run.journal.destroyed(KIND, str(workspace.directory))
-    return [*strays, *(f"{address} of {tool.product}" for address in gone)]
+    return [*strays, *(f"{address} of {tool.product}" for address in gone), *delete_state(run, target)]
 
 
 @contextmanager

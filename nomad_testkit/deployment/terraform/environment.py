@@ -73,6 +73,19 @@ def ignored_values(environ: Mapping[str, str]) -> list[str]:
     return [name for name, text in environ.items() if name.startswith("TF_CLI_ARGS") and re.search(r"-var\b", text)]
 
 
+def other_workspace(environ: Mapping[str, str], folder: Path) -> str:
+    """Describe the Terraform workspace that the user has selected for a configuration; empty for the default one.
+
+    >>> other_workspace({"TF_WORKSPACE": "test"}, Path("infra"))
+    'TF_WORKSPACE=test'
+    """
+    if name := environ.get("TF_WORKSPACE"):
+        return f"TF_WORKSPACE={name}" if name != "default" else ""
+    file = folder / ".terraform/environment"
+    name = file.read_text(errors="replace").strip() if file.is_file() else ""
+    return f"the selected workspace {name}" if name not in ("", "default") else ""
+
+
 def variable_text(value: Any) -> str:
     """Format a value for TF_VAR_…: a string unchanged, everything else as JSON, which is valid HCL.
 

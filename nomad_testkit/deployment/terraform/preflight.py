@@ -6,8 +6,9 @@ This is checked with its local modules before a target is opened, and again once
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
+from nomad_testkit.deployment.terraform.environment import other_workspace
 from nomad_testkit.deployment.terraform.values import Values
 from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean
 from nomad_testkit.examples.example import Example
@@ -39,6 +40,8 @@ def refuse(values: Values, region: str | None) -> None:
     problems = [_missing(values)]
     if not values.upstream:
         problems += [_other_region(values, region), _without_consent(values)]
+    elif not values.embedded:
+        problems.append(_without_consent(values, only="import"))
     if any(problems):
         raise ExampleError("\n".join(f"{values.example.folder}: {problem}" for problem in problems if problem))
 
@@ -51,6 +54,8 @@ def notices(values: Values, region: str) -> Iterator[str]:
             if name not in configuration.variables:
                 hint = did_you_mean(name, configuration.variables)
                 yield f"warning: {file} sets {name}, which the configuration does not declare{hint}"
+    if selected := other_workspace(os.environ, values.example.folder):
+        yield f'warning: {selected} is not used: a run has its own state, and terraform.workspace is "default"'
     if values.upstream and (problem := _other_region(values, region)):
         yield f"warning: {problem}"
     found = outside(values.root, values.example.variables)
@@ -95,8 +100,9 @@ def _other_region(values: Values, region: str | None) -> str:
     return ""
 
 
-def _without_consent(values: Values) -> str:
-    found: Mapping[str, list[str]] = outside(values.root, values.example.variables)
+def _without_consent(values: Values, only: str = "") -> str:
+    everything = outside(values.root, values.example.variables)
+    found = {name: places for name, places in everything.items() if only in ("", name)}
     allowed = values.settings.allow_outside or ()
     lines = [f"\n  - {_listed(name, places)}" for name, places in found.items() if name not in allowed]
     if not lines:

@@ -66,7 +66,10 @@ def _losses(plan: Mapping[str, Any], counts: Mapping[str, int]) -> Iterator[Loss
 
 def _of_group(address: str, count: int, change: Mapping[str, Any], hooks: list[Mapping[str, Any]]) -> Iterator[Loss]:
     group = change["after"]
-    size = min(_first(group.get("desired_capacity"), count), _first(group.get("max_size"), count))
+    # With weights, a host counts for several units of capacity.
+    units = (change["before"].get("desired_capacity") or count) if _is_weighted(group) else count
+    wanted = min(_first(group.get("desired_capacity"), units), _first(group.get("max_size"), units))
+    size = math.ceil(wanted * count / units)
     if size < count:
         yield Loss(address, count - size, f"shrinks from {count} to {size}", "Remove one server per apply.")
     refresh = _block(group, "instance_refresh")
@@ -97,6 +100,11 @@ def _of_group(address: str, count: int, change: Mapping[str, Any], hooks: list[M
     # New servers that have warmed up vote, but so do old ones that the group has just terminated.
     remedy = "Replace one server at a time: min_healthy_percentage = 100 and max_healthy_percentage = 110."
     yield Loss(address, batch, how, remedy, added + max(size - count, 0))
+
+
+def _is_weighted(group: Mapping[str, Any]) -> bool:
+    overrides = _block(_block(group, "mixed_instances_policy"), "launch_template").get("override") or ()
+    return any(one.get("weighted_capacity") for one in overrides)
 
 
 def _waits_for_hosts(group: Mapping[str, Any], hooks: list[Mapping[str, Any]]) -> bool:

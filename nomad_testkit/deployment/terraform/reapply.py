@@ -29,7 +29,7 @@ from nomad_testkit.deployment.terraform.choices import next_example, next_settin
 from nomad_testkit.deployment.terraform.deploy import guarded_copy, running_again
 from nomad_testkit.deployment.terraform.groups import Group
 from nomad_testkit.deployment.terraform.messages import Output
-from nomad_testkit.deployment.terraform.process import Runner
+from nomad_testkit.deployment.terraform.plan_guard import guard_plan, inherit_adopted
 from nomad_testkit.deployment.terraform.quorum_guard import quorum_risks
 from nomad_testkit.deployment.terraform.regrouping import (
     UNGROUPED,
@@ -43,13 +43,15 @@ from nomad_testkit.deployment.terraform.regrouping import (
     unfinished,
 )
 from nomad_testkit.deployment.terraform.rollout_watch import RolloutWatch
-from nomad_testkit.deployment.terraform.second_plan import Change, changes_in, saved_plan
+from nomad_testkit.deployment.terraform.saved_plans import PLAN, apply_plan, saved_plan
+from nomad_testkit.deployment.terraform.second_plan import Change, changes_in
 from nomad_testkit.deployment.terraform.settling import settle
 from nomad_testkit.deployment.terraform.stand_in import stand_in_of
 from nomad_testkit.deployment.terraform.state import State
+from nomad_testkit.deployment.terraform.state_bucket import state_kept
 from nomad_testkit.deployment.terraform.values import key_pair_name
 from nomad_testkit.deployment.terraform.workspace import STATE, Workspace
-from nomad_testkit.errors import DeployError, Lacking, QuorumAtRisk, TerraformError, TestkitError, UsageError
+from nomad_testkit.errors import DeployError, Lacking, QuorumAtRisk, TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.terraform import TerraformExample
@@ -63,7 +65,6 @@ from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
 
-_PLAN = "plan"
 _LOCK_FILE = ".terraform.lock.hcl"
 _TEMPLATES = ("aws_launch_template.", "aws_launch_configuration.")
 
@@ -140,7 +141,8 @@ def reapply(
         if ami:
             example = with_new_image(example, settings, target, besides=variables)
         context = Context(run, public_line(run.key_path), target, run_tags(cluster), settings, say)
-        refuse_tags_in_use(terraform_tags(example), target, run.run_id)
+        if target.time_limit is None:
+            refuse_tags_in_use(terraform_tags(example), target, run.run_id)
         cluster.refresh()
         with step(cluster, f"plan {folder.name}"):
             workspace, needs_key_pair = guarded_copy(
@@ -155,9 +157,12 @@ def reapply(
             workspace = replace(workspace, secrets=[*workspace.secrets, *earlier.secrets])
             with running_again(workspace, run.run_id, target, context.tags) as runner:
                 names = groups_by_address(cluster, state := workspace.state(runner))
-                plan = saved_plan(workspace, runner, workspace.folder / _PLAN, deadline) or {}
+                plan = saved_plan(workspace, runner, workspace.folder / PLAN, deadline) or {}
         changes = changes_in(plan, Output(workspace.secrets).hide)
         say(f"the plan of {folder}: {', '.join(f'{one.action} {one.address}' for one in changes) or 'no changes'}")
+        if target.time_limit is not None:
+            guard_plan(plan, workspace, example, context)
+            inherit_adopted(workspace, earlier)
         _guard_quorum(cluster, plan, state, names, say if allow_quorum_loss else None)
         _claim(example, context, deadline, needs_key_pair=needs_key_pair)
         moves = {one.get("previous_address"): one["address"] for one in plan.get("resource_changes", ())}
@@ -167,8 +172,12 @@ def reapply(
             with _taken_over(run, watch, workspace, earlier, example, names):
                 with running_again(workspace, run.run_id, target, context.tags) as runner:
                     if plan:
-                        with step(cluster, f"apply {folder.name}"), watch.in_background():
-                            _apply(workspace, runner, deadline, say)
+                        with (
+                            step(cluster, f"apply {folder.name}"),
+                            state_kept(workspace, context),
+                            watch.in_background(),
+                        ):
+                            apply_plan(workspace, runner, deadline, say)
                     state = workspace.state(runner)
                 settle(watch, example, state, names, context, deadline, allow_quorum_loss=allow_quorum_loss)
     now = {host.instance_id for host in cluster.hosts}
@@ -284,21 +293,8 @@ def _taken_over(
         yield
     finally:
         with deferred(logger.warning, "tagging the new hosts first"), suppress(TestkitError, *AWS_ERRORS):
-            (workspace.folder / _PLAN).unlink(missing_ok=True)
+            (workspace.folder / PLAN).unlink(missing_ok=True)
             watch.tag(watch.groups())
             cluster.refresh()
             run.amend(cluster.describe())
             unfinished(run).unlink()
-
-
-def _apply(workspace: Workspace, runner: Runner, deadline: Deadline, progress: Progress) -> None:
-    """Apply exactly the plan that was checked. Raise TerraformError."""
-    # Ephemeral variables are not part of a plan; versions without them refuse the option.
-    version = tuple(int(part) for part in runner.tool.version.split(".")[:2])
-    has_ephemerals = version >= ((1, 11) if runner.tool.product == "OpenTofu" else (1, 10))
-    options = [one for one in workspace.options() if has_ephemerals or one not in workspace.var_files()]
-    status, said = runner.work(["apply", *options, str(workspace.folder / _PLAN)], deadline=deadline, progress=progress)
-    if status:
-        raise TerraformError(
-            f"{runner.tool.product} could not apply {workspace.origin} again; its output:\n{said.own_words()}"
-        )

@@ -13,9 +13,10 @@ from nomad_testkit.deployment.terraform.deploy import running_again
 from nomad_testkit.deployment.terraform.messages import Output
 from nomad_testkit.deployment.terraform.process import Runner
 from nomad_testkit.deployment.terraform.providers import aws_providers
+from nomad_testkit.deployment.terraform.saved_plans import saved_plan
 from nomad_testkit.deployment.terraform.tag_guard import OVERRIDE
 from nomad_testkit.deployment.terraform.workspace import Workspace
-from nomad_testkit.errors import Lacking, TerraformError
+from nomad_testkit.errors import Lacking
 from nomad_testkit.modules.steps import EXPIRES_TAG
 from nomad_testkit.redaction import HIDDEN, is_secret_name
 from nomad_testkit.runs.run import Run
@@ -24,8 +25,6 @@ from nomad_testkit.wait import Deadline
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
 
-_CHANGES = 2
-"""The status of ``plan -detailed-exitcode`` if the plan is not empty."""
 _LONGEST_VALUE = 60
 _UNKNOWN = "(known after apply)"
 
@@ -73,21 +72,6 @@ def plan(workspace: Workspace, runner: Runner, deadline: Deadline) -> list[Chang
     if document is None:
         return []
     return changes_in(document, Output(workspace.secrets).hide) or [Change("the state", "update", {})]
-
-
-def saved_plan(workspace: Workspace, runner: Runner, file: Path, deadline: Deadline) -> dict[str, Any] | None:
-    """Write a plan to a file, and return it as JSON, with secrets; None if it is empty. Raise TerraformError."""
-    arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options()]
-    status, said = runner.work(arguments, deadline=deadline, progress=lambda line: None)
-    if status == 0:
-        return None
-    if status != _CHANGES:
-        raise TerraformError(
-            f"{runner.tool.product} could not plan {workspace.origin} again; its output:\n{said.own_words()}"
-        )
-    # OpenTofu needs variables that are part of the sources of modules, and older versions refuse the option.
-    needs_variables = runner.tool.product == "OpenTofu" and not runner.tool.version.startswith(("1.6.", "1.7."))
-    return dict(json.loads(runner.ask("show", "-json", *(workspace.var_files() if needs_variables else ()), str(file))))
 
 
 def changes_in(document: Mapping[str, Any], hide: Callable[[str], str]) -> list[Change]:

@@ -1,4 +1,4 @@
-"""Terminate the instances that an apply has launched without recording them in its state.
+"""Terminate the instances and auto scaling groups that an apply has launched without recording them in its state.
 
 A provider that crashes or is killed leaves such instances. `destroy` would then retry the deletion of their security
 groups and subnets until its own time-out, before the sweep gets to them.
@@ -7,8 +7,11 @@ groups and subnets until its own time-out, before the sweep gets to them.
 from __future__ import annotations
 
 import logging
+from datetime import UTC, datetime
 
+from nomad_testkit.deployment.terraform.planned import strings_in
 from nomad_testkit.deployment.terraform.process import Runner
+from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import TerraformError
 from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG
@@ -27,9 +30,11 @@ def terminate_strays(workspace: Workspace, runner: Runner, target: Target, run_i
     Never raise: `destroy` and the sweep report what is left.
     """
     try:
-        known = {resource.values.get("id") for resource in workspace.state(runner).resources}
+        state = workspace.state(runner)
+        known = {resource.values.get("id") for resource in state.resources}
         if not known:
             return []
+        groups = _delete_groups(state, target, run_id)
         ec2 = target.client("ec2")
         filters = {f"tag:{RUN_TAG}": [run_id], "instance-state-name": ["pending", "running", "stopping", "stopped"]}
         strays = [
@@ -42,4 +47,31 @@ def terminate_strays(workspace: Workspace, runner: Runner, target: Target, run_i
     except (TerraformError, ValueError, KeyError, *AWS_ERRORS) as error:
         logger.debug("instances of %s that are not in its state are left to the sweep: %s", run_id, error)
         return []
-    return [f"instance {instance_id}, which was not in the state" for instance_id in strays]
+    return [f"{what}, which was not in the state" for what in (*groups, *(f"instance {name}" for name in strays))]
+
+
+def _delete_groups(state: State, target: Target, run_id: str) -> list[str]:
+    """Delete the auto scaling groups that use the run's launch templates or configurations, with their instances.
+
+    A group enters the state only once its instances run, and has no default tags. After `destroy`, nothing leads to it.
+    """
+    tagged = [{"Name": f"tag:{RUN_TAG}", "Values": [run_id]}]
+    ec2, autoscaling = target.client("ec2"), target.client("autoscaling")
+    own = {one["LaunchTemplateId"] for one in ec2.describe_launch_templates(Filters=tagged)["LaunchTemplates"]}
+    # An imported one has other users, so only the tag counts; a launch configuration cannot have it.
+    names = [one.values.get("id") for one in state.of_type("aws_launch_configuration")]
+    configurations = autoscaling.describe_launch_configurations(LaunchConfigurationNames=names) if names else {}
+    started = datetime.strptime(run_id.split("-")[1], "%Y%m%d").replace(tzinfo=UTC)
+    launches = configurations.get("LaunchConfigurations", ())
+    own |= {one["LaunchConfigurationName"] for one in launches if one["CreatedTime"] >= started}
+    recorded = {one.values.get("id") for one in state.of_type("aws_autoscaling_group")}
+    pages = autoscaling.get_paginator("describe_auto_scaling_groups").paginate() if own else ()
+    strays = [
+        group["AutoScalingGroupName"]
+        for page in pages
+        for group in page["AutoScalingGroups"]
+        if group["AutoScalingGroupName"] not in recorded and own.intersection(strings_in(group))
+    ]
+    for name in strays:
+        autoscaling.delete_auto_scaling_group(AutoScalingGroupName=name, ForceDelete=True)
+    return [f"auto scaling group {name}" for name in strays]

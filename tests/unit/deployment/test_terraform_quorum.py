@@ -48,10 +48,22 @@ def hook(transition: str) -> Planned:
 
 UNCHANGED = {"launch_template": group()[0]["change"]["before"]["launch_template"]}
 SHRUNK = {**UNCHANGED, "min_size": 1}
+
+
+def weighted(before: int, after: int) -> Planned:
+    """Return a group of three servers whose desired capacity changes."""
+    policy = {"mixed_instances_policy": [{"launch_template": [{"override": [{"weighted_capacity": "2"}]}]}]}
+    planned = group(after={**SHRUNK, **policy, "max_size": before, "desired_capacity": after})
+    planned[0]["change"]["before"] |= {**policy, "desired_capacity": before}
+    return planned
+
+
 POLICY = [{"min_healthy_percentage": 100, "max_healthy_percentage": 200}]
 CASES = {
     "one at a time": ([group()], ""),
     "defaults": ([group(after={"instance_refresh": [{"preferences": []}]})], ""),
+    "weighted": ([weighted(6, 4)], ""),
+    "weighted, two go": ([weighted(6, 2)], "shrinks from 3 to 1"),
     "two thirds": ([healthy(66)], ""),
     "a third": ([healthy(33)], "2 of 3 servers"),
     "two of five": ([healthy(60, size=5)], ""),
