@@ -26,6 +26,7 @@ from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_e
 from nomad_testkit.deployment.progress import show_boot
 from nomad_testkit.deployment.provisioners import provisioner_for, provisioner_of, seconds_for
 from nomad_testkit.deployment.readiness import Readiness
+from nomad_testkit.deployment.tag_in_use import AUTO_JOIN
 from nomad_testkit.deployment.terraform.credentials import await_credentials
 from nomad_testkit.deployment.terraform.deploy import applied_elsewhere, made_by_terraform, save_log
 from nomad_testkit.deployment.terraform.login import with_login
@@ -202,7 +203,8 @@ def _deploy(
     if example.security.wanted:
         secrets = RunSecrets.create(run.secrets_path, example.security, region=target.region)
     deliver_to = partial(deliver, secrets, example.roles, boot.deadline) if secrets else None
-    with show_boot(progress, boot), Readiness(provisioner, boot, example.roles, deliver_to) as readiness:
+    alone = target.time_limit is not None and AUTO_JOIN not in (settings.allow_outside or ())
+    with show_boot(progress, boot), Readiness(provisioner, boot, example.roles, deliver_to, alone=alone) as readiness:
         applied = create(boot.deadline, partial(boot.waits, "its resources"))
         example = applied.example
         secrets = with_login(secrets, applied, context)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, ConsulAgents, Leader, NodesReady, NotSplit, RaftPeers
@@ -20,7 +21,9 @@ from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_noma
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
+from nomad_testkit.deployment.interrupts import deferred
 from nomad_testkit.deployment.provisioners import Provisioner
+from nomad_testkit.deployment.strangers import strangers, withdraw
 from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
 from nomad_testkit.examples.example import Roles
 from nomad_testkit.modules.network import Instance
@@ -41,6 +44,8 @@ _OTHERS_INTERVAL = 1.0
 """Seconds between the other checks of a phase while its first one waits."""
 _AGENTS_INTERVAL = 1.0
 """Seconds between looks at the agents, and the resolution of their phases in the timeline."""
+_STRANGERS_INTERVAL = 3.0
+"""Seconds between looks for members of another cluster; autopilot makes a new server a voter after ten."""
 _DISCOVERY_SECONDS = 30.0
 """Seconds for the inventory of all hosts; a host that takes longer is looked at when its agents are first needed."""
 
@@ -48,11 +53,18 @@ _DISCOVERY_SECONDS = 30.0
 class Readiness:
     """Waits for one deployment; `timings` maps each phase to the seconds from the start of the boot to its end.
 
-    `prepare` is called for each host as soon as SSH works. The deadline is the boot's.
+    `prepare` is called for each host as soon as SSH works. The deadline is the boot's. A run that must be `alone`
+    fails as soon as an agent sees a member that is not the run's.
     """
 
     def __init__(
-        self, provisioner: Provisioner, boot: Boot, roles: Roles, prepare: Callable[[Host], None] | None = None
+        self,
+        provisioner: Provisioner,
+        boot: Boot,
+        roles: Roles,
+        prepare: Callable[[Host], None] | None = None,
+        *,
+        alone: bool = False,
     ) -> None:
         target, run_id, self._machines = provisioner.target, provisioner.run.run_id, provisioner.machines
         self.target, self.run_id, self.boot, self.deadline = target, run_id, boot, boot.deadline
@@ -66,6 +78,7 @@ class Readiness:
         self._up: list[Host] = []
         self._over = threading.Event()
         self._others: Collection[str] = ()
+        self._alone, self._asked = alone, float("-inf")
 
     def __enter__(self) -> Readiness:
         threading.Thread(target=self._watch_agents, name="watch agents", daemon=True).start()
@@ -160,15 +173,34 @@ class Readiness:
 
         self.phase(phase, probe, lambda: diagnosis(cluster) + explained(cluster))
 
+    def _merged(self, *, now: bool) -> Broken | None:
+        """If the agents see other hosts, take them out of that cluster and say so."""
+        if not self._alone or not (now or self.deadline.clock() - self._asked >= _STRANGERS_INTERVAL):
+            return None
+        hosts = [host for host in self._up if host.instance.group not in self._others]
+        others, self._asked = strangers(hosts, self.target.client("ec2"), self.run_id), self.deadline.clock()
+        if not others:
+            return None
+        with deferred(partial(self.boot.waits, "its agents to leave"), "leaving the other cluster first"):
+            failures = "".join(f"\n{line}" for line in withdraw(hosts))
+        return Broken(
+            f"its agents have joined hosts that are not this run's: {', '.join(others)}. They were stopped one at a "
+            f"time; check the members of that cluster, and give this one its own auto-join tag{failures}"
+        )
+
     def phase(
         self, name: str, probe: Callable[[], Ok[T] | Pending | Broken], explain: Callable[[], str] = lambda: ""
     ) -> T:
         """Wait for a probe while no host fails. Raise BrokenError or WaitTimeout, with the logs of the stuck hosts."""
 
+        def look() -> Ok[T] | Pending | Broken:
+            failed = Broken(reason) if (reason := self.watch.broken) else None
+            answer = failed or (self._look() if name != HOSTS_UP else None) or probe()
+            # A merger is the cause of whatever else has failed.
+            return self._merged(now=not isinstance(answer, Pending)) or answer
+
         def guarded() -> Ok[T] | Pending | Broken:
-            if reason := self.watch.broken:
-                return Broken(reason)
-            answer = probe_aws(lambda: (self._look() if name != HOSTS_UP else None) or probe())
+            answer = probe_aws(look)
             if isinstance(answer, Pending):
                 self.boot.waits(name, with_names(answer.seen, self._names()))
             return answer
