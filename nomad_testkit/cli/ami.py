@@ -159,10 +159,10 @@ def _ami_id(ctx: click.Context, param: click.Parameter, value: str) -> str:
 @settings_options("target", "region", "timeout")
 @json_option
 def diff(old: str, new: str, whole: bool, user: str, old_user: str | None, as_json: bool, **given: Any) -> None:
-    """Show the agents' versions, packages, enabled units and configuration files that differ between OLD and NEW.
+    """Show the agents' versions, packages, enabled units and files that differ between OLD and NEW.
 
-    One instance of each is launched without user data, and terminated. Secrets are masked, and what a boot writes is
-    left out. The exit code is 0 whether or not they differ.
+    One instance of each is launched without user data, and terminated. Content is shown only where it is known to be
+    safe, and the output lists what was not compared. The exit code is 0 whether or not they differ.
     """
     from nomad_testkit.deployment.ami_diff import diff_amis
     from nomad_testkit.targets import open_target

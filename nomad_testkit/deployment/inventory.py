@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, TypeVar
 
+from nomad_testkit.deployment.templates.leftovers import untagged
 from nomad_testkit.modules.steps import (
     AUTO_SCALING_GROUP,
     EXPIRES_TAG,
@@ -130,7 +131,8 @@ class Inventory:
     `spare_kept` is true, and by default from the list of all runs.
 
     With `follow`, an untagged auto scaling group counts if it uses a tagged launch template and is not older than it,
-    and so do the instances of all groups: Terraform's default tags reach neither.
+    and so do the instances of all groups: Terraform's default tags reach neither. With `of_packer`, so does what an
+    old Packer has made for a run but not tagged.
     """
 
     def __init__(
@@ -141,8 +143,9 @@ class Inventory:
         untagged_images: bool = False,
         spare_kept: bool | None = None,
         follow: bool = False,
+        of_packer: bool = False,
     ) -> None:
-        self._follow = follow
+        self._follow, self._of_packer = follow, of_packer
         self._followed: dict[str, str] = {}
         """The run's id by the ARN of each untagged group, which may outlast its template."""
         self.untagged_groups: set[str] = set()
@@ -173,6 +176,8 @@ class Inventory:
             for start in range(0, len(members), _FILTER_VALUES):
                 found = self._listing(kind, {"instance-id": members[start : start + _FILTER_VALUES]})
                 listed += [replace(one, run_id=self.members[one.id].run_id) for one in found if not one.run_id]
+        if self._of_packer:
+            listed += [one for one in _resources(kind, untagged(self._ec2, kind, self._run_id)) if one not in listed]
         if kind == IMAGE and self._untagged_images:
             listed += [image for image in self._listing(kind, {"name": [f"*-{self._run_id}-*"]}) if image not in listed]
         return listed
@@ -181,7 +186,7 @@ class Inventory:
         """List the auto scaling groups as with `follow`. Raise boto3's errors unchanged."""
         templates = self._listing(LAUNCH_TEMPLATE, self._tag)
         pages = self._autoscaling.get_paginator("describe_auto_scaling_groups").paginate()
-        groups, untagged = [], set()
+        groups, bare = [], set()
         for facts in (facts for page in pages for facts in KINDS[AUTO_SCALING_GROUP].listed(page)):
             (group,) = _resources(AUTO_SCALING_GROUP, [facts])
             arn, run_id = facts.get("AutoScalingGroupARN", group.id), group.run_id
@@ -190,9 +195,9 @@ class Inventory:
                 run_id = self._followed[arn] = self._followed.get(arn) or next(own, "")
             if run_id and self._run_id in (None, run_id) and not (group.is_kept and self._spare_kept):
                 groups.append(replace(group, run_id=run_id))
-                untagged |= set() if group.run_id or group.state else {group.id}
+                bare |= set() if group.run_id or group.state else {group.id}
                 self.members |= {member["InstanceId"]: groups[-1] for member in facts.get("Instances", ())}
-        self.untagged_groups = untagged
+        self.untagged_groups = bare
         return groups
 
     def everything(self) -> list[Resource]:

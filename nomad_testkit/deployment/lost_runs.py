@@ -143,7 +143,7 @@ def destroy_lost(
 
 
 def _look(region: str, client: Clients, journals: Mapping[str, Journal]) -> list[Resource]:
-    inventory = Inventory(client, None, follow=True)
+    inventory = Inventory(client, None, follow=True, of_packer=True)
     try:
         resources = retry_transient(f"a look at {region}", inventory.everything, deadline=Deadline.after(RETRY_SECONDS))
         known = {(resource.kind, resource.name) for resource in resources}

@@ -13,6 +13,7 @@ from nomad_testkit.deployment.deletion import AFTER_SECURITY_GROUPS, BEFORE_SECU
 from nomad_testkit.deployment.inventory import Inventory, Resource
 from nomad_testkit.deployment.service_kinds import is_missing
 from nomad_testkit.deployment.tag_search import Clients, Scope, TagSearch
+from nomad_testkit.deployment.templates.leftovers import tag_untagged
 from nomad_testkit.errors import TeardownError, TestkitError, WaitTimeout
 from nomad_testkit.modules.steps import (
     AUTO_SCALING_GROUP,
@@ -122,7 +123,15 @@ class _Sweep:
         """When AWS shows each resource of the journal, if it exists."""
         built_image = any(entry.kind == IMAGE for entry in entries)
         untagged = built_image and not spare_kept
-        self.inventory = Inventory(client, run_id, untagged_images=untagged, spare_kept=spare_kept, follow=self.follow)
+        self.of_packer = search.scope is Scope.SERVICES or (built_image and self.follow)
+        self.inventory = Inventory(
+            client,
+            run_id,
+            untagged_images=untagged,
+            spare_kept=spare_kept,
+            follow=self.follow,
+            of_packer=self.of_packer,
+        )
 
     def _shown_at(self, entry: Entry) -> float:
         begun = datetime.fromisoformat(entry.facts.get("at", "2000-01-01T00:00:00+00:00"))
@@ -130,6 +139,8 @@ class _Sweep:
         return self.deadline.clock() + (INSTANCE_SHOWN_SECONDS if entry.kind == INSTANCE else SHOWN_SECONDS) - age
 
     def run(self) -> list[str]:
+        if self.of_packer:
+            self.attempt("tagging what Packer left", partial(tag_untagged, self.ec2, self.run_id))
         self.destroy_all(self.found)
         self.prove()
         return list(self.destroyed)

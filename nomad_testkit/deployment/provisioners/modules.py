@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from nomad_testkit.deployment.ami_claims import destroy_copies
 from nomad_testkit.deployment.apply import Applied, Context, apply
 from nomad_testkit.deployment.plan import plan
 from nomad_testkit.deployment.provisioners.base import Provisioner
@@ -69,7 +70,11 @@ class Modules(Provisioner):
         if target.describe()["name"] != "aws":  # nothing there costs money, and all of it ends with the cloud
             return destroy(scope=Scope.MODULES)
         if Workspace.load(run.folder) is None:
-            return destroy(scope=Scope.INDEX)
+            try:
+                copies = destroy_copies(run, target, progress)
+            finally:
+                gone = destroy(scope=Scope.INDEX)
+            return [*gone, *copies]
         home = home_clients(target.region, target.endpoint_url)
         return destroy(scope=Scope.SERVICES, home=home, strict=_may_have_strays(run))
 

@@ -54,6 +54,10 @@ class GroupMember(InstanceState):
         return str(self.origin.name) if isinstance(self.origin, FakeLaunchConfiguration) else None
 
     @property
+    def weighted_capacity(self) -> str | None:
+        return str(self.purchase.weight) if self.purchase.weight != 1 else None
+
+    @property
     def in_grace_period(self) -> bool:
         """Whether failed health checks of users and load balancers do not count yet."""
         lasts = self.auto_scaling_group.health_check_grace_period

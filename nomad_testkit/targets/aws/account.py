@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import sys
 import threading
 from collections.abc import Callable, Sequence
@@ -257,7 +258,7 @@ def checked_region(name: str | None, known: list[str]) -> str:
 def identity_error(error: Exception, region: str, profile: str, known: Sequence[str] = ()) -> UsageError:
     """Turn an error of GetCallerIdentity into a UsageError with the remedy; `known` regions are compared with it."""
     code, said = code_of(error), describe_error(error)
-    login = f"`aws sso login --profile {profile}`"
+    login = f"`aws sso login --profile {shlex.quote(profile)}`"
     if isinstance(error, aws.NoCredentialsError):
         return UsageError(f"no AWS credentials were found: {LOG_IN}")
     if code in _EXPIRED:

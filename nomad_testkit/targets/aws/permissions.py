@@ -40,6 +40,9 @@ _SINCE_0_1 = {
     "ec2:DescribeLaunchTemplateVersions": "the audit does not check the AMI of a launch template",
     "ec2:DescribeInstanceTypeOfferings": "zones without the instance type are not left out",
     "ec2:DescribeNetworkAcls": "errors do not name network ACLs that block traffic",
+    "ec2:DescribeNetworkInterfaces": "the teardown cannot confirm that a network interface is gone",
+    "iam:ListUserTags": "the sweep does not find IAM users",
+    "iam:ListUsers": "the sweep does not find IAM users",
     "tag:GetResources": "the teardown and the sweep cannot search other services for a run's resources",
 }
 """Calls that the policy of release 0.1 does not allow, and what is lost without them."""

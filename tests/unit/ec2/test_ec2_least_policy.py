@@ -158,10 +158,9 @@ def test_a_whole_run_needs_exactly_this_policy(lab: Lab, requests: list[AccessRe
         "autoscaling:DescribeLifecycleHooks",
         "ec2:DescribeLaunchTemplateVersions",
     ]
-    # The embedded EC2 has neither of the last two services.
-    assert needless == [
-        ("Read", action) for action in (*of_the_audit, "pricing:GetProducts", "servicequotas:GetServiceQuota")
-    ]
+    of_the_sweep = ["ec2:DescribeNetworkInterfaces", "iam:ListUserTags", "iam:ListUsers"]
+    not_embedded = ["pricing:GetProducts", "servicequotas:GetServiceQuota"]
+    assert needless == [("Read", action) for action in (*of_the_audit, *of_the_sweep, *not_embedded)]
 
 
 @pytest.mark.parametrize(
