@@ -28,7 +28,7 @@ def pytest_collection_finish() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item) -> bool:
     config = item.config
-    config._tmp_path_factory.getbasetemp()  # so that all tests share one, which pytest removes
+    vars(config)["_tmp_path_factory"].getbasetemp()  # so that all tests share one, which pytest removes
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
     with tempfile.TemporaryFile() as results:
         if (child := os.fork()) == 0:
