@@ -258,7 +258,7 @@ def test_after_a_failed_apply_hosts_are_recorded_and_the_new_copy_is_destroyed(d
     with pytest.raises(TerraformError, match="could not apply"):
         deployed.again(once_planned=deployed.replace_server)
     assert deployed.recorded_groups()[deployed.servers[0]] == "server"
-    assert len(list(deployed.run.folder.rglob("terraform.tfstate"))) == 1
+    assert len(list(deployed.run.folder.rglob("[!.]*/terraform.tfstate"))) == 1
     assert len(destroy_terraform(deployed.run, target=deployed.target, progress=print)) == 4
     assert (deployed.folder / "destroyed").read_text() == "once\nonce\n"
 
