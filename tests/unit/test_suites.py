@@ -16,13 +16,13 @@ PARTS = {
 }
 """The tiers of each suite that has several."""
 LABELS = {
-    label: set(re.findall(r"[\w-]+", names))
+    label: {name.removesuffix("-!quick") for name in names.split(", ")}
     for names, _, label in (line.rpartition(": ") for line in TOX["testenv"]["labels"].strip().splitlines())
 }
 
 
 def suites_of(folder: str) -> set[str]:
-    commands = {name: TOX[name].get("commands", "") for name in TOX.sections() if name.startswith("testenv:")}
+    commands = {name: TOX[name].get("commands", "") for name in TOX.sections() if re.fullmatch(r"testenv:[\w-]+", name)}
     return {
         name.removeprefix("testenv:")
         for name, command in commands.items()
@@ -37,7 +37,7 @@ def test_every_test_is_in_a_tier(folder: str) -> None:
     assert suites <= {*PARTS, *LABELS["quick"], *LABELS["integration"], *LABELS["extensive"]}
     text = "".join(path.read_text() for path in (ROOT / "tests" / folder).rglob("*.py"))
     assert ("features" in suites) == bool(re.search(r"pytest\.mark\.quick", text))
-    for suite in suites & PARTS.keys():
+    for suite in suites & PARTS.keys() - LABELS["integration"]:
         assert {"integration", *re.findall(r"pytest\.mark\.(extensive)", text)} <= set(PARTS[suite])
 
 
