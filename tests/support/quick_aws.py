@@ -18,6 +18,8 @@ _SERVER: Any = nomad_testkit.ec2.api.server
 _CREATOR: Any = botocore.client.ClientCreator
 _create_class = _CREATOR._create_client_class
 _classes: dict[tuple[str, str], type] = {}
+_all_methods = moto.core.responses.method_names_from_class
+_methods = functools.cache(lambda response, _attributes: _all_methods(response))
 _modules = [*moto.backends.list_of_moto_modules()]
 
 
@@ -29,12 +31,17 @@ def _class_of(creator: Any, service: str, model: Any) -> type:
     return _classes[key]
 
 
+def _methods_of(response: type) -> list[str]:
+    """Look again once a class has more attributes: the embedded EC2 adds calls to some at their first request."""
+    return _methods(response, sum(len(vars(one)) for one in response.__mro__))
+
+
 for _module, _name, _quick in (
     (_CREATOR, "_create_client_class", _class_of),
     (_SERVER, "create_backend_app", functools.cache(_SERVER.create_backend_app)),  # it has no state
     (botocore.session, "create_loader", functools.cache(botocore.session.create_loader)),
     (moto.backends, "list_of_moto_modules", lambda: _modules),
-    (moto.core.responses, "method_names_from_class", functools.cache(moto.core.responses.method_names_from_class)),
+    (moto.core.responses, "method_names_from_class", _methods_of),
 ):
     setattr(_module, _name, _quick)
 BaseWSGIServer.serve_forever.__defaults__ = (0.01,)
