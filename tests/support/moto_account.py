@@ -1,5 +1,6 @@
 """An AWS account simulated by moto, and a run that is deployed to it and swept."""
 
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
@@ -41,6 +42,10 @@ def moto_account(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     """Let boto3 clients use an empty account, without moto's hundreds of AMIs."""
     monkeypatch.setenv("MOTO_EC2_LOAD_DEFAULT_AMIS", "false")
     monkeypatch.setattr("nomad_testkit.deployment.sweep.INTERVAL", 0.01)  # nothing there takes time
+    # An embedded EC2 of an earlier test has put its own in their place, for good.
+    for module, name in (("elb", "ELBResponse"), ("elbv2", "ELBV2Response")):
+        if dispatcher := sys.modules.get("moto.elb.urls"):
+            monkeypatch.setattr(dispatcher, name, getattr(sys.modules[f"moto.{module}.responses"], name))
     with mock_aws():
         yield make_client
 
