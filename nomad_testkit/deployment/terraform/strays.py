@@ -63,14 +63,16 @@ def _delete_groups(state: State, target: Target, run_id: str) -> list[str]:
     configurations = autoscaling.describe_launch_configurations(LaunchConfigurationNames=names) if names else {}
     started = datetime.strptime(run_id.split("-")[1], "%Y%m%d").replace(tzinfo=UTC)
     launches = configurations.get("LaunchConfigurations", ())
-    own |= {one["LaunchConfigurationName"] for one in launches if one["CreatedTime"] >= started}
+    new = {one["LaunchConfigurationName"] for one in launches if one["CreatedTime"] >= started}
     recorded = {one.values.get("id") for one in state.of_type("aws_autoscaling_group")}
-    pages = autoscaling.get_paginator("describe_auto_scaling_groups").paginate() if own else ()
+    pages = autoscaling.get_paginator("describe_auto_scaling_groups").paginate() if own or new else ()
     strays = [
         group["AutoScalingGroupName"]
         for page in pages
         for group in page["AutoScalingGroups"]
-        if group["AutoScalingGroupName"] not in recorded and own.intersection(strings_in(group))
+        if group["AutoScalingGroupName"] not in recorded
+        if group.get("LaunchConfigurationName") in new
+        or own.intersection(strings_in([group.get("LaunchTemplate"), group.get("MixedInstancesPolicy")]))
     ]
     for name in strays:
         autoscaling.delete_auto_scaling_group(AutoScalingGroupName=name, ForceDelete=True)

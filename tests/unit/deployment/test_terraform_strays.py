@@ -22,10 +22,10 @@ def launch(lab: Lab, tags: dict[str, str]) -> str:
     return str(launched["Instances"][0]["InstanceId"])
 
 
-def terminated(lab: Lab, state: Any) -> list[str]:
+def terminated(lab: Lab, state: Any, run_id: str = RUN) -> list[str]:
     workspace: Any = SimpleNamespace(state=state)
     target: Any = SimpleNamespace(client=lab.client)
-    return terminate_strays(workspace, workspace, target, RUN)
+    return terminate_strays(workspace, workspace, target, run_id)
 
 
 def test_only_the_runs_instances_outside_of_state_and_groups_are_terminated(lab: Lab) -> None:
@@ -44,3 +44,26 @@ def test_an_unreadable_state_does_not_stop_the_teardown(lab: Lab) -> None:
         raise TerraformError("the state is encrypted")
 
     assert terminated(lab, unreadable) == []
+
+
+def test_a_group_is_the_runs_only_by_what_it_launches_from(lab: Lab) -> None:
+    """Production's group may be named or tagged as the run's launch configuration is."""
+    autoscaling = lab.client("autoscaling")
+    for group, configuration in (("stray", "nomad"), ("nomad", "production")):
+        autoscaling.create_launch_configuration(
+            LaunchConfigurationName=configuration, ImageId=AMI, InstanceType="t3.micro"
+        )
+        autoscaling.create_auto_scaling_group(
+            AutoScalingGroupName=group,
+            LaunchConfigurationName=configuration,
+            MinSize=0,
+            MaxSize=1,
+            AvailabilityZones=["us-east-1a"],
+        )
+    state = State((Resource("", "aws_launch_configuration", "clients", 0, {"id": "nomad"}),))
+
+    gone = terminated(lab, lambda _: state, "nt-20260314-57a416")
+
+    assert gone == ["auto scaling group stray, which was not in the state"]
+    (left,) = autoscaling.describe_auto_scaling_groups()["AutoScalingGroups"]
+    assert left["AutoScalingGroupName"] == "nomad"
