@@ -87,7 +87,9 @@ def test_all_that_would_touch_production_is_refused_at_once(account, monkeypatch
     (server,) = launch(client, {"cluster": "prod"})
     monkeypatch.setenv("TF_WORKSPACE", "test")
     said: list[str] = []
-    settings = replace(account.settings, allow_outside=("aws_sqs_queue.allowed",))
+    settings = replace(
+        account.settings, allow_outside=("aws_sqs_queue.allowed", "aws_sns_topic.refused_though_allowed")
+    )
     with pytest.raises(ExampleError, match="Nothing has been applied") as caught:
         applied(MIXED, replace(account, settings=settings, progress=said.append), group=security_group(client, "prod"))
     refused = set(re.findall(r"^  - (.+?): ", str(caught.value), re.MULTILINE))

@@ -14,7 +14,7 @@ from nomad_testkit.deployment.join_tags import JoinTag
 from nomad_testkit.deployment.tag_in_use import AUTO_JOIN, bearers_of, others_bearing, terraform_tags
 from nomad_testkit.deployment.terraform.account_guard import unlimited_providers
 from nomad_testkit.deployment.terraform.auto_join import planned_joins
-from nomad_testkit.deployment.terraform.existing import Lookup
+from nomad_testkit.deployment.terraform.existing import LOOKUPS, Lookup
 from nomad_testkit.deployment.terraform.messages import Output
 from nomad_testkit.deployment.terraform.ownership import Objection, Ownership
 from nomad_testkit.deployment.terraform.planned import Planned
@@ -23,7 +23,7 @@ from nomad_testkit.deployment.terraform.resource_types import PROTECTIONS
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import DeployError, ExampleError
 from nomad_testkit.examples.hcl import unquoted
-from nomad_testkit.examples.module_tree import Module
+from nomad_testkit.examples.module_tree import Block, Module
 from nomad_testkit.examples.origins import origins, parts
 from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.files.private import write_private
@@ -53,7 +53,7 @@ def guard_plan(plan: Mapping[str, Any], workspace: Workspace, example: Terraform
     if refused := [one for one in refusals if allowed.isdisjoint(one.consents)]:
         lines = "".join(f"\n  - {one.what}: {one.objection.reason}; {one.objection.remedy}" for one in refused)
         names = ",".join(sorted({*allowed, *(name for one in refused for name in one.consents[:1])}))
-        consent = f"\nTo accept that, and have it destroyed at the end, give --nomad-allow-outside {names}"
+        consent = f"\nTo accept that, give --nomad-allow-outside {names}. The teardown destroys what a run adopts."
         raise ExampleError(
             hide(f"{example.folder}: its plan is not safe in account {judge.identity['Account']}:{lines}\n")
             + "Nothing has been applied."
@@ -86,7 +86,7 @@ def lift_prevent_destroy(workspace: Workspace) -> None:
         lifted: dict[Any, dict[tuple[str, ...], bool]] = {}
         for module in Module.read(workspace.directory, installed=True).walk():
             for block in module.of_kind("resource"):
-                if any("prevent_destroy" in one.body for one in block.nested("lifecycle")):
+                if _prevents_destroy(block):
                     own = block.labels[0].startswith("aws_") or not adopted
                     blocks = lifted.setdefault(module.folder, {})
                     own = own and module.prefix + block.address not in adopted
@@ -97,6 +97,10 @@ def lift_prevent_destroy(workspace: Workspace) -> None:
                 resources.setdefault(type_, {})[name] = {"lifecycle": {"prevent_destroy": False}}
             if resources and folder.resolve().is_relative_to(workspace.folder.resolve()):
                 write_private(folder / _DESTROY_OVERRIDE, json.dumps({"resource": resources}))
+
+
+def _prevents_destroy(block: Block) -> bool:
+    return any(one.body.get("prevent_destroy") for one in block.nested("lifecycle"))
 
 
 class _Judge:
@@ -120,10 +124,23 @@ class _Judge:
             consents = ("import",) if resource.is_imported else (resource.block, resource.type)
             yield from (Refusal(resource.block, one, consents) for one in self.ownership.objections(resource))
             yield from (Refusal(resource.block, one, (resource.block, resource.type)) for one in _protections(resource))
+            if self._cannot_be_spared(resource):
+                reason = "it would get the run's tag, and so be deleted in spite of prevent_destroy"
+                yield Refusal(resource.block, Objection(reason, "import it, or read it with a data source"))
         for action in self.plan.get("action_invocations") or ():
             objection = Objection("an action can change any resource", "remove its action_trigger")
             yield Refusal(action["address"], objection, ("action",))
         yield from self._joins()
+
+    def _cannot_be_spared(self, resource: Planned) -> bool:
+        """Return whether a protected resource is taken over by its creation, which gives it the default tags."""
+        takes_over = resource.type in LOOKUPS or resource.type.startswith("aws_default_")
+        if resource.is_imported or not takes_over or not self.ownership.objections(resource):
+            return False
+        blocks = ((module, block) for module in self.root.walk() for block in module.of_kind("resource"))
+        return any(
+            module.prefix + block.address == resource.block and _prevents_destroy(block) for module, block in blocks
+        )
 
     def _joins(self) -> Iterator[Refusal]:
         known = [JoinTag(tag.key, tag.value) for tag in terraform_tags(self.example)]

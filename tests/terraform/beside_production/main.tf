@@ -141,3 +141,10 @@ resource "aws_launch_template" "refused" {
     ebs { delete_on_termination = false }
   }
 }
+
+resource "aws_sns_topic" "refused_though_allowed" {
+  name = "prod-alerts"
+  lifecycle {
+    prevent_destroy = true
+  }
+}
