@@ -10,6 +10,7 @@ import boto3
 import pytest
 import quick_aws  # noqa: F401 (for its effect)
 from moto import mock_aws
+from moto.moto_api._internal.models import moto_api_backend
 from moto.server import ThreadedMotoServer
 from resources import resources, tags
 
@@ -55,6 +56,7 @@ def moto_server() -> Iterator[str]:
     """Serve an empty account over HTTP."""
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setenv("MOTO_EC2_LOAD_DEFAULT_AMIS", "false")
+        moto_api_backend.reset()  # all servers of a process share their state
         server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
         server.start()
         host, port = server.get_host_and_port()
