@@ -33,7 +33,7 @@ def _class_of(creator: Any, service: str, model: Any) -> type:
 
 def _methods_of(response: type) -> list[str]:
     """Look again once a class has more attributes: the embedded EC2 adds calls to some at their first request."""
-    return _methods(response, sum(len(vars(one)) for one in response.__mro__))
+    return list(_methods(response, sum(len(vars(one)) for one in response.__mro__)))
 
 
 for _module, _name, _quick in (
