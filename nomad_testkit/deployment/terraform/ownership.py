@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from nomad_testkit.deployment.terraform.existing import LOOKUPS, Lookup
 from nomad_testkit.deployment.terraform.planned import UNKNOWN, Planned, strings_in
-from nomad_testkit.deployment.terraform.references import LITERAL, UNREADABLE, references
+from nomad_testkit.deployment.terraform.references import IMPURE, LITERAL, UNREADABLE, references
 from nomad_testkit.deployment.terraform.resource_types import is_any, parents_of
 from nomad_testkit.examples.module_tree import Block, Module
 from nomad_testkit.redaction import HIDDEN
@@ -110,12 +110,15 @@ class Ownership:
                 yield Objection(f"its {path} is known only after the apply, and may not be this run's", remedy)
 
     def _behind(self, resource: Planned, argument: str) -> set[str] | None:
-        """Return what an argument refers to; None if it is not set, so that the provider computes it."""
+        """Return what an argument refers to; None if it is not set or null, so that the provider computes it."""
         prefix, type_, name = f".{resource.block}".rsplit(".", 2)
         module = self._modules.get(f"{prefix}."[1:])
         if module is None or not module.of_kind("resource", type_, name):
             return {UNREADABLE}
-        return references(module, Block("resource", (type_, name), module.merged("resource", type_, name)), argument)
+        behind = references(module, Block("resource", (type_, name), module.merged("resource", type_, name)), argument)
+        # Without one of these the configuration's own value is known, so only a null leaves the argument unknown.
+        deferring = {IMPURE, UNREADABLE, *(one.block for one in self.planned)}
+        return None if deferring.isdisjoint(behind or ()) else behind
 
     def _is_of_the_run(self, behind: set[str], fits: Callable[[str], bool]) -> bool:
         """Return whether an unknown value comes from a fitting resource of the run, and can come from nothing else.
@@ -131,8 +134,8 @@ class Ownership:
 
     def _is_outside(self, address: str, types: str) -> bool:
         """Return whether a reference can name an existing parent: a literal, a variable or a data source."""
-        if address in (LITERAL, UNREADABLE):
-            return True
+        if address in (IMPURE, LITERAL, UNREADABLE):
+            return address != IMPURE
         *start, type_, name = address.split(".")
         if type_ == "var":
             value = self._variables.get(name, {}).get("value")

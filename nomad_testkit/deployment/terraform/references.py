@@ -15,6 +15,9 @@ UNREADABLE = "?"
 """Stands for a definition in a file that cannot be parsed."""
 LITERAL = "[]"
 """Stands for a fixed string in a list, or an ARN."""
+IMPURE = "()"
+"""Stands for a function whose result is known only after the apply."""
+_IMPURE = re.compile(r"\b(bcrypt|timestamp|uuid)\s*\(")
 _LITERAL = re.compile(r"""[\[,]\s*'"[^$"]+"'|"arn:""")
 _REFERENCE = re.compile(r"(?<![\w.-])(data\.)?([A-Za-z_][\w-]*)\.([\w-]+)(?:(?:\[[^\]]*\]|\.\*|\.\d+)*\.([\w-]+))?")
 
@@ -31,6 +34,7 @@ def references(module: Module, block: Block, argument: str) -> set[str] | None:
 
 def _follow(module: Module, value: Any, owner: Mapping[str, Any], seen: set[str]) -> Iterator[str]:
     yield from [LITERAL] * bool(_LITERAL.search(str(value)))
+    yield from [IMPURE] * bool(_IMPURE.search(str(value)))
     for data, first, name, attribute in _REFERENCE.findall(str(value)):
         address = f"{module.prefix}{data}{first}.{name}"
         key = f"{address} {attribute if first == 'module' else ''} {id(owner) if first == 'each' else ''}"
@@ -49,7 +53,7 @@ def _follow(module: Module, value: Any, owner: Mapping[str, Any], seen: set[str]
             for output in [attribute] if attribute in outputs or child.unread else outputs:
                 yield from _defined(child, outputs, output, seen)
         else:
-            yield address
+            yield UNREADABLE if first == "module" else address
             if not first.startswith(("aws_", "random_")):  # such as terraform_data, which passes its input on
                 body = module.merged("data" if data else "resource", first, name)
                 yield from _follow(module, body, body, seen)

@@ -3,6 +3,7 @@
 variable "ami" {}
 variable "group" {}
 variable "name" { default = "prod" }
+variable "unset" { default = null }
 
 resource "random_id" "suffix" { byte_length = 4 }
 resource "terraform_data" "later" { input = var.name }
@@ -14,6 +15,8 @@ resource "aws_sqs_queue" "refused_unknown" { name = "${terraform_data.later.outp
 resource "aws_sqs_queue" "free" { name = "test-drain" }
 resource "aws_sqs_queue" "random" { name = "${var.name}-${random_id.suffix.hex}" }
 resource "aws_sqs_queue" "generated" { name_prefix = var.name }
+resource "aws_sqs_queue" "generated_for_null" { name = var.unset }
+resource "aws_sqs_queue" "refused_dated" { name = "${var.name}-${formatdate("YYYY", timestamp())}" }
 resource "aws_sns_topic" "refused" { name = "${var.name}-alerts" }
 resource "aws_sns_topic" "free" { name = "test-alerts" }
 resource "aws_s3_bucket" "free" { bucket = "test-settings" }
@@ -86,6 +89,7 @@ resource "aws_default_vpc" "refused" {}
 resource "aws_default_security_group" "own" { vpc_id = aws_vpc.own.id }
 resource "aws_default_security_group" "refused" { vpc_id = aws_default_vpc.refused.id }
 resource "aws_default_security_group" "refused_unset" {}
+resource "aws_default_security_group" "refused_null" { vpc_id = var.unset }
 resource "aws_security_group" "own" { vpc_id = aws_default_vpc.refused.id }
 
 module "own" {
@@ -117,6 +121,13 @@ resource "aws_autoscaling_group" "own" {
     value               = var.name
     propagate_at_launch = true
   }
+}
+resource "aws_autoscaling_group" "without_balancer" {
+  min_size           = 1
+  max_size           = 1
+  availability_zones = ["us-east-1a"]
+  target_group_arns  = var.unset
+  launch_template { id = aws_launch_template.own.id }
 }
 resource "aws_autoscaling_group" "refused" {
   min_size           = 1
