@@ -21,6 +21,8 @@ def test_clients_are_drained_and_replaced_without_a_lost_request(
     new = changed(image_with(nomad_settings.nomad_version), tmp_path / "new", {"/usr/local/bin/new": "#!/bin/sh\n"})
     nomad_target.ec2.add_image(new)
     old = set(cluster.clients)
+    for client in old:  # the example's clients would drain themselves
+        client.run("sed -i /^ExecStop=/d /etc/systemd/system/nomad.service && systemctl daemon-reload", sudo=True)
     with rehearsal(cluster, ami=new.image_id, groups=["clients"]):
         assert set(roll(cluster, ami=new.image_id, groups=["clients"], batch=2)) == old
     assert [host.run("new", check=False).status for host in cluster.clients] == [0, 0]
