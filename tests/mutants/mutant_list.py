@@ -106,7 +106,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     # Refused before anything is made
     ("deployment/tag_in_use.py", "tag_in_use"): [
         ("", '"stopping", "stopped")', ")"),
-        ("refuse_tags_in_use", "if run != run_id:", "if run:"),
+        ("others_bearing", " != run_id:", ":"),
     ],
     ("plugin/overrides.py", "overrides::test_a_value_that_ignores_an_option_is_told"): [
         ("ignored_options", "startswith(_FOR_THIS_RUN)", 'startswith("option")'),
@@ -150,7 +150,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_Sweep.attempt", "is_in_use(error)", "False")
     ],
     ("deployment/sweep.py", "deploy_sweep::test_suspends_a_group_before_its_instances_end"): [
-        ("_Sweep.destroy_all", 'self.attempt(f"suspending {group}", suspend)', "pass")
+        ("_Sweep.destroy_all", 'self.attempt(f"suspending {group}", suspend)', "True")
     ],
     ("deployment/sweep.py", "deploy_sweep::test_one_protected_instance_does_not_save_the_others"): [
         ("_Sweep.terminate", "if len(instances) > 1:", "if False:")
