@@ -67,6 +67,29 @@ def termination_raises() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def interrupts_kept() -> Iterator[None]:
+    """Raise an interrupt again if the block has ended in spite of it.
+
+    Python drops what a signal handler raises during a finalizer, such as that of an HTTP response.
+    """
+    numbers = (signal.SIGINT, *_TERMINATING)
+    handlers = {int(number): old for number in numbers if callable(old := signal.getsignal(number))}
+    raised: list[KeyboardInterrupt] = []
+
+    def handler(number: int, frame: FrameType | None) -> None:
+        try:
+            handlers[number](number, frame)
+        except KeyboardInterrupt as interrupt:
+            raised.append(interrupt)
+            raise
+
+    with _handled(map(signal.Signals, handlers), handler):
+        yield
+    if raised:
+        raise raised[0]
+
+
 def detach_terminal() -> None:
     """Redirect output from a closed terminal to /dev/null: an EIO would cut the teardown short."""
     null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)

@@ -21,7 +21,7 @@ from nomad_testkit.deployment.api_evidence import note_api_failures
 from nomad_testkit.deployment.apply import Context
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.evidence import evidence_note
-from nomad_testkit.deployment.interrupts import deferred, termination_raises, time_limit
+from nomad_testkit.deployment.interrupts import deferred, interrupts_kept, termination_raises, time_limit
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events
 from nomad_testkit.deployment.progress import show_boot
 from nomad_testkit.deployment.provisioners import provisioner_for, provisioner_of, seconds_for
@@ -70,7 +70,7 @@ def deployed(
     hosts: list[Host] = []
     with new_run(settings, hosts, target=target, progress=progress, name=name) as run:
         boot = Boot(f"{example.name} as {run.run_id}", deadline, say=progress, roles=example.roles)
-        with deployment_events(run.run_id, example.name, target, boot.timeline):
+        with deployment_events(run.run_id, example.name, target, boot.timeline), interrupts_kept():
             cluster = _deploy(run, boot, hosts, example, target=target, settings=settings, progress=progress)
         try:
             with ready_events(cluster):

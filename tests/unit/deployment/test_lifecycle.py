@@ -3,6 +3,7 @@
 tests/colocated/test_teardown.py has the signals, and tests/colocated/test_pytest_behaviour.py a cluster that is kept.
 """
 
+import io
 import os
 import signal
 import threading
@@ -350,3 +351,22 @@ def test_looking_at_a_run_that_is_forgotten_makes_nothing(tmp_path: Path, gone: 
         (run.folder / "used.lock").unlink()
     assert not LOOKS[look](run)
     assert list((tmp_path / "state" / "runs").rglob("*")) == ([] if gone == "folder" else [run.folder])
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupt_that_a_finalizer_drops_still_ends_the_deployment(
+    number: signal.Signals, stage: Stage, deploy: Deploy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Response(io.IOBase):
+        def close(self) -> None:
+            signal.raise_signal(number)
+
+    monkeypatch.setattr("sys.unraisablehook", lambda _: None)  # Python 3.13 reports what it drops
+    monkeypatch.setattr(Readiness, "await_agents", lambda *_: bool(Response()))
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+    try:
+        with pytest.raises(KeyboardInterrupt), deploy():
+            stage.act("used")
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert stage.done[-2:] == ["hosts", "sweep"]
