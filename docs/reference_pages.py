@@ -347,7 +347,7 @@ def _public(module: Any) -> list[Any]:
 
 
 def _sizes() -> Any:
-    from nomad_testkit.examples.example import AgentCounts
+    from nomad_testkit.examples.roles import AgentCounts
 
     return AgentCounts(consul_servers=3, nomad_servers=3, nomad_clients=6)
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.cluster.discovery import scaling_groups
 from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
-from nomad_testkit.modules.security_group_rules import Port
-from nomad_testkit.modules.steps import RUN_TAG
+from nomad_testkit.modules.ports import Port
+from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import find_image, find_instances
 

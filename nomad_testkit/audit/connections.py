@@ -9,7 +9,7 @@ from typing import Literal
 
 from nomad_testkit.audit.facts import ClusterFacts, HostFacts
 from nomad_testkit.audit.rule import NotChecked
-from nomad_testkit.modules.security_group_rules import Port
+from nomad_testkit.modules.ports import Port
 from nomad_testkit.nodes.agents import AgentName
 
 JOBS = "the ports of jobs"

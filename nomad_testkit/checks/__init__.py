@@ -38,7 +38,7 @@ from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
-    from nomad_testkit.examples.example import AgentCounts
+    from nomad_testkit.examples.roles import AgentCounts
 
 __all__ = [
     "AGENTS",

@@ -16,7 +16,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import NeedsAccess
-from nomad_testkit.modules.security_group_rules import Port
+from nomad_testkit.modules.ports import Port
 from nomad_testkit.wait import Ok, Pending
 
 logger = logging.getLogger(__name__)

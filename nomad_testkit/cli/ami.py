@@ -116,7 +116,8 @@ def import_(source: Path, name: str, owner: str, user: str, as_json: bool) -> No
     SOURCE is a root directory, a tar archive, an OCI layout or archive, or a raw or qcow2 disk with a root partition.
     The AMI is available in every embedded EC2, including running ones, until `nomad-testkit ami delete ID`.
     """
-    from nomad_testkit.targets.embedded.imported import describe_image, import_image
+    from nomad_testkit.deployment.ami_import import import_image
+    from nomad_testkit.targets.embedded.imported import describe_image
 
     with progress() as shown:
         made = import_image(source, name=name, owner=owner, user=user, progress=shown)

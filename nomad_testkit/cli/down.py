@@ -11,8 +11,8 @@ import click
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.lookup import named_run, the_only
 from nomad_testkit.errors import Ec2Error, TestkitError
-from nomad_testkit.modules.steps import RUN_TAG
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.source import is_connected
 
 if TYPE_CHECKING:

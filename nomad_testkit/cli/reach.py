@@ -129,7 +129,7 @@ def _rules(cluster: Cluster, sender: Host, receiver: Host | None, to: str, port:
     if not cluster.has("ec2"):
         return []
     from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
-    from nomad_testkit.modules.security_group_rules import Port
+    from nomad_testkit.modules.ports import Port
     from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
     ec2 = cluster.target.client("ec2")

@@ -54,7 +54,8 @@ class RepositorySettings:
 
     def _add_cluster(self, clusters: Sequence[Path]) -> None:
         from nomad_testkit.deployment.terraform.preflight import preflight
-        from nomad_testkit.examples.settings import chosen_example, with_region
+        from nomad_testkit.examples.settings import chosen_example
+        from nomad_testkit.examples.terraform_settings import with_region
 
         self.example = self._path(clusters[0])
         self.lines += ["# The cluster.", f"nomad_example = {self.example}"]

@@ -15,7 +15,7 @@ from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import AgentApiError, DeployError, Lacking
-from nomad_testkit.examples.example import AgentCounts, Roles
+from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.nodes.agents import Agent, AgentName
 from nomad_testkit.old_names import OldCluster

@@ -8,7 +8,7 @@ from __future__ import annotations
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import RunSecrets, archive
 from nomad_testkit.errors import HostError
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import SECRETS_FOLDER as FOLDER
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

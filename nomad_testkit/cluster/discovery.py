@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from nomad_testkit.modules.steps import RUN_TAG, checked_run_id
-from nomad_testkit.targets.source import group_of, instances
+from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
+from nomad_testkit.targets.base import group_of, instances
 
 __all__ = [
     "group_activities",

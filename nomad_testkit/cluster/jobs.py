@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.cluster.job_copies import isolate
+from nomad_testkit.cluster.job_owner import OWNER, Owner
 from nomad_testkit.cluster.job_parsing import parse as parse
-from nomad_testkit.cluster.left_jobs import OWNER, Owner
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.nodes.job_services import allocation_variables, group_services, interpolated, services_of
 from nomad_testkit.old_names import OldJob

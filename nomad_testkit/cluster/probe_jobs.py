@@ -8,9 +8,9 @@ import re
 import secrets
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from itertools import cycle, islice
-from typing import TYPE_CHECKING, Any, Literal, get_args
+from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
 
 from nomad_testkit.cluster import probe_image
 from nomad_testkit.cluster.jobs import STOP_WITHIN, Job
@@ -19,7 +19,8 @@ from nomad_testkit.nodes.agents import healthy_drivers
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.nodes.clients.consul import ConsulClient
+    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 Json = dict[str, Any]
 Kind = Literal["batch", "service", "http"]
@@ -61,9 +62,22 @@ _SCRIPTS = {
 }
 
 
+class JobCluster(Protocol):
+    """What probe jobs use of a `Cluster`."""
+
+    @property
+    def agents(self) -> Sequence[str]: ...
+    @property
+    def nomad(self) -> NomadClient: ...
+    @property
+    def consul(self) -> ConsulClient: ...
+    def has(self, *needs: str) -> bool: ...
+    def submitted(self, job: str, **overrides: Any) -> AbstractContextManager[Job]: ...
+
+
 @contextmanager
 def probe_job(
-    cluster: Cluster,
+    cluster: JobCluster,
     kind: Kind,
     *,
     count: int | None = 1,
@@ -106,7 +120,7 @@ def probe_job(
         yield job
 
 
-def probe_clients(cluster: Cluster, *, driver: str | None = None, within: float = 30.0) -> list[Json]:
+def probe_clients(cluster: JobCluster, *, driver: str | None = None, within: float = 30.0) -> list[Json]:
     """List the clients that can run a probe (GET /v1/nodes): ready, eligible, Linux, and with one of `DRIVERS`.
 
     Raises WaitTimeout with each client's reason if there is none `within` so many seconds, and UsageError.
@@ -131,7 +145,7 @@ def probe_clients(cluster: Cluster, *, driver: str | None = None, within: float 
     return wait_until(f"a client that can run a job with {' or '.join(wanted)}", look, deadline=Deadline.after(within))
 
 
-def _await_consul(cluster: Cluster, clients: Sequence[Json]) -> None:
+def _await_consul(cluster: JobCluster, clients: Sequence[Json]) -> None:
     """Wait until clients that have started before their Consul agents find them; the others would get all tasks."""
 
     def look() -> Ok[None] | Pending:

@@ -24,7 +24,7 @@ from nomad_testkit.targets.login.description import Login
 
 if TYPE_CHECKING:
     from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-    from nomad_testkit.examples.example import Roles
+    from nomad_testkit.examples.roles import Roles
     from nomad_testkit.examples.security import Security
     from nomad_testkit.modules.network import Instance
 

@@ -22,7 +22,7 @@ from nomad_testkit.wait import Deadline
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
-    from nomad_testkit.examples.example import Roles
+    from nomad_testkit.examples.roles import Roles
 
 BOUND_SECONDS = 5.0
 """For all questions together; later answers are ignored."""

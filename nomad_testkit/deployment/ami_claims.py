@@ -1,39 +1,21 @@
-"""Record and tag every AMI that Packer made for a run, in every region, and destroy the copies with the run."""
+"""Record and tag every AMI that Packer made for a run, in every region."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
 from nomad_testkit.deployment.inventory import unless_missing
+from nomad_testkit.deployment.other_regions import copy_clients, note_regions
 from nomad_testkit.deployment.patience import patiently
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.deployment.templates.leftovers import ami_name, untagged
-from nomad_testkit.errors import DeployError, TeardownError
-from nomad_testkit.events import Progress
+from nomad_testkit.errors import DeployError
 from nomad_testkit.images.packer import Made
-from nomad_testkit.modules.steps import IMAGE, KEY_PAIR, RUN_TAG, SNAPSHOT, tag_list, tag_value
 from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.aws import account
+from nomad_testkit.runs.tags import IMAGE, KEY_PAIR, RUN_TAG, SNAPSHOT, tag_list, tag_value
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found
 from nomad_testkit.targets.base import Target, find_image, snapshots_of
-from nomad_testkit.wait import Deadline
-
-_REGIONS = "ami_regions"
-"""In a run's description, the other regions that may have a copy of its AMI."""
-
-
-def note_regions(run: Run, regions: Collection[str], target: Target) -> None:
-    """Record the regions that may get a copy of the run's AMI."""
-    if others := {*regions, *run.description().get(_REGIONS, ())} - {target.region, ""}:
-        run.amend({_REGIONS: sorted(others)})
-
-
-def copy_clients(run: Run, target: Target) -> dict[str, Callable[[str], Any]]:
-    """Return the clients of each region that `note_regions` has recorded."""
-    regions = run.description().get(_REGIONS, ())
-    return {region: account.clients(region, endpoint_url=target.endpoint_url) for region in regions}
 
 
 def claim(run: Run, made: Made, tags: Mapping[str, str], target: Target) -> None:
@@ -89,20 +71,3 @@ def _tag(ec2: Any, ami: str, tags: Mapping[str, str]) -> None:
         # Once tagging has worked, AWS knows the AMI.
         if snapshots := snapshots_of(image or find_image(ec2, ami) or {}):
             patiently(partial(ec2.create_tags, Resources=snapshots, Tags=tag_list(tags)))
-
-
-def destroy_copies(run: Run, target: Target, progress: Progress) -> list[str]:
-    """Destroy what a run has in other regions, and return what it was. Raise TeardownError after trying all."""
-    gone: list[str] = []
-    faults = []
-    for region, client in copy_clients(run, target).items():
-        try:
-            deadline = Deadline.after(target.teardown_seconds)
-            gone += sweep(client, run.run_id, run.journal, deadline=deadline, progress=progress)
-        except TeardownError as error:
-            faults.append(f"{region}: {error}")
-    if faults:
-        raise TeardownError("\n".join(faults))
-    if _REGIONS in run.description():
-        run.amend({_REGIONS: []})
-    return gone

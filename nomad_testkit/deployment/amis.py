@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.deployment.ami_claims import claim, copy_clients, destroy_copies, note_regions
+from nomad_testkit.deployment.ami_claims import claim
 from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.interrupts import deferred
 from nomad_testkit.deployment.lifecycle import new_run
+from nomad_testkit.deployment.other_regions import copy_clients, destroy_copies, note_regions
 from nomad_testkit.deployment.patience import patiently
 from nomad_testkit.deployment.plan import instance_plan
 from nomad_testkit.deployment.provisioners import Modules
@@ -26,16 +27,15 @@ from nomad_testkit.deployment.templates.guard import AS_IT_IS
 from nomad_testkit.deployment.templates.outline import Outline
 from nomad_testkit.errors import DeployError, PackerError, PreflightError, TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.images import packer
 from nomad_testkit.images.agents import Agent, get_agents
 from nomad_testkit.images.agents.mirror import pack
 from nomad_testkit.images.packer import Made, Template
 from nomad_testkit.modules.bundle import examples_dir, host_scripts
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.modules.steps import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, tag_list
-from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, expiry_tags, tag_list
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error

@@ -8,18 +8,19 @@ from datetime import UTC, datetime
 from typing import Any
 
 from nomad_testkit.deployment.interrupts import deferred
-from nomad_testkit.deployment.plan import Plan
 from nomad_testkit.deployment.retried_calls import earlier_result
 from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.events import Progress
-from nomad_testkit.examples.example import Example, Roles
-from nomad_testkit.modules.steps import Ref, Step, resolve
+from nomad_testkit.examples.example import Example
+from nomad_testkit.examples.roles import Roles
+from nomad_testkit.modules.steps import Creates, Ref, Step, resolve
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import KEY_PAIR, RUN_TAG, tag_specification
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error, is_throttled, is_unsure, was_retried
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import LaunchRequest, Target
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 
@@ -59,6 +60,46 @@ class Applied:
     """The groups that are not part of the cluster, such as a bastion; `hosts` lacks them."""
     state: State | None = field(default=None, repr=False)
     """Terraform's; None for the bundled modules."""
+
+
+@dataclass(frozen=True, slots=True)
+class DiscoveryTag:
+    """The tag by which agents discover their servers."""
+
+    key: str
+    value: str
+
+    def __str__(self) -> str:
+        return f"{self.key} = {self.value}"
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The steps of one deployment, in order. Every resource bears the tag nomad-testkit-run = `run_id`."""
+
+    run_id: str
+    steps: tuple[Step, ...]
+    outputs: Mapping[str, Any] = field(default_factory=dict)
+    """The deployment's outputs; values that AWS chooses are Refs."""
+    launches: tuple[LaunchRequest, ...] = ()
+    """The hosts of each group, in the example's order."""
+    discovery_tags: tuple[DiscoveryTag, ...] = ()
+
+
+def key_pair_step(run_id: str, public_key: str, tags: Mapping[str, str] | None = None) -> Step:
+    """Return the step that imports the run's key pair; `public_key` is in OpenSSH format."""
+    name = f"nomad-testkit-{run_id}"
+    return Step(
+        KEY_PAIR,
+        "ec2",
+        "import_key_pair",
+        {
+            "KeyName": name,
+            "PublicKeyMaterial": public_key.encode(),
+            "TagSpecifications": [tag_specification("key-pair", {RUN_TAG: run_id, "Name": name, **(tags or {})})],
+        },
+        Creates(KEY_PAIR, name),
+    )
 
 
 INTERVAL = 1.0

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError, FaultError, SettingsError, TestkitError, near_miss
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults.recovery import recover
 from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.runs.run import Run

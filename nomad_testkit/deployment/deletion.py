@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.deployment import ec2_kinds
 from nomad_testkit.deployment.inventory import KINDS, Resource, unless_missing
 from nomad_testkit.deployment.service_kinds import SERVICE_KINDS, kind_of
-from nomad_testkit.modules.steps import (
+from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
     IMAGE,
     INSTANCE_PROFILE,

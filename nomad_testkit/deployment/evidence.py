@@ -19,7 +19,6 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.discovery import group_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
-from nomad_testkit.deployment.api_evidence import save_api_failures
 from nomad_testkit.errors import HostError, WaitTimeout
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.nodes.agents import AGENTS, AgentName
@@ -306,3 +305,24 @@ def _run_all(queues: Sequence[Sequence[Task]], folder: Path, deadline: Deadline)
 def _write(path: Path, text: str) -> None:
     private_folder(path.parent)
     write_private(path, text, errors="replace")
+
+
+API_FILE = "ec2-api.log"
+
+
+def save_api_failures(target: Target | None, folder: Path) -> None:
+    """Write the failures of a target's API into the evidence `folder`, if it had any; never raise."""
+    with contextlib.suppress(Exception):  # must never hide the failure that it explains
+        if target is not None and (failures := target.api_failures()):
+            write_private(folder / API_FILE, redact("\n".join(failures)) + "\n", errors="replace")
+
+
+def note_api_failures(error: BaseException, folder: Path) -> None:
+    """Add a note to an error if the evidence in `folder` has failures of the API; never raise."""
+    path = folder.absolute() / API_FILE
+    with contextlib.suppress(OSError, IndexError):
+        entries = [line for line in path.read_text(errors="replace").splitlines() if not line.startswith(" ")]
+        error.add_note(
+            f"requests to the embedded EC2 failed or were retried, which may be the cause: see {path}; "
+            f"the last of {len(entries)}: {entries[-1]}"
+        )

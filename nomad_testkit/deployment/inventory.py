@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any, TypeVar
 
 from nomad_testkit.deployment.templates.leftovers import untagged
-from nomad_testkit.modules.steps import (
+from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
     EXPIRES_TAG,
     IMAGE,
@@ -24,9 +24,9 @@ from nomad_testkit.modules.steps import (
     SNAPSHOT,
     VOLUME,
     checked_run_id,
+    expiry_of,
     tag_value,
 )
-from nomad_testkit.runs.expiry import expiry_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found
 
 T = TypeVar("T")

@@ -17,10 +17,9 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import LOGIN, RunSecrets
 from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.deployment import evidence
-from nomad_testkit.deployment.api_evidence import note_api_failures
 from nomad_testkit.deployment.apply import Context
 from nomad_testkit.deployment.boot import Boot
-from nomad_testkit.deployment.evidence import evidence_note
+from nomad_testkit.deployment.evidence import evidence_note, note_api_failures
 from nomad_testkit.deployment.interrupts import deferred, interrupts_kept, termination_raises, time_limit
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events
 from nomad_testkit.deployment.progress import show_boot
@@ -36,9 +35,8 @@ from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, Testki
 from nomad_testkit.events import ClusterEvent, Progress, emit
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.modules.steps import EXPIRES_TAG
-from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import EXPIRES_TAG, expiry_tags
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import prepare_image
 from nomad_testkit.targets.base import Target

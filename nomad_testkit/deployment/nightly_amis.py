@@ -13,15 +13,14 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from nomad_testkit.deployment.ami_claims import destroy_copies
 from nomad_testkit.deployment.amis import BuiltAmi
 from nomad_testkit.deployment.inventory import unless_missing
+from nomad_testkit.deployment.other_regions import destroy_copies
 from nomad_testkit.deployment.patience import patiently
 from nomad_testkit.errors import DeployError
 from nomad_testkit.events import Progress
-from nomad_testkit.modules.steps import EXPIRES_TAG, NEVER, RUN_TAG, tag_list, tag_value
-from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, RUN_TAG, expiry_tags, tag_list, tag_value
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error

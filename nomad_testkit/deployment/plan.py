@@ -3,52 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any
 
+from nomad_testkit.deployment.apply import DiscoveryTag, Plan, key_pair_step
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement, cluster_outputs, cluster_steps, launch_options
 from nomad_testkit.modules.cluster_variables import ClusterModule
 from nomad_testkit.modules.extra_modules import NomadJobRules
 from nomad_testkit.modules.network import Network, address_blocks
-from nomad_testkit.modules.security_group_rules import Port, inbound_rules
-from nomad_testkit.modules.steps import (
+from nomad_testkit.modules.ports import Port
+from nomad_testkit.modules.security_group_rules import inbound_rules
+from nomad_testkit.modules.steps import Creates, Ref, Step
+from nomad_testkit.runs.tags import (
     GROUP_TAG,
     INSTANCE,
     KEY_PAIR,
     RUN_TAG,
     SECURITY_GROUP,
-    Creates,
-    Ref,
-    Step,
     checked_run_id,
     tag_specification,
 )
 from nomad_testkit.targets.base import LaunchRequest
-
-
-@dataclass(frozen=True, slots=True)
-class DiscoveryTag:
-    """The tag by which agents discover their servers."""
-
-    key: str
-    value: str
-
-    def __str__(self) -> str:
-        return f"{self.key} = {self.value}"
-
-
-@dataclass(frozen=True, slots=True)
-class Plan:
-    """The steps of one deployment, in order. Every resource bears the tag nomad-testkit-run = `run_id`."""
-
-    run_id: str
-    steps: tuple[Step, ...]
-    outputs: Mapping[str, Any] = field(default_factory=dict)
-    """The deployment's outputs; values that AWS chooses are Refs."""
-    launches: tuple[LaunchRequest, ...] = ()
-    """The hosts of each group, in the example's order."""
-    discovery_tags: tuple[DiscoveryTag, ...] = ()
 
 
 def plan(
@@ -118,22 +94,6 @@ def _launch_request(
         ssh_port=module.ssh_port,
         capacity_seconds=module.capacity_seconds,
         options=options,
-    )
-
-
-def key_pair_step(run_id: str, public_key: str, tags: Mapping[str, str] | None = None) -> Step:
-    """Return the step that imports the run's key pair; `public_key` is in OpenSSH format."""
-    name = f"nomad-testkit-{run_id}"
-    return Step(
-        KEY_PAIR,
-        "ec2",
-        "import_key_pair",
-        {
-            "KeyName": name,
-            "PublicKeyMaterial": public_key.encode(),
-            "TagSpecifications": [tag_specification("key-pair", {RUN_TAG: run_id, "Name": name, **(tags or {})})],
-        },
-        Creates(KEY_PAIR, name),
     )
 
 

@@ -25,7 +25,7 @@ from nomad_testkit.deployment.interrupts import deferred
 from nomad_testkit.deployment.provisioners import Provisioner
 from nomad_testkit.deployment.strangers import strangers, withdraw
 from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws

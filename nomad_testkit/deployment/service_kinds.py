@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, TypeVar
 
-from nomad_testkit.modules.steps import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_list, tag_value
+from nomad_testkit.runs.tags import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_list, tag_value
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, is_not_found
 
 T = TypeVar("T")

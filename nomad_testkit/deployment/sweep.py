@@ -15,7 +15,7 @@ from nomad_testkit.deployment.service_kinds import is_missing
 from nomad_testkit.deployment.tag_search import Clients, Scope, TagSearch
 from nomad_testkit.deployment.templates.leftovers import tag_untagged
 from nomad_testkit.errors import TeardownError, TestkitError, WaitTimeout
-from nomad_testkit.modules.steps import (
+from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
     IMAGE,
     INSTANCE,

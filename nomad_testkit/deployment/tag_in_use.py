@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 import hashlib
-import json
-import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from nomad_testkit.deployment.apply import Context, apply
-from nomad_testkit.deployment.join_tags import join_tags
-from nomad_testkit.deployment.plan import DiscoveryTag, Plan, key_pair_step
+from nomad_testkit.deployment.apply import Context, DiscoveryTag, Plan, apply, key_pair_step
 from nomad_testkit.errors import DeployError, UsageError
-from nomad_testkit.examples.configuration import discovery_arguments
-from nomad_testkit.examples.terraform import TerraformExample
-from nomad_testkit.modules.steps import KEY_PAIR, RUN_TAG, Creates, tag_value
+from nomad_testkit.modules.steps import Creates
+from nomad_testkit.runs.tags import KEY_PAIR, RUN_TAG, tag_value
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
 from nomad_testkit.targets.base import Target, find_instances
 from nomad_testkit.wait import Deadline
@@ -32,32 +27,6 @@ _DUPLICATE = "InvalidKeyPair.Duplicate"
 def claim_name(tag: DiscoveryTag) -> str:
     """Return the name of a key pair that serves as a lock: EC2 holds each name once."""
     return f"nomad-testkit-tag-{hashlib.sha256(f'{tag.key}={tag.value}'.encode()).hexdigest()[:20]}"
-
-
-def terraform_tags(example: TerraformExample) -> list[DiscoveryTag]:
-    """List the discovery tags of a Terraform configuration, as far as they are known before it is applied.
-
-    They come from its variables, and from literal or variable arguments of its modules.
-    """
-    variables = example.variables
-    pairs = [
-        (str(variables[key]), str(variables.get(key.replace("_key", "_value")) or ""))
-        for key in variables
-        if key.endswith("cluster_tag_key") and variables[key]
-    ]
-    arguments = discovery_arguments(example.folder)
-    pairs += [(_value_of(key, variables), _value_of(value, variables)) for key, value in arguments]
-    pairs += [(tag.key, tag.value) for tag in join_tags(json.dumps(dict(variables), default=str)) if tag.is_whole]
-    # A run sets its own value of this variable unless the user has.
-    chosen = example.given.get("cluster_tag_value") or "cluster_tag_value" in example.assigned
-    own = not chosen and variables.get("cluster_tag_value")
-    return [DiscoveryTag(key, value) for key, value in dict.fromkeys(pairs) if key and value and value != own]
-
-
-def _value_of(expression: str, variables: Mapping[str, Any]) -> str:
-    """Return the value of a quoted string, or of a variable if it is known."""
-    name = re.search(r"\bvar\.(\w+)", expression)
-    return str(variables.get(name[1]) or "") if name else expression.strip('"')
 
 
 def refuse_tags_in_use(tags: Iterable[DiscoveryTag], target: Target, run_id: str) -> None:

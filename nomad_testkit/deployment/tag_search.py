@@ -27,7 +27,7 @@ from nomad_testkit.deployment.service_kinds import (
     is_missing,
     kind_of,
 )
-from nomad_testkit.modules.steps import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_value
+from nomad_testkit.runs.tags import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_value
 from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
 from nomad_testkit.wait import Deadline

@@ -14,9 +14,8 @@ from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.examples.tfvars import in_file
 from nomad_testkit.images.agents import Agent
 from nomad_testkit.images.packer import Declarations, Template
-from nomad_testkit.modules.steps import RUN_TAG
 from nomad_testkit.redaction import LEAST, KnownSecrets, is_secret_name, remember
-from nomad_testkit.runs.expiry import expiry_tags
+from nomad_testkit.runs.tags import RUN_TAG, expiry_tags
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import Target
 

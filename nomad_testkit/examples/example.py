@@ -15,12 +15,11 @@ from typing import Any, ClassVar, Self
 from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean, near_miss
 from nomad_testkit.examples.folders import FILE, files_in, find_folder
 from nomad_testkit.examples.login_key import check_login
-from nomad_testkit.examples.roles import AgentCounts as AgentCounts
-from nomad_testkit.examples.roles import Roles as Roles
-from nomad_testkit.examples.roles import check_roles
+from nomad_testkit.examples.roles import AgentCounts, Roles, check_roles
 from nomad_testkit.examples.security import Security
 from nomad_testkit.examples.tables import example_error, read_table, toml_type
 from nomad_testkit.examples.variables import RESERVED, Variable, expand_input, expand_user_data, referred
+from nomad_testkit.extensions import EXAMPLES, load
 from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.modules.cluster_variables import ClusterModule
 from nomad_testkit.modules.consul_cluster import ConsulCluster
@@ -28,7 +27,7 @@ from nomad_testkit.modules.extra_modules import EXTRA_MODULES, ExtraRules
 from nomad_testkit.modules.fixed_ports import fixed_port_fault
 from nomad_testkit.modules.iam_policies import POLICIES
 from nomad_testkit.modules.nomad_cluster import NomadCluster
-from nomad_testkit.modules.steps import RUN_ID_LENGTH
+from nomad_testkit.runs.tags import RUN_ID_LENGTH
 from nomad_testkit.settings import Settings
 
 MODULES: Mapping[str, type[ClusterModule]] = {"consul-cluster": ConsulCluster, "nomad-cluster": NomadCluster}
@@ -150,9 +149,8 @@ class Example:
         folder = find_folder(name_or_path)
         file = folder / FILE
         if not file.is_file():
-            from nomad_testkit.examples.terraform import TerraformExample
-
-            return TerraformExample.of(folder)
+            example: Example = next(kind for kind in load(EXAMPLES) if kind.files_in(folder)).of(folder)
+            return example
         try:
             tables = read_table(file, "", _File, tomllib.loads(file.read_text(encoding="utf-8-sig")))
         except (OSError, UnicodeDecodeError) as error:

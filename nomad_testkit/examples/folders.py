@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from nomad_testkit.errors import ExampleError, near_miss
-from nomad_testkit.examples import configuration
+from nomad_testkit.extensions import EXAMPLES, load
 from nomad_testkit.modules.bundle import examples_dir
 
 FILE = "example.toml"
@@ -18,7 +18,7 @@ def find_folder(name_or_path: str | Path) -> Path:
         return examples_dir() / name_or_path
     path = Path(name_or_path)
     folder = (path.parent if path.name == FILE else path).resolve()
-    configured = [path.name for path in configuration.files(folder)] if folder.is_dir() else []
+    configured = [path.name for kind in load(EXAMPLES) for path in kind.files_in(folder)] if folder.is_dir() else []
     if configured and (folder / FILE).is_file():
         raise ExampleError(
             f"{folder}: found {FILE} and {', '.join(configured)}; expected only one of them to describe the cluster"

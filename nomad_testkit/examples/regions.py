@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.examples.inputs import ZONE, Use, has_upstream_outputs, region_uses, uses
 from nomad_testkit.examples.module_tree import Module
 from nomad_testkit.examples.origins import UNKNOWN, parts
+from nomad_testkit.modules.network import REGION
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.terraform import TerraformExample
 
-REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)+-[0-9]")
 _ZONE = re.compile(rf"({REGION.pattern})[a-z]")
 
 

@@ -14,9 +14,10 @@ from typing import Any, ClassVar, Self
 
 from nomad_testkit.errors import ExampleError, SettingsError
 from nomad_testkit.examples.cluster_outputs import ROLES, GroupOutputs, find_groups, size_variables
-from nomad_testkit.examples.configuration import Configuration, Declared
-from nomad_testkit.examples.example import AgentCounts, Example, Group, Roles
+from nomad_testkit.examples.configuration import Configuration, Declared, files
+from nomad_testkit.examples.example import Example, Group
 from nomad_testkit.examples.login_key import check_login
+from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.examples.terraform_tool import find_tool
 from nomad_testkit.examples.tfvars import in_environment
 from nomad_testkit.redaction import remember
@@ -45,6 +46,8 @@ class TerraformExample(Example):
 
     ami_variable: ClassVar[str | None] = "ami_id"
     sizing: ClassVar[str] = 'a variable with upstream\'s name, such as variable "num_clients" {}, or --nomad-var'
+
+    files_in = staticmethod(files)
 
     @classmethod
     def of(cls, folder: Path, var_files: Sequence[Path] = ()) -> Self:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.cluster.host_watch import last_failure
 from nomad_testkit.errors import HostError
-from nomad_testkit.inspection.configuration import is_incomplete, without_values
+from nomad_testkit.inspection.configuration import is_incomplete
+from nomad_testkit.nodes.configuration import without_values
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:

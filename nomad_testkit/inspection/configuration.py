@@ -8,8 +8,7 @@ import shlex
 
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.nodes.agents import Agent
-from nomad_testkit.nodes.configuration import option_values
-from nomad_testkit.redaction import HIDDEN, redact
+from nomad_testkit.nodes.configuration import option_values, without_values
 
 _DEFAULTS = {
     "consul": {"data_dir": '"/nonexistent"', "bind_addr": '"127.0.0.1"'},
@@ -27,8 +26,6 @@ _INCOMPLETE = re.compile(
     r"|\b(open|stat|lstat) \S+: no such file or directory|Failed to load environment files"
 )
 """How the agents and systemd report that a setting or a file is missing, rather than wrong."""
-_QUOTED_VALUE = re.compile(r"(\bIDENT |\bvalue: |\bkey (?=')|\bliteral ).*")
-"""The parsers quote a value that they reject, without the name by which the redactor would recognize a secret."""
 
 
 def config_paths(host: Host, agent: Agent) -> list[str]:
@@ -83,15 +80,6 @@ def is_incomplete(output: str) -> bool:
     (True, False)
     """
     return _INCOMPLETE.search(output) is not None
-
-
-def without_values(output: str) -> str:
-    """Hide secrets in an agent's output, and the values that its parser quotes.
-
-    >>> without_values("At 1:11: Unknown token: 1:11 IDENT c2VjcmV0")[-14:]
-    'IDENT (hidden)'
-    """
-    return _QUOTED_VALUE.sub(rf"\1{HIDDEN}", redact(output))
 
 
 def _as_user(host: Host, agent: Agent) -> list[str]:

@@ -12,8 +12,10 @@ from nomad_testkit.modules.cluster_variables import ANYWHERE, ClusterModule
 from nomad_testkit.modules.extra_modules import ExtraRules, NomadJobRules
 from nomad_testkit.modules.iam_policies import ec2_trust, iam_tags
 from nomad_testkit.modules.network import Network
-from nomad_testkit.modules.security_group_rules import Port, fit_rule_quota, inbound_rules, outbound_rules
-from nomad_testkit.modules.steps import (
+from nomad_testkit.modules.ports import Port
+from nomad_testkit.modules.security_group_rules import fit_rule_quota, inbound_rules, outbound_rules
+from nomad_testkit.modules.steps import Creates, Ref, Step, given
+from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
     GROUP_TAG,
     INSTANCE_PROFILE,
@@ -21,10 +23,6 @@ from nomad_testkit.modules.steps import (
     ROLE,
     RUN_TAG,
     SECURITY_GROUP,
-    Creates,
-    Ref,
-    Step,
-    given,
     tag_list,
     tag_specification,
 )

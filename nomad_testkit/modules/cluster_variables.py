@@ -8,9 +8,10 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from nomad_testkit.modules.cluster_tables import EbsBlockDevice, Fault, LifecycleHook, Tag
-from nomad_testkit.modules.security_group_rules import Port, count_faults, port_faults
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_ID_LENGTH, RUN_TAG
+from nomad_testkit.modules.ports import Port
+from nomad_testkit.modules.security_group_rules import count_faults, port_faults
 from nomad_testkit.modules.user_data import user_data_fault
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_ID_LENGTH, RUN_TAG
 
 ANYWHERE = ("0.0.0.0/0",)
 NAME_LENGTH = 64 - 1 - RUN_ID_LENGTH

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 from nomad_testkit.modules.cluster_tables import Fault
 from nomad_testkit.modules.iam_policies import POLICIES
+from nomad_testkit.modules.ports import Port
 from nomad_testkit.modules.security_group_rules import (
     ConsulApiPorts,
     ConsulClientPorts,
     ConsulPorts,
     NomadJobPorts,
     NomadPorts,
-    Port,
     count_faults,
     port_faults,
 )

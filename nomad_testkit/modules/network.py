@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    pass
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,3 +53,6 @@ class Instance:
     image_id: str
     launched: str = ""
     """When, as text that sorts by time; empty if unknown."""
+
+
+REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)+-[0-9]")

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from nomad_testkit.modules.cluster_variables import ClusterModule
-from nomad_testkit.modules.security_group_rules import ConsulClientPorts, NomadPorts, Port
+from nomad_testkit.modules.ports import Port
+from nomad_testkit.modules.security_group_rules import ConsulClientPorts, NomadPorts
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,26 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
-from typing import Any, Literal
+from typing import Any
 
 from nomad_testkit.modules.cluster_tables import Fault
-from nomad_testkit.modules.ports import CONSUL_HTTP, CONSUL_HTTPS, CONSUL_RPC, NOMAD_HTTP, NOMAD_RPC
+from nomad_testkit.modules.ports import CONSUL_HTTP, CONSUL_HTTPS, CONSUL_RPC, NOMAD_HTTP, NOMAD_RPC, Port
 from nomad_testkit.modules.steps import Ref
 
 MOST_RULES = 60
 """AWS's default limit for the inbound rules of a security group."""
-
-
-@dataclass(frozen=True, slots=True)
-class Port:
-    """A port to open."""
-
-    protocol: Literal["tcp", "udp"]
-    number: int
-    purpose: str
-    """Shown in the rule: AWS allows letters, digits, spaces and ``._-:/()#,@[]+=&;{}!$*``."""
-    last: int = 0
-    """The end of a range that begins with `number`; 0 for a single port."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from nomad_testkit.modules import ports
 from nomad_testkit.nodes.agents import Agent
+from nomad_testkit.redaction import HIDDEN, redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
 
 _RECORD = "\x1e"
@@ -86,3 +87,16 @@ def with_settings(agent: Agent, files: Mapping[str, str]) -> Agent:
     given += [(name, value) for name in numbers for value in option_values(agent.arguments, f"{name}-port")]
     numbers |= {name: max(int(value), 0) for name, value in given if re.fullmatch(r"-?\d+", value)}
     return replace(agent, data_dir=data_dirs[-1], http_port=numbers["http"], https_port=numbers["https"])
+
+
+_QUOTED_VALUE = re.compile(r"(\bIDENT |\bvalue: |\bkey (?=')|\bliteral ).*")
+"""The parsers quote a value that they reject, without the name by which the redactor would recognize a secret."""
+
+
+def without_values(output: str) -> str:
+    """Hide secrets in an agent's output, and the values that its parser quotes.
+
+    >>> without_values("At 1:11: Unknown token: 1:11 IDENT c2VjcmV0")[-14:]
+    'IDENT (hidden)'
+    """
+    return _QUOTED_VALUE.sub(rf"\1{HIDDEN}", redact(output))

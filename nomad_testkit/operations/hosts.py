@@ -15,8 +15,8 @@ from nomad_testkit.faults import instances as instance_faults
 from nomad_testkit.faults.arguments import integer
 from nomad_testkit.faults.changes import protect, unprotect
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG
 from nomad_testkit.operations.health import WITHIN, await_leader, require_healthy
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

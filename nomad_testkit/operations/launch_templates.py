@@ -16,7 +16,8 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import UsageError
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, Json, restore_source, update
-from nomad_testkit.modules.steps import EXPIRES_TAG, GROUP_TAG, RUN_TAG, given, tag_specification
+from nomad_testkit.modules.steps import given
+from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, describe_error
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.deployment.interrupts import termination_raises, time_limit
 from nomad_testkit.errors import Ec2Error
-from nomad_testkit.runs.expiry import seconds_left
+from nomad_testkit.runs.tags import seconds_left
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster

@@ -17,11 +17,11 @@ from typing import Any
 from platformdirs import user_state_path
 
 from nomad_testkit.errors import TestkitError, UsageError, WaitTimeout, near_miss
+from nomad_testkit.extensions import SECRETS, load
 from nomad_testkit.files.locks import FileLock, locked_folder
 from nomad_testkit.files.private import create_private, private_folder
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.record import amend_record, read_record, write_record
-from nomad_testkit.runs.terraform_secrets import remember_secrets
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -192,7 +192,8 @@ class Run:
 
         Raises TestkitError for a damaged file, and for one that only a later release reads.
         """
-        remember_secrets(self.folder)  # every command that shows something of a run reads this first
+        for remember_secrets in load(SECRETS):  # every command that shows something of a run reads this first
+            remember_secrets(self.folder)
         return read_record(self.folder)
 
     def leave_up(self) -> None:

@@ -40,7 +40,7 @@ from nomad_testkit.nodes.agents import healthy_drivers
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from nomad_testkit.examples.example import AgentCounts
+    from nomad_testkit.examples.roles import AgentCounts
 
 TOPOLOGIES = ("colocated", "separate", "encrypted")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
@@ -10,7 +11,11 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from nomad_testkit.errors import DeployError
 from nomad_testkit.modules.network import Instance, Network, Subnet
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, checked_run_id, tag_value
 from nomad_testkit.targets.source import Source
+
+if TYPE_CHECKING:
+    from nomad_testkit.nodes.access import Access
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -251,3 +256,48 @@ def console_output(ec2: Any, instance_id: str) -> str:
             raise
         answer = ec2.get_console_output(InstanceId=instance_id)
     return str(answer.get("Output") or "")
+
+
+class OnEc2(ABC):
+    """The part of `Source` that all kinds with an EC2 API share."""
+
+    @abstractmethod
+    def client(self, service: str) -> Any:
+        """Return a boto3 client, such as client("ec2")."""
+
+    def instances(self, run_id: str) -> list[Instance]:
+        """Find the instances of a run by their tags, terminated ones too."""
+        return instances(self.client, run_id, terminated=True)
+
+    def access(self, instance: Instance) -> Access | None:
+        """Return None: the run has a key and secrets of its own."""
+        return None
+
+
+def instances(client: Callable[[str], Any], run_id: str, *, terminated: bool = False) -> list[Instance]:
+    """Find the instances of a run (DescribeInstances); with `terminated` also those that are terminated.
+
+    An instance that was just launched may still lack its tags, and is then missing.
+    """
+    states = ["pending", "running", "shutting-down", "stopping", "stopped"] + ["terminated"] * terminated
+    filters = {f"tag:{RUN_TAG}": [checked_run_id(run_id)], "instance-state-name": states}
+    listed = map(_instance, find_instances(client("ec2"), filters).values())
+    return sorted(listed, key=lambda instance: (instance.group, instance.instance_id))
+
+
+def _instance(facts: Mapping[str, Any]) -> Instance:
+    return Instance(
+        instance_id=facts["InstanceId"],
+        group=group_of(facts),
+        state=facts["State"]["Name"],
+        private_ip=facts.get("PrivateIpAddress", ""),
+        public_ip=facts.get("PublicIpAddress", ""),
+        availability_zone=facts.get("Placement", {}).get("AvailabilityZone", ""),
+        image_id=facts.get("ImageId", ""),
+        launched=str(facts.get("LaunchTime", "")),
+    )
+
+
+def group_of(resource: Mapping[str, Any]) -> str:
+    """Return the example's name for an auto scaling group, or for that of an instance; empty without such a tag."""
+    return tag_value(resource.get("Tags", ()), GROUP_TAG)

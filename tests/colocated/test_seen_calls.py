@@ -13,9 +13,9 @@ from nomad_testkit.cluster.discovery import group_activities
 from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.amis import launched
 from nomad_testkit.faults import Faults
-from nomad_testkit.modules.steps import RUN_TAG
 from nomad_testkit.operations import scale
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.policy import seen_calls
 from nomad_testkit.targets.embedded.target import EmbeddedTarget

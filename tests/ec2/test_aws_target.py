@@ -17,7 +17,7 @@ from scripted_aws import scripted_aws
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.modules.steps import EXPIRES_TAG
+from nomad_testkit.runs.tags import EXPIRES_TAG
 from nomad_testkit.targets.aws.policy import seen_calls
 
 log = logging.getLogger(__name__)

@@ -17,10 +17,11 @@ from eventually import eventually
 from image_forms import as_disk, as_oci, as_tar
 
 from nomad_testkit import programs
+from nomad_testkit.deployment.ami_import import import_image
 from nomad_testkit.ec2.machines.container_storage import STORAGE
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.targets.embedded import imported
-from nomad_testkit.targets.embedded.imported import ImportedImage, images_path, import_image, imported_images
+from nomad_testkit.targets.embedded.imported import ImportedImage, images_path, imported_images
 
 FILES = ("usr/lib/systemd/systemd", "usr/sbin/sshd", "usr/bin/cloud-init")
 
@@ -238,10 +239,10 @@ def test_the_next_import_removes_what_a_killed_one_left(root: Path, tmp_path: Pa
     # Its unpacking never ends, so that it is always killed half-way.
     code = (
         "import time; from pathlib import Path; from nomad_testkit.ec2.machines import unpack_root\n"
-        "from nomad_testkit.targets.embedded import imported\n"
+        "from nomad_testkit.deployment import ami_import\n"
         "def unpack(source, root): (root / 'half').touch(); print('half', flush=True); time.sleep(600)\n"
         "unpack_root.unpack = unpack\n"
-        "imported.import_image(Path('/'), name='half', progress=lambda line: None)\n"
+        "ami_import.import_image(Path('/'), name='half', progress=lambda line: None)\n"
     )
     with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None

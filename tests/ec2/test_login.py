@@ -25,8 +25,8 @@ from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.login_key import public_line
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget

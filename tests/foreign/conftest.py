@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from pytest_runs import Project, project_in
 
+from nomad_testkit.deployment.ami_import import import_image
 from nomad_testkit.images.agents import get_agents
 from nomad_testkit.images.base_image import base_image
 from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
-from nomad_testkit.targets.embedded.imported import import_image
 
 
 @pytest.fixture(scope="session")

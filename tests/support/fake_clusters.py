@@ -10,7 +10,7 @@ import os
 from contextlib import contextmanager
 from pathlib import Path
 import pytest
-from nomad_testkit.targets.source import OnEc2
+from nomad_testkit.targets.base import OnEc2
 
 LOG = Path(__file__).with_name("log")
 
@@ -36,7 +36,7 @@ class FakeExample:
     knows_roles = True
 
     def __init__(self, topology="colocated"):
-        from nomad_testkit.examples.example import Roles
+        from nomad_testkit.examples.roles import Roles
 
         self.name, self.folder, self.file = topology, Path(topology), Path(topology, "example.toml")
         servers = ("servers",) if topology == "colocated" else ("nomad_servers",)
@@ -58,7 +58,7 @@ def replace():
     from nomad_testkit import targets
     from nomad_testkit.deployment import lifecycle
     from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.examples.example import Roles
+    from nomad_testkit.examples.roles import Roles
 
     @contextmanager
     def open_target(settings, *, progress):

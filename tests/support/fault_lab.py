@@ -7,7 +7,7 @@ from recording_host import RecordingHost
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import FaultError
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults import Fault
 from nomad_testkit.runs.run import run_folder
 

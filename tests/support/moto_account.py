@@ -14,9 +14,9 @@ from moto.moto_api._internal.models import moto_api_backend
 from moto.server import ThreadedMotoServer
 from resources import resources, tags
 
-from nomad_testkit.deployment.apply import apply
+from nomad_testkit.deployment.apply import Plan, apply
 from nomad_testkit.deployment.inventory import Inventory
-from nomad_testkit.deployment.plan import Plan, plan
+from nomad_testkit.deployment.plan import plan
 from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement

@@ -5,7 +5,7 @@ from typing import Any
 
 from moto_account import Client, of_run, tag_list
 
-from nomad_testkit.modules.steps import EXPIRES_TAG
+from nomad_testkit.runs.tags import EXPIRES_TAG
 
 POLICY = json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]})
 

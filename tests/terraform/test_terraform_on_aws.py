@@ -23,8 +23,8 @@ from nomad_testkit.deployment.terraform.deploy import apply_terraform
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.images.cache import Cache
-from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import expiry_tags
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.base import find_instances
 from nomad_testkit.wait import Deadline

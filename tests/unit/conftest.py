@@ -12,10 +12,12 @@ import pytest
 from own_servers import only_own_servers  # noqa: F401
 
 from nomad_testkit import programs, redaction
+from nomad_testkit.runs.journal import Journal
 
 if TYPE_CHECKING:
     from account_run import AccountTarget
     from api_lab import Lab
+    from moto_account import RunInAccount
     from release_keys import SigningKeys
 
 BaseServer.serve_forever.__defaults__ = (0.01,)  # so that they notice at once when they are to end
@@ -94,3 +96,19 @@ def aws_user(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     from aws_user import be_a_user
 
     be_a_user(monkeypatch, tmp_path)
+
+
+@pytest.fixture
+def journal(tmp_path: Path) -> Journal:
+    return Journal(tmp_path / "journal.jsonl")
+
+
+@pytest.fixture
+def run(monkeypatch: pytest.MonkeyPatch, journal: Journal) -> Iterator[RunInAccount]:
+    """A run in moto's account, where nothing has to be given time."""
+    from moto_account import RunInAccount, moto_account
+
+    for module in ("nomad_testkit.deployment.apply", "nomad_testkit.targets.aws.errors"):
+        monkeypatch.setattr(f"{module}.INTERVAL", 0.0)
+    with moto_account(monkeypatch) as client:
+        yield RunInAccount(client, journal)

@@ -21,7 +21,7 @@ from nomad_testkit.cluster.state import state_of
 from nomad_testkit.deployment.lifecycle_events import deployment_events
 from nomad_testkit.errors import AgentApiError, CheckFailed, FaultError, HostError
 from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent, WaitEvent, listen
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.faults.leader_watch import LeadershipClaim, LeaderWatch, _tell
 from nomad_testkit.faults.repairs import Repairs

@@ -9,7 +9,7 @@ from functools import partial
 from nomad_testkit.audit.facts import AgentFacts, HostFacts, per_agent
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.rule import rule as any_rule
-from nomad_testkit.inspection.configuration import without_values
+from nomad_testkit.nodes.configuration import without_values
 
 rule = partial(any_rule, topic="Survives a restart")
 

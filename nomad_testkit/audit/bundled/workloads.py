@@ -12,7 +12,7 @@ from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at, e
 from nomad_testkit.audit.observe import AWS_NAME, names_to_resolve
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.rule import rule as any_rule
-from nomad_testkit.modules.security_group_rules import Port
+from nomad_testkit.modules.ports import Port
 from nomad_testkit.nodes.agents import AgentName, healthy_drivers
 
 rule = partial(any_rule, topic="Runs workloads")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from nomad_testkit.deployment.ami_claims import destroy_copies
 from nomad_testkit.deployment.apply import Applied, Context, apply
+from nomad_testkit.deployment.other_regions import destroy_copies
 from nomad_testkit.deployment.plan import plan
 from nomad_testkit.deployment.provisioners.base import Provisioner
 from nomad_testkit.deployment.survey import survey

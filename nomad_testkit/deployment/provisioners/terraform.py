@@ -6,7 +6,8 @@ from contextlib import suppress
 
 from nomad_testkit.deployment.apply import Applied, Context
 from nomad_testkit.deployment.provisioners.modules import Create, Modules
-from nomad_testkit.deployment.tag_in_use import claim_tags, refuse_tags_in_use, terraform_tags
+from nomad_testkit.deployment.tag_in_use import claim_tags, refuse_tags_in_use
+from nomad_testkit.deployment.terraform.auto_join import terraform_tags
 from nomad_testkit.deployment.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.errors import TeardownError, TestkitError
 from nomad_testkit.events import Progress

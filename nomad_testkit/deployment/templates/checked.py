@@ -13,7 +13,7 @@ from nomad_testkit.deployment.templates.private_copy import Changes, private_cop
 from nomad_testkit.deployment.templates.security_group import Group
 from nomad_testkit.deployment.templates.syntax import UNKNOWN
 from nomad_testkit.images.packer import Template
-from nomad_testkit.modules.steps import RUN_TAG
+from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.base import Target
 
 _NO_RUN = "nt-00000000-000000"

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from nomad_testkit.modules.steps import IMAGE, KEY_PAIR, RUN_TAG, SNAPSHOT, tag_list, tag_value
+from nomad_testkit.runs.tags import IMAGE, KEY_PAIR, RUN_TAG, SNAPSHOT, tag_list, tag_value
 from nomad_testkit.targets.base import find_instances, snapshots_of
 
 BUILDER_TAG = "nomad-testkit-packer"

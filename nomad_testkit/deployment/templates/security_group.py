@@ -13,7 +13,7 @@ from nomad_testkit.deployment.templates.guard import Refusal
 from nomad_testkit.deployment.templates.outline import Build, Values
 from nomad_testkit.deployment.templates.syntax import UNKNOWN
 from nomad_testkit.errors import DeployError
-from nomad_testkit.modules.steps import tag_list
+from nomad_testkit.runs.tags import tag_list
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import Target, default_network
 

@@ -11,11 +11,10 @@ from nomad_testkit.deployment.terraform.groups import Group, groups_in
 from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
 from nomad_testkit.examples.terraform import TerraformExample
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, tag_list
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_list
 from nomad_testkit.targets.aws.capacity import capacity_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, CHANGING, code_of, describe_error, is_not_found, probe_aws
-from nomad_testkit.targets.base import Target, find_instances
-from nomad_testkit.targets.source import group_of
+from nomad_testkit.targets.base import Target, find_instances, group_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 T = TypeVar("T")

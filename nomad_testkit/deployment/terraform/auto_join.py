@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import gzip
+import json
 import os
 import re
 import zlib
@@ -12,9 +13,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.deployment.apply import DiscoveryTag
 from nomad_testkit.deployment.join_tags import ANY, JoinTag, join_tags
 from nomad_testkit.deployment.terraform.planned import UNKNOWN, Planned, strings_in
+from nomad_testkit.examples.configuration import discovery_arguments
 from nomad_testkit.examples.module_tree import Module
+from nomad_testkit.examples.terraform import TerraformExample
 
 _HOSTS = (
     *("aws_instance", "aws_spot_instance_request", "aws_launch_template", "aws_launch_configuration"),
@@ -98,3 +102,29 @@ def _tags_of(values: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for tags in (values.get("tags"), values.get("tags_all"), values.get("tag"), *specified):
         pairs = [(one.get("key"), one.get("value")) for one in tags if one] if isinstance(tags, list) else []
         yield from ((key, value) for key, value in (tags.items() if isinstance(tags, dict) else pairs) if key and value)
+
+
+def terraform_tags(example: TerraformExample) -> list[DiscoveryTag]:
+    """List the discovery tags of a Terraform configuration, as far as they are known before it is applied.
+
+    They come from its variables, and from literal or variable arguments of its modules.
+    """
+    variables = example.variables
+    pairs = [
+        (str(variables[key]), str(variables.get(key.replace("_key", "_value")) or ""))
+        for key in variables
+        if key.endswith("cluster_tag_key") and variables[key]
+    ]
+    arguments = discovery_arguments(example.folder)
+    pairs += [(_value_of(key, variables), _value_of(value, variables)) for key, value in arguments]
+    pairs += [(tag.key, tag.value) for tag in join_tags(json.dumps(dict(variables), default=str)) if tag.is_whole]
+    # A run sets its own value of this variable unless the user has.
+    chosen = example.given.get("cluster_tag_value") or "cluster_tag_value" in example.assigned
+    own = not chosen and variables.get("cluster_tag_value")
+    return [DiscoveryTag(key, value) for key, value in dict.fromkeys(pairs) if key and value and value != own]
+
+
+def _value_of(expression: str, variables: Mapping[str, Any]) -> str:
+    """Return the value of a quoted string, or of a variable if it is known."""
+    name = re.search(r"\bvar\.(\w+)", expression)
+    return str(variables.get(name[1]) or "") if name else expression.strip('"')

@@ -14,8 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.deployment.apply import Applied, Context, apply
-from nomad_testkit.deployment.plan import Plan, key_pair_step
+from nomad_testkit.deployment.apply import Applied, Context, Plan, apply, key_pair_step
 from nomad_testkit.deployment.role_discovery import is_bastion
 from nomad_testkit.deployment.terraform.account_guard import guard_account
 from nomad_testkit.deployment.terraform.adoption import adopt, await_tags, find_groups, refuse_older
@@ -38,10 +37,9 @@ from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.examples.terraform_tool import Tool, checked, find_tool
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.images.cache import Cache
-from nomad_testkit.modules.steps import RUN_TAG
 from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.base import Target
-from nomad_testkit.targets.source import instances
+from nomad_testkit.runs.tags import RUN_TAG
+from nomad_testkit.targets.base import Target, instances
 from nomad_testkit.wait import Deadline
 
 DESTROY_SECONDS = 1800.0

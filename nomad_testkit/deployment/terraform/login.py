@@ -15,11 +15,10 @@ from nomad_testkit.deployment.role_discovery import is_bastion
 from nomad_testkit.deployment.terraform.credential_sources import mask_likely_tokens
 from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.examples.login_key import public_line
-from nomad_testkit.modules.steps import RUN_TAG
+from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
-from nomad_testkit.targets.base import Target, find_image, find_instances
+from nomad_testkit.targets.base import Target, find_image, find_instances, group_of
 from nomad_testkit.targets.login.description import Login
-from nomad_testkit.targets.source import group_of
 
 _USERS = {
     "ubuntu": "ubuntu",

@@ -11,9 +11,9 @@ from typing import Any
 
 from nomad_testkit.deployment.apply import Context
 from nomad_testkit.deployment.join_tags import JoinTag
-from nomad_testkit.deployment.tag_in_use import AUTO_JOIN, bearers_of, others_bearing, terraform_tags
+from nomad_testkit.deployment.tag_in_use import AUTO_JOIN, bearers_of, others_bearing
 from nomad_testkit.deployment.terraform.account_guard import unlimited_providers
-from nomad_testkit.deployment.terraform.auto_join import planned_joins
+from nomad_testkit.deployment.terraform.auto_join import planned_joins, terraform_tags
 from nomad_testkit.deployment.terraform.existing import LOOKUPS, Lookup
 from nomad_testkit.deployment.terraform.messages import Output
 from nomad_testkit.deployment.terraform.ownership import Objection, Ownership

@@ -21,10 +21,10 @@ from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
-from nomad_testkit.deployment.apply import Context, apply
+from nomad_testkit.deployment.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.deployment.interrupts import deferred, termination_raises
-from nomad_testkit.deployment.plan import Plan, key_pair_step
-from nomad_testkit.deployment.tag_in_use import claim_name, claim_tags, refuse_tags_in_use, terraform_tags
+from nomad_testkit.deployment.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
+from nomad_testkit.deployment.terraform.auto_join import terraform_tags
 from nomad_testkit.deployment.terraform.choices import next_example, next_settings, with_new_image
 from nomad_testkit.deployment.terraform.deploy import guarded_copy, running_again
 from nomad_testkit.deployment.terraform.groups import Group

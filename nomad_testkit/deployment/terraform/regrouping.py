@@ -17,7 +17,7 @@ from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.deployment.terraform.workspace import STATE, Workspace
 from nomad_testkit.errors import DeployError
 from nomad_testkit.files.locks import FileLock
-from nomad_testkit.modules.steps import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_value
+from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_value
 from nomad_testkit.runs.terraform_secrets import FOLDER
 from nomad_testkit.targets.base import find_instances
 from nomad_testkit.wait import Deadline

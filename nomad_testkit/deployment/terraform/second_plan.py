@@ -17,9 +17,9 @@ from nomad_testkit.deployment.terraform.saved_plans import saved_plan
 from nomad_testkit.deployment.terraform.tag_guard import OVERRIDE
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import Lacking
-from nomad_testkit.modules.steps import EXPIRES_TAG
 from nomad_testkit.redaction import HIDDEN, is_secret_name
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import EXPIRES_TAG
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from nomad_testkit.deployment.terraform.saved_plans import PLAN
 from nomad_testkit.deployment.terraform.workspace import STATE, Workspace
 from nomad_testkit.errors import DeployError, TeardownError
 from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.modules.steps import RUN_TAG, tag_list
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.runs.terraform_secrets import FOLDER
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.base import Target

@@ -14,7 +14,7 @@ from nomad_testkit.deployment.terraform.process import Runner
 from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import TerraformError
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import Target, find_instances
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from nomad_testkit.deployment.terraform.providers import PREFIX, Provider, configured_providers, installed_versions
 from nomad_testkit.examples.hcl import expression
 from nomad_testkit.files.private import write_private
-from nomad_testkit.modules.steps import EXPIRES_TAG, GROUP_TAG, RUN_TAG
+from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG
 
 OVERRIDE = f"{PREFIX}tags_override.tf"
 _IGNORED = json.dumps([RUN_TAG, GROUP_TAG, EXPIRES_TAG])

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.examples import inputs
 from nomad_testkit.examples.origins import ANY, Path
-from nomad_testkit.examples.regions import REGION
-from nomad_testkit.modules.network import address_blocks
+from nomad_testkit.modules.network import REGION, address_blocks
 from nomad_testkit.targets.base import Target, find_image
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import Requirement
-from nomad_testkit.modules.steps import RUN_TAG, tag_specification
+from nomad_testkit.runs.tags import RUN_TAG, tag_specification
 from nomad_testkit.targets.aws.account import Identity
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.aws.policy import needed_permissions, seen_calls

@@ -13,8 +13,7 @@ from nomad_testkit.targets.aws import cost, permissions, quotas
 from nomad_testkit.targets.aws.account import AwsSession, Identity
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.aws.network import chosen_network, describe_network, source_blocks
-from nomad_testkit.targets.base import console_output, find_image
-from nomad_testkit.targets.source import OnEc2
+from nomad_testkit.targets.base import OnEc2, console_output, find_image
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from nomad_testkit.modules.steps import IMAGE
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import IMAGE
 
 
 def built_amis() -> dict[str, Run]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from nomad_testkit.modules.steps import EXPIRES_TAG, RUN_TAG
+from nomad_testkit.runs.tags import EXPIRES_TAG, RUN_TAG
 from nomad_testkit.targets.embedded import imported
 
 if TYPE_CHECKING:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import re
-import secrets
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.ec2 import image_updates
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.errors import ImageError, TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.locks import FileLock, locked_folder
@@ -35,9 +32,6 @@ _DELETED = "deleted"
 """A file that marks a deleted image whose files a host may still need."""
 _FIRST_FACTS = "image.json"
 """The same file as release 0.2 wrote it. That release fails on any field that it does not know, so it gets none."""
-_NAME = re.compile(r"[A-Za-z0-9()\[\] ./'@_-]{3,128}")
-"""EC2's rule for the name of an AMI."""
-_USER = re.compile(r"[a-z_][a-z0-9_-]{0,31}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,32 +102,6 @@ def imported_image(ami_id: str | None) -> ImportedImage | None:
     return next((image for image in imported_images() if image.ami_id == ami_id), None)
 
 
-def import_image(source: Path, *, name: str, owner: str = "", user: str = "admin", progress: Progress) -> ImportedImage:
-    """Import an image completely; leave nothing behind on an error or interrupt.
-
-    Raise UsageError if an argument or the image cannot be used, PreflightError or ImageError.
-    """
-    if not _NAME.fullmatch(name):
-        raise UsageError(f"--name: expected 3 to 128 letters, digits and ()[] ./-'@_, found {name!r}")
-    if owner and not re.fullmatch(r"[0-9]{12}", owner):
-        raise UsageError(f"--owner: expected the 12 digits of an AWS account, found {owner!r}")
-    if not _USER.fullmatch(user):
-        raise UsageError(f"--user: expected the name of a user, found {user!r}")
-    _require_free(name, owner)
-    with new_folder() as folder:
-        progress(f"unpacking {source}")
-        try:
-            architecture = unpack_root(source, folder / ROOT)
-        except OSError as error:
-            raise ImageError(f"{source} cannot be unpacked in {images_path()}: {error.strerror or error}") from error
-        # 17 hexadecimal digits, as AWS has them.
-        ami = f"ami-{secrets.token_hex(9)[:17]}"
-        image = ImportedImage(ami, name, owner, user, architecture, str(source))
-        store(image, folder, progress)
-        progress(f"imported {image.name} as {ami}")
-    return image
-
-
 def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
     """Store the filled `new_folder` of an image, and add the image to the embedded EC2s that run.
 
@@ -142,7 +110,7 @@ def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
     (folder / _FACTS).write_text(json.dumps(numbered(asdict(image))))
     with locked_folder(images_path(), "another process to name its image"):
         if not image.run_id:  # another process may have taken the name meanwhile
-            _require_free(image.name, image.owner_id)
+            require_free(image.name, image.owner_id)
         folder.rename(image.folder)
     for failure in image_updates.add(store_name(), [image.local()]):
         progress(f"{image.ami_id} is missing in one embedded EC2: {failure}")
@@ -160,7 +128,8 @@ def _in_earlier_clouds() -> list[Run]:
     ]
 
 
-def _require_free(name: str, owner: str) -> None:
+def require_free(name: str, owner: str) -> None:
+    """Raise UsageError if a stored image has this name and owner."""
     for other in imported_images():
         if (other.name, other.owner_id) == (name, owner):
             raise UsageError(

@@ -11,7 +11,7 @@ from nomad_testkit.audit.cloud import Cloud
 from nomad_testkit.audit.connections import connections
 from nomad_testkit.audit.judge import judge
 from nomad_testkit.errors import TestkitError, UsageError
-from nomad_testkit.modules.security_group_rules import Port
+from nomad_testkit.modules.ports import Port
 from nomad_testkit.nodes.agents import Agent
 
 UNIT = "Id=agent.service\nLoadState=loaded\n"

@@ -10,7 +10,7 @@ from recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit import checks
 from nomad_testkit.checks import CHECKS, Check
-from nomad_testkit.examples.example import AgentCounts
+from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.modules.bundle import fixtures_dir
 
 JOBS = sorted(

@@ -7,7 +7,7 @@ from recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.checks.diagnosis import diagnosis
-from nomad_testkit.examples.example import AgentCounts
+from nomad_testkit.examples.roles import AgentCounts
 
 
 def deployed(name: str, servers: int = 3) -> RecordedCluster:

@@ -22,10 +22,10 @@ from nomad_testkit.cli import job, main, options
 from nomad_testkit.cli.bench.deploy import dump, load
 from nomad_testkit.cli.group import progress, say
 from nomad_testkit.errors import DeployError, TestkitError, UsageError
-from nomad_testkit.examples.example import AgentCounts
+from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.modules.bundle import examples_dir
-from nomad_testkit.modules.steps import IMAGE
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import IMAGE
 from nomad_testkit.targets.embedded.built_amis import home_of
 
 

@@ -22,7 +22,8 @@ from nomad_testkit.cli import reach as reach_verb
 from nomad_testkit.cli.check import summary
 from nomad_testkit.cli.lookup import opened_cluster
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.examples.example import AgentCounts, Example
+from nomad_testkit.examples.example import Example
+from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.nodes.clients.session import AgentSession
 from nomad_testkit.wait import Broken, Ok, Pending
 

@@ -10,9 +10,9 @@ from api_lab import Lab, cloud_lab
 from botocore.exceptions import ClientError
 
 from nomad_testkit.cluster.missing_rules import missing_rules
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.modules.security_group_rules import ConsulClientPorts, ConsulPorts, NomadPorts, inbound_rules
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 
 RUN, MACHINE = "nt-20261125-abcdef", "203.0.113.7/32"
 ROLES = Roles(("servers",), ("servers",), ("clients",))

@@ -10,7 +10,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.errors import CommandFailed, HostError
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import Security
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.nodes.agents import AGENTS, Agent

@@ -11,7 +11,7 @@ from cryptography import x509
 from nomad_testkit import plugin
 from nomad_testkit.cluster.secrets import RunSecrets, Secret, archive, new_gossip_key
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import Security
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.redaction import hide_known

@@ -19,10 +19,9 @@ from nomad_testkit.deployment.amis import keep_image
 from nomad_testkit.deployment.lost_runs import LostRun, destroy_lost, find_lost
 from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import TeardownError
-from nomad_testkit.modules.steps import EXPIRES_TAG
-from nomad_testkit.runs.expiry import expiry_tags
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import EXPIRES_TAG, expiry_tags
 from nomad_testkit.targets.aws import account
 from nomad_testkit.wait import Deadline
 

@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.deployment.plan import DiscoveryTag, Plan, key_pair_step, plan
+from nomad_testkit.deployment.apply import DiscoveryTag, Plan, key_pair_step
+from nomad_testkit.deployment.plan import plan
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement
 from nomad_testkit.modules.network import Network, Subnet

@@ -21,8 +21,7 @@ from moto_account import (
 )
 
 from nomad_testkit.cluster.discovery import instances
-from nomad_testkit.deployment.apply import apply
-from nomad_testkit.deployment.plan import Plan
+from nomad_testkit.deployment.apply import Plan, apply
 from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
 from nomad_testkit.runs.journal import Journal

@@ -14,8 +14,8 @@ from nomad_testkit.deployment.templates.leftovers import BUILDER_TAG, tag_untagg
 from nomad_testkit.deployment.templates.outline import Outline
 from nomad_testkit.errors import PackerError, UsageError
 from nomad_testkit.images import packer
-from nomad_testkit.modules.steps import IMAGE, KEY_PAIR, SNAPSHOT, tag_value
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import IMAGE, KEY_PAIR, SNAPSHOT, tag_value
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws import account as aws_account
 from nomad_testkit.targets.aws.target import AwsTarget

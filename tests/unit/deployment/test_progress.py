@@ -16,7 +16,7 @@ from terminals import FakeTerminal, terminal
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import HEARTBEAT_SECONDS, Boot
 from nomad_testkit.deployment.progress import LiveProgress, duplicate, live_progress, render, show_boot
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.wait import Deadline
 

@@ -20,7 +20,7 @@ from nomad_testkit.deployment import readiness
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import AgentApiError, BrokenError, HostError, WaitTimeout
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.ssh import CommandResult
 from nomad_testkit.wait import Deadline, wait_until

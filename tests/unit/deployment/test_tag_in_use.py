@@ -12,9 +12,9 @@ from faulty_api import REFUSED, faults, refusal
 from moto_account import OTHER, PUBLIC_KEY, launch, moto_account, of_run
 from moto_account import RUN as OWN
 
-from nomad_testkit.deployment.apply import Context
-from nomad_testkit.deployment.plan import DiscoveryTag
-from nomad_testkit.deployment.tag_in_use import claim_name, claim_tags, refuse_tags_in_use, terraform_tags
+from nomad_testkit.deployment.apply import Context, DiscoveryTag
+from nomad_testkit.deployment.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
+from nomad_testkit.deployment.terraform.auto_join import terraform_tags
 from nomad_testkit.errors import DeployError, UsageError
 from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.runs.journal import Journal

@@ -11,7 +11,7 @@ from botocore.exceptions import ClientError
 from nomad_testkit.deployment.terraform import adoption
 from nomad_testkit.deployment.terraform.groups import Group
 from nomad_testkit.errors import DeployError, Lacking, WaitTimeout
-from nomad_testkit.modules.steps import GROUP_TAG, tag_list
+from nomad_testkit.runs.tags import GROUP_TAG, tag_list
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.wait import Deadline
 

@@ -35,11 +35,10 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.terraform import TerraformExample
-from nomad_testkit.modules.steps import RUN_TAG
 from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.base import default_network
+from nomad_testkit.runs.tags import RUN_TAG
+from nomad_testkit.targets.base import default_network, instances
 from nomad_testkit.targets.key_pair import write_key_pair
-from nomad_testkit.targets.source import instances
 from nomad_testkit.wait import Deadline, Ok, wait_until
 
 SECRET = "nobody-is-to-see-this"

@@ -8,7 +8,7 @@ from api_lab import AMI, Lab
 from nomad_testkit.deployment.terraform.state import Resource, State
 from nomad_testkit.deployment.terraform.strays import terminate_strays
 from nomad_testkit.errors import TerraformError
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, tag_list
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_list
 from nomad_testkit.targets.base import find_instances
 
 RUN = "nt-20260314-57a415"

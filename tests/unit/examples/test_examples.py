@@ -9,7 +9,8 @@ import pytest
 from example_folders import TOML, write_example
 
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.examples.example import AgentCounts, Example, Roles
+from nomad_testkit.examples.example import Example
+from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.examples.variables import Variable, expand_user_data
 from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.modules.cluster_tables import LAUNCHING, TERMINATING, EbsBlockDevice, LifecycleHook, Tag

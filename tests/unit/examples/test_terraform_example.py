@@ -8,9 +8,10 @@ from configurations import write
 from nomad_testkit import Example
 from nomad_testkit.errors import ExampleError, SettingsError, UsageError
 from nomad_testkit.examples.cluster_outputs import GroupOutputs, find_groups
-from nomad_testkit.examples.example import AgentCounts, Roles
-from nomad_testkit.examples.settings import chosen_example, with_sensitive
+from nomad_testkit.examples.roles import AgentCounts, Roles
+from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.examples.terraform import TerraformExample
+from nomad_testkit.examples.terraform_settings import with_sensitive
 from nomad_testkit.plugin.topologies import refuse_another
 from nomad_testkit.settings import Settings
 

@@ -11,7 +11,8 @@ from nomad_testkit.errors import SettingsError
 from nomad_testkit.examples.configuration import reach, root
 from nomad_testkit.examples.inputs import IMAGE, uses, variables_of
 from nomad_testkit.examples.module_tree import Module
-from nomad_testkit.examples.settings import chosen_example, with_region
+from nomad_testkit.examples.settings import chosen_example
+from nomad_testkit.examples.terraform_settings import with_region
 from nomad_testkit.settings import Settings
 
 HOST = 'resource "aws_instance" "host" {\n  for_each = var.groups\n  ami = %s\n}\n'

@@ -10,8 +10,8 @@ import pytest
 from configurations import OUTPUTS, write
 
 from nomad_testkit import Example
-from nomad_testkit.deployment.plan import DiscoveryTag
-from nomad_testkit.deployment.tag_in_use import terraform_tags
+from nomad_testkit.deployment.apply import DiscoveryTag
+from nomad_testkit.deployment.terraform.auto_join import terraform_tags
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.examples.configuration import Configuration

@@ -14,7 +14,7 @@ from recording_host import RecordingHost
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import Lacking
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults import Faults, Workload, check_kv
 from nomad_testkit.faults.agents import _with_pid
 from nomad_testkit.faults.changes import delete_data

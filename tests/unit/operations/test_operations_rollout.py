@@ -14,15 +14,15 @@ from botocore.exceptions import ClientError
 
 from nomad_testkit import Cluster, Host
 from nomad_testkit.errors import DeployError, Lacking, UsageError
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults import scaling
 from nomad_testkit.faults.recovery import has_faults
-from nomad_testkit.modules.steps import GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.operations import replacement, roll, scale
 from nomad_testkit.operations.launch_templates import launch_data
 from nomad_testkit.operations.rollout import stages
 from nomad_testkit.runs.run import run_folder
-from nomad_testkit.targets.source import OnEc2
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_specification
+from nomad_testkit.targets.base import OnEc2
 
 RUN, NEW, ARM = "nt-20260101-00000a", "ami-0000000000000000b", "ami-0000000000000000c"
 IMAGES = (DEBIAN, replace(DEBIAN, image_id=NEW, name="new"), replace(DEBIAN, image_id=ARM, architecture="arm64"))

@@ -17,7 +17,7 @@ from local_server import QuietHandler, serving
 from nomad_testkit import Cluster, events
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.operations import Traffic, traffic, traffic_flow
 from nomad_testkit.operations.traffic_discovery import Discovery, Endpoint

@@ -9,7 +9,8 @@ from fake_clusters import deployments_alone, run
 from recording_host import RecordingHost
 
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.examples.example import Example, Roles
+from nomad_testkit.examples.example import Example
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.plugin.overrides import WATCHED, ignored_options, limits_aws
 from nomad_testkit.settings import Settings
 

@@ -7,7 +7,7 @@ import pytest
 from fake_clusters import FAKES, deployments_alone, log, run
 
 from nomad_testkit.errors import UsageError
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.plugin.topologies import refuse_another
 
 CONFTEST = (

@@ -14,7 +14,7 @@ from eventually import eventually
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment import lifecycle
-from nomad_testkit.examples.example import Roles
+from nomad_testkit.examples.roles import Roles
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.plugin import xdist_cluster
 from nomad_testkit.plugin.xdist_workers import WorkerGroup, expect_worker

@@ -10,7 +10,7 @@ import pytest
 from api_lab import AMI, Lab, cloud_lab, refused
 
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate
-from nomad_testkit.modules.steps import RUN_TAG, tag_list, tag_specification
+from nomad_testkit.runs.tags import RUN_TAG, tag_list, tag_specification
 from nomad_testkit.targets.aws.policy import Besides, policy_file, policy_text
 
 RUN, DENIED = "nt-20260101-abcdef", "UnauthorizedOperation"

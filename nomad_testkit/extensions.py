@@ -1,0 +1,25 @@
+"""The provisioners, and what each adds to the layers below it. As with entry points, each is imported on first use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pkgutil import resolve_name
+from typing import Any
+
+PROVISIONERS = (
+    "nomad_testkit.deployment.provisioners.existing:Existing",
+    "nomad_testkit.deployment.provisioners.terraform:Terraform",
+    "nomad_testkit.deployment.provisioners.modules:Modules",
+)
+"""Subclasses of `Provisioner`; the first that accepts an example or a run gets it."""
+
+EXAMPLES = ("nomad_testkit.examples.terraform:TerraformExample",)
+"""Subclasses of `Example` for folders without an example.toml; each has the class methods `files_in` and `of`."""
+
+SECRETS = ("nomad_testkit.runs.terraform_secrets:remember_secrets",)
+"""Functions that mask the secrets that a provisioner keeps in a run's folder, in every process that opens the run."""
+
+
+def load(names: tuple[str, ...]) -> Iterator[Any]:
+    """Import the objects of one of these tables, one at a time."""
+    return map(resolve_name, names)
