@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.deployment.interrupts import termination_raises
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
+from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:

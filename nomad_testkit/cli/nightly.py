@@ -125,7 +125,7 @@ def _marks(settings: Settings, *, has_cluster: bool) -> list[str]:
 
 def _judge(amis: NightlyAmis, new: NightlyAmi, options: Sequence[str], *, quiet: bool) -> bool:
     """Return whether the suites pass on a new AMI; delete it if they come to no verdict."""
-    from nomad_testkit.deployment.interrupts import deferred
+    from nomad_testkit.interrupts import deferred
 
     try:
         return run_suites([f"--nomad-ami={new.ami_id}", *options], quiet=quiet)

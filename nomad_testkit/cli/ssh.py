@@ -11,7 +11,7 @@ import click
 from nomad_testkit.cli.group import main
 from nomad_testkit.cli.lookup import chosen_run, complete_hosts, name_option, opened_cluster, running_host
 from nomad_testkit.errors import NeedsSsh, TestkitError
-from nomad_testkit.ssh_keys import OPENSSH_OPTIONS
+from nomad_testkit.ssh.keys import OPENSSH_OPTIONS
 from nomad_testkit.targets.connected.shell import OpenSsh
 
 if TYPE_CHECKING:

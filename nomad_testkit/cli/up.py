@@ -80,7 +80,7 @@ def up(example: str, name: str | None, as_json: bool, **given: Any) -> None:
 def left_up() -> Iterator[Callable[[str], Run]]:
     """Yield a function that leaves a run up, by its id; an interrupt before the end of the block destroys the run."""
     from nomad_testkit.cli.down import destroy_run
-    from nomad_testkit.deployment.interrupts import deferred
+    from nomad_testkit.interrupts import deferred
 
     left: list[Run] = []
 

@@ -14,7 +14,6 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.ami_claims import claim
 from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.boot import Boot
-from nomad_testkit.deployment.interrupts import deferred
 from nomad_testkit.deployment.lifecycle import new_run
 from nomad_testkit.deployment.other_regions import copy_clients, destroy_copies, note_regions
 from nomad_testkit.deployment.patience import patiently
@@ -32,6 +31,7 @@ from nomad_testkit.images import packer
 from nomad_testkit.images.agents import Agent, get_agents
 from nomad_testkit.images.agents.mirror import pack
 from nomad_testkit.images.packer import Made, Template
+from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.bundle import examples_dir, host_scripts
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run

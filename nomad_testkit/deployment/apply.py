@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
-from nomad_testkit.deployment.interrupts import deferred
 from nomad_testkit.deployment.retried_calls import earlier_result
 from nomad_testkit.deployment.terraform.state import State
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.roles import Roles
+from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.steps import Creates, Ref, Step, resolve
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run

@@ -20,7 +20,6 @@ from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.apply import Context
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.evidence import evidence_note, note_api_failures
-from nomad_testkit.deployment.interrupts import deferred, interrupts_kept, termination_raises, time_limit
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events
 from nomad_testkit.deployment.progress import show_boot
 from nomad_testkit.deployment.provisioners import provisioner_for, provisioner_of, seconds_for
@@ -34,6 +33,7 @@ from nomad_testkit.ec2.cut_off import living_warden
 from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, TestkitError, UsageError
 from nomad_testkit.events import ClusterEvent, Progress, emit
 from nomad_testkit.examples.example import Example
+from nomad_testkit.interrupts import deferred, interrupts_kept, termination_raises, time_limit
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, expiry_tags

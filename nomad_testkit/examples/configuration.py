@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.examples.hcl import literal, parse, unquoted
 from nomad_testkit.examples.tables import example_error, toml_type
 from nomad_testkit.examples.tfvars import Assignment, expression, in_environment, in_file, in_files
 from nomad_testkit.examples.variables import TYPES, Variable
+from nomad_testkit.files.hcl import literal, parse, unquoted
 
 logger = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from nomad_testkit.examples.tables import example_error
-from nomad_testkit.ssh_keys import read_private_key
+from nomad_testkit.ssh.keys import read_private_key
 
 
 def public_line(path: Path) -> str:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.examples.hcl import parse, unquoted
+from nomad_testkit.files.hcl import parse, unquoted
 
 GENERATED = "zzz_nomad_testkit_"
 """The prefix of the override files that a run writes; Terraform merges them in the order of their names."""

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from nomad_testkit.examples.hcl import expression_tree, unquoted
 from nomad_testkit.examples.module_tree import Module
+from nomad_testkit.files.hcl import expression_tree, unquoted
 
 ANY = "*"
 """In a path, every item of a list or map."""

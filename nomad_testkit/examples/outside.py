@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from nomad_testkit.examples.hcl import unquoted
 from nomad_testkit.examples.module_tree import Block, Module
 from nomad_testkit.examples.origins import origins, parts
+from nomad_testkit.files.hcl import unquoted
 
 _CONTAINED = {
     f"hashicorp/{name}"

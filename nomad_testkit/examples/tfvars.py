@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.examples.hcl import literal, parse, unquoted
+from nomad_testkit.files.hcl import literal, parse, unquoted
 
 VARIABLE = "TF_VAR_"
 _FIRST = ("terraform.tfvars", "terraform.tfvars.json")

@@ -10,8 +10,8 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.deployment.interrupts import termination_raises, time_limit
 from nomad_testkit.errors import Ec2Error
+from nomad_testkit.interrupts import termination_raises, time_limit
 from nomad_testkit.runs.tags import seconds_left
 
 if TYPE_CHECKING:

@@ -300,7 +300,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("targets/aws/errors.py", "deploy_sweep::test_an_api_that_never_answers_does_not_keep_a_sweep_for_ever"): [
         ("retry_transient", "deadline.passed or not passes", "not passes")
     ],
-    ("deployment/interrupts.py", "closed_terminal"): [("termination_raises", "_TERMINATING", "(signal.SIGTERM,)")],
+    ("interrupts.py", "closed_terminal"): [("termination_raises", "_TERMINATING", "(signal.SIGTERM,)")],
     ("plugin/xdist_hooks.py", "topologies::test_groups_of_the_users_own_stay"): [
         ("pytest_collection_finish", "channel.send(groups)", "pass")
     ],

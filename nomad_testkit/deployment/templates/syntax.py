@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
-from nomad_testkit.examples.hcl import literal, parse
+from nomad_testkit.files.hcl import literal, parse
 
 UNKNOWN = "${unknown}"
 """The value of what only Packer can evaluate. Like every expression, it is text with an interpolation."""

@@ -13,7 +13,7 @@ from typing import Any
 
 from nomad_testkit.deployment.terraform.providers import PREFIX, Provider, configured_providers
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.examples.hcl import expression, literal
+from nomad_testkit.files.hcl import expression, literal
 from nomad_testkit.files.private import write_private
 
 OVERRIDE = f"{PREFIX}account_override.tf.json"

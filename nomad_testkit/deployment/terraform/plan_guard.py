@@ -22,10 +22,10 @@ from nomad_testkit.deployment.terraform.providers import PREFIX
 from nomad_testkit.deployment.terraform.resource_types import PROTECTIONS
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import DeployError, ExampleError
-from nomad_testkit.examples.hcl import unquoted
 from nomad_testkit.examples.module_tree import Block, Module
 from nomad_testkit.examples.origins import origins, parts
 from nomad_testkit.examples.terraform import TerraformExample
+from nomad_testkit.files.hcl import unquoted
 from nomad_testkit.files.private import write_private
 from nomad_testkit.targets.aws import account
 

@@ -15,13 +15,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.deployment.interrupts import deferred
 from nomad_testkit.deployment.terraform.messages import Output
 from nomad_testkit.errors import TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.terraform_tool import Tool
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.files.private import owner_only
+from nomad_testkit.interrupts import deferred
 from nomad_testkit.programs import run
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

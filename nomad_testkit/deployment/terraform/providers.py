@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.deployment.terraform.overrides import yield_to_overrides
-from nomad_testkit.examples.hcl import unquoted
 from nomad_testkit.examples.module_tree import GENERATED, Block, Module, blocks_in
+from nomad_testkit.files.hcl import unquoted
 from nomad_testkit.files.private import write_private
 
 PREFIX = GENERATED

@@ -22,7 +22,6 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.deployment.apply import Context, Plan, apply, key_pair_step
-from nomad_testkit.deployment.interrupts import deferred, termination_raises
 from nomad_testkit.deployment.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
 from nomad_testkit.deployment.terraform.auto_join import terraform_tags
 from nomad_testkit.deployment.terraform.choices import next_example, next_settings, with_new_image
@@ -57,6 +56,7 @@ from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.examples.terraform_tool import checked
 from nomad_testkit.files.private import replace_private
+from nomad_testkit.interrupts import deferred, termination_raises
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.terraform_secrets import FOLDER

@@ -12,7 +12,7 @@ from nomad_testkit.deployment.terraform.providers import PREFIX, aws_providers
 from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, StandIn
 from nomad_testkit.errors import DeployError
 from nomad_testkit.examples.configuration import files
-from nomad_testkit.examples.hcl import parse, unquoted
+from nomad_testkit.files.hcl import parse, unquoted
 from nomad_testkit.files.private import write_private
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from nomad_testkit.deployment.terraform.providers import PREFIX, Provider, configured_providers, installed_versions
-from nomad_testkit.examples.hcl import expression
+from nomad_testkit.files.hcl import expression
 from nomad_testkit.files.private import write_private
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG
 

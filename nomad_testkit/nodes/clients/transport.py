@@ -18,7 +18,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import ConnectTimeoutError, NewConnectionError
 from urllib3.util import create_urllib3_context
 
-from nomad_testkit.ssh_channels import RelayedSocket
+from nomad_testkit.ssh.channels import RelayedSocket
 
 POOL_SIZE = 16
 """Checks send requests from several threads; a smaller pool would drop connections and log warnings."""

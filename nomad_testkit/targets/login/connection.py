@@ -14,7 +14,7 @@ from nomad_testkit.ec2 import cloud_network
 from nomad_testkit.errors import HostError, TestkitError
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
-from nomad_testkit.ssh_keys import OPENSSH_OPTIONS
+from nomad_testkit.ssh.keys import OPENSSH_OPTIONS
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.connected.shell import OpenSsh
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending

@@ -21,11 +21,11 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment import evidence, lifecycle
 from nomad_testkit.deployment.apply import Applied, Context
 from nomad_testkit.deployment.evidence import collect
-from nomad_testkit.deployment.interrupts import Expired, Terminated, deferred, termination_raises
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import DeployError, Ec2Error, PreflightError, Requirement, TeardownError, UsageError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.locks import FileLock
+from nomad_testkit.interrupts import Expired, Terminated, deferred, termination_raises
 from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 from nomad_testkit.errors import BrokenError, CommandFailed, HostError, NeedsSsh, WaitTimeout
-from nomad_testkit.ssh_channels import close_channel, collect, feed, open_channel, open_program, open_tunnel
-from nomad_testkit.ssh_keys import pinned, read_private_key
+from nomad_testkit.ssh.channels import close_channel, collect, feed, open_channel, open_program, open_tunnel
+from nomad_testkit.ssh.keys import pinned, read_private_key
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
