@@ -26,11 +26,11 @@ from nomad_testkit.settings import table
 
 FOLDER = "reference"
 OTHER_VARIABLES = (
-    ("nomad_testkit.images.cache", "ENVIRONMENT_VARIABLE"),
+    ("nomad_testkit.downloads.cache", "ENVIRONMENT_VARIABLE"),
     ("nomad_testkit.runs.run", "ENVIRONMENT_VARIABLE"),
-    ("nomad_testkit.images.base_image", "MIRROR_VARIABLE"),
-    ("nomad_testkit.images.agents.release", "SITE_VARIABLE"),
-    ("nomad_testkit.images.agents.release", "KEY_VARIABLE"),
+    ("nomad_testkit.downloads.base_image", "MIRROR_VARIABLE"),
+    ("nomad_testkit.downloads.agents.release", "SITE_VARIABLE"),
+    ("nomad_testkit.downloads.agents.release", "KEY_VARIABLE"),
 )
 """Environment variables that are not settings, each by the module and constant that hold its name."""
 HELD: Mapping[str, Sequence[str]] = {

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.old_names import find_moved_modules
 
 if TYPE_CHECKING:
+    from nomad_testkit.amis.diff import diff_amis
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.cluster.jobs import Job
-    from nomad_testkit.deployment.ami_diff import diff_amis
     from nomad_testkit.deployment.lifecycle import deployed
     from nomad_testkit.deployment.terraform.reapply import reapply
     from nomad_testkit.deployment.terraform.second_plan import pending_changes
@@ -48,7 +48,7 @@ _HOMES = {
     "Job": "nomad_testkit.cluster.jobs",
     "Settings": "nomad_testkit.settings",
     "deployed": "nomad_testkit.deployment.lifecycle",
-    "diff_amis": "nomad_testkit.deployment.ami_diff",
+    "diff_amis": "nomad_testkit.amis.diff",
     "pending_changes": "nomad_testkit.deployment.terraform.second_plan",
     "reapply": "nomad_testkit.deployment.terraform.reapply",
     "wait_until": "nomad_testkit.wait",

@@ -20,7 +20,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from nomad_testkit.downloads import run_download
+from nomad_testkit.downloads.retries import run_download
 from nomad_testkit.errors import PreflightError, Requirement, TestkitError, near_miss
 from nomad_testkit.programs import NEEDED, NEEDED_WITH_GO, PACKAGES, find, missing, missing_machine, run
 
@@ -60,7 +60,7 @@ def say(line: str) -> None:
 
 
 def cache_root() -> Path:
-    """Return the cache folder, by the same rules as `nomad_testkit.images.cache.Cache`."""
+    """Return the cache folder, by the same rules as `nomad_testkit.downloads.cache.Cache`."""
     if os.environ.get("NOMAD_TESTKIT_CACHE"):
         return Path(os.environ["NOMAD_TESTKIT_CACHE"]).expanduser().absolute()
     base = os.environ.get("XDG_CACHE_HOME", "").strip() or "~/.cache"
@@ -199,7 +199,7 @@ def start_preparation(tox: Path) -> subprocess.Popen[bytes] | None:
     """
     if not shutil.which("setpriv"):
         return None
-    command = ["setpriv", "--pdeathsig", "TERM", str(tox / "bin" / "python"), "-m", "nomad_testkit.images.prepare"]
+    command = ["setpriv", "--pdeathsig", "TERM", str(tox / "bin" / "python"), "-m", "nomad_testkit.downloads.prepare"]
     return subprocess.Popen(command, stdin=subprocess.DEVNULL)
 
 

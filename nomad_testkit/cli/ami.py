@@ -74,9 +74,9 @@ def build(
     On the embedded target, the AMI is stored on this machine and is available in every embedded EC2 until
     `nomad-testkit ami delete ID`.
     """
-    from nomad_testkit.deployment.amis import built
+    from nomad_testkit.amis.build import built
+    from nomad_testkit.amis.export import exported
     from nomad_testkit.targets import open_target
-    from nomad_testkit.targets.embedded.export import exported
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     settings = settings_of(given)
@@ -116,7 +116,7 @@ def import_(source: Path, name: str, owner: str, user: str, as_json: bool) -> No
     SOURCE is a root directory, a tar archive, an OCI layout or archive, or a raw or qcow2 disk with a root partition.
     The AMI is available in every embedded EC2, including running ones, until `nomad-testkit ami delete ID`.
     """
-    from nomad_testkit.deployment.ami_import import import_image
+    from nomad_testkit.amis.importing import import_image
     from nomad_testkit.targets.embedded.imported import describe_image
 
     with progress() as shown:
@@ -165,7 +165,7 @@ def diff(old: str, new: str, whole: bool, user: str, old_user: str | None, as_js
     One instance of each is launched without user data, and terminated. Content is shown only where it is known to be
     safe, and the output lists what was not compared. The exit code is 0 whether or not they differ.
     """
-    from nomad_testkit.deployment.ami_diff import diff_amis
+    from nomad_testkit.amis.diff import diff_amis
     from nomad_testkit.targets import open_target
 
     settings = replace(settings_of(given), ami=new)

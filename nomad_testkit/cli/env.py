@@ -58,8 +58,8 @@ def leading_servers(cluster: Cluster) -> dict[str, str]:
 
 def cached_programs(cluster: Cluster) -> tuple[Path, ...]:
     """List the cache's folders of the agents in the versions that `cluster` runs."""
-    from nomad_testkit.images.agents.sources import cached_agent
-    from nomad_testkit.images.cache import Cache
+    from nomad_testkit.downloads.agents.sources import cached_agent
+    from nomad_testkit.downloads.cache import Cache
 
     folders = []
     for name in cluster.agents:

@@ -20,7 +20,7 @@ from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.settings import DEPLOYING, Settings
 
 if TYPE_CHECKING:
-    from nomad_testkit.deployment.nightly_amis import NightlyAmi, NightlyAmis
+    from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis
 
 _SUITE = "nomad_testkit.suite"
 _NAME = re.compile(r"[\w .:/=+@-]{1,128}")
@@ -45,7 +45,7 @@ def nightly(
     rollout starts from the AMI of the last night that passed; the first night has none. Only that AMI and tonight's are
     kept. With --ami, nothing is built, kept or deleted.
     """
-    from nomad_testkit.deployment.nightly_amis import NightlyAmis
+    from nomad_testkit.amis.keep import NightlyAmis
     from nomad_testkit.plugin.asking import configuration
     from nomad_testkit.plugin.session import load_settings
     from nomad_testkit.plugin.template_hooks import recipe_of

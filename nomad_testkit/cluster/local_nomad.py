@@ -22,8 +22,8 @@ _SECONDS = 60.0
 
 def find_program(nomad: NomadClient) -> Path | None:
     """Return the Nomad that this machine's hosts run, from the cache, or else the one in PATH."""
-    from nomad_testkit.images.agents.sources import cached_agent
-    from nomad_testkit.images.cache import Cache
+    from nomad_testkit.downloads.agents.sources import cached_agent
+    from nomad_testkit.downloads.cache import Cache
 
     try:
         if agent := cached_agent("nomad", nomad.version(), cache=Cache()):

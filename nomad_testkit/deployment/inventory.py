@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, TypeVar
 
-from nomad_testkit.deployment.templates.leftovers import untagged
+from nomad_testkit.amis.packer.leftovers import untagged
 from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
     EXPIRES_TAG,

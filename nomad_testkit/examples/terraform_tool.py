@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from nomad_testkit.downloads.agents.binary import version_of
 from nomad_testkit.errors import PreflightError, Requirement, TerraformError
-from nomad_testkit.images.agents.binary import version_of
 
 OPTION = "--nomad-terraform FILE"
 LOCK_FILE = ".terraform.lock.hcl"

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from nomad_testkit.images.agents import Agent, get_agent
+from nomad_testkit.downloads.agents import Agent, get_agent
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.operations.backup import Backup, restore, save
 from nomad_testkit.operations.baseline import Baseline, take_baseline

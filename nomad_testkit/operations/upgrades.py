@@ -15,11 +15,11 @@ from nomad_testkit.cluster.check import Unanswered, ask_every
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
+from nomad_testkit.downloads.agents import Agent, identify
+from nomad_testkit.downloads.agents.versions import is_newer, upgrade_steps
+from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import AgentApiError, BrokenError, CommandFailed, DeployError, UsageError, WaitTimeout
 from nomad_testkit.faults.agent_config import RESTART_SECONDS
-from nomad_testkit.images.agents import Agent, identify
-from nomad_testkit.images.agents.versions import is_newer, upgrade_steps
-from nomad_testkit.images.architecture import machine_architecture
 from nomad_testkit.operations.health import (
     WITHIN,
     await_leader,

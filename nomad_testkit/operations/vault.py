@@ -13,12 +13,12 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.downloads.agents.vault import get_vault
+from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.faults.agent_config import add_config, config_files
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.images.agents.vault import get_vault
-from nomad_testkit.images.agents.versions import is_newer
 from nomad_testkit.operations.drain import node_ids_of
 from nomad_testkit.operations.health import WITHIN, await_leader, once_started
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

@@ -162,7 +162,7 @@ def nomad_ami_host(
     nomad_settings: Settings, nomad_ami: str, nomad_example: Example, nomad_target: Target, pytestconfig: pytest.Config
 ) -> Iterator[Host]:
     """An instance of nomad_ami without user data; it uses nomad_example's SSH user."""
-    from nomad_testkit.deployment.amis import launched
+    from nomad_testkit.amis.build import launched
     from nomad_testkit.deployment.lifecycle import login_user
 
     user = login_user(nomad_example, nomad_settings, nomad_target, nomad_ami)

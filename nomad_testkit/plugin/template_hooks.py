@@ -13,7 +13,7 @@ from nomad_testkit.errors import SettingsError
 if TYPE_CHECKING:
     import pytest
 
-    from nomad_testkit.deployment.amis import BuiltAmi
+    from nomad_testkit.amis.build import BuiltAmi
     from nomad_testkit.events import Progress
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets import Target
@@ -31,7 +31,7 @@ class Recipe:
     @contextmanager
     def built(self, settings: Settings, *, target: Target, progress: Progress) -> Iterator[BuiltAmi]:
         """Build the AMI and yield it; see `deployment.amis.built`."""
-        from nomad_testkit.deployment.amis import built
+        from nomad_testkit.amis.build import built
 
         settings = replace(settings, artifacts=settings.artifacts.absolute())
         build = built(

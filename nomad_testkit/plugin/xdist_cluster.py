@@ -96,7 +96,7 @@ def _current_cluster(description: Mapping[str, Any], opened: Target, example: Ex
 @contextmanager
 def ami(workers: WorkerGroup, settings: Settings, recipe: Recipe, opened: Target, progress: Progress) -> Iterator[str]:
     """Build an AMI with Packer, or use another worker's, or that of the setting `ami`."""
-    from nomad_testkit.deployment.amis import BuiltAmi
+    from nomad_testkit.amis.build import BuiltAmi
 
     if settings.ami:
         yield settings.ami

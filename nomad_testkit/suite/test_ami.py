@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit import Deadline, Host, Settings
+from nomad_testkit.amis.inspection import baked_in, boot, configuration
 from nomad_testkit.checks import AGENTS
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.inspection import baked_in, boot, configuration
 from nomad_testkit.operations import get_agent
 from nomad_testkit.plugin.audit_hooks import record
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from nomad_testkit.deployment.amis import default_template
+from nomad_testkit.amis.build import default_template
 
 PROVISIONERS = "  # A fresh instance is reachable"
 """The line of the bundled template before its provisioners."""

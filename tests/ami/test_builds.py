@@ -10,10 +10,10 @@ from deploying import everything
 from scripted_aws import scripted_aws
 
 from nomad_testkit import Example
-from nomad_testkit.deployment.amis import built
+from nomad_testkit.amis.build import built
 from nomad_testkit.deployment.lifecycle import deployed
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import BrokenError, PackerError
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target

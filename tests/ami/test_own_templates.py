@@ -9,10 +9,10 @@ import pytest
 from command_line import call, json_answer
 from deploying import everything
 
-from nomad_testkit.deployment.amis import built, launched
+from nomad_testkit.amis.build import built, launched
+from nomad_testkit.downloads.base_image import base_image
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import PackerError
-from nomad_testkit.images.base_image import base_image
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target

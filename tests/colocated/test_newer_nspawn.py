@@ -10,7 +10,7 @@ import pytest
 from nomad_testkit import Example
 from nomad_testkit.checks import AllocationsRunning
 from nomad_testkit.deployment.lifecycle import deployed
-from nomad_testkit.images.cache import Cache
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 

@@ -16,11 +16,11 @@ from upstream_registry import PASSWORD, PRIVATE, USER, Upstream, upstream_regist
 
 from nomad_testkit import Cluster
 from nomad_testkit.checks import BatchCompleted
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.registry.store import PORT
 from nomad_testkit.errors import CheckFailed
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.programs import run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded import image_builder

@@ -21,10 +21,10 @@ import pytest
 from documents import ROOT, Block, blocks, has_note, pages
 from opentofu import cli_configuration, get_opentofu, get_provider_mirror
 
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.setting import ENV_PREFIX
 from nomad_testkit.targets.embedded import image_builder

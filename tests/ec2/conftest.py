@@ -8,10 +8,10 @@ import pytest
 from ec2_box import Box, Launch
 from script_host import ScriptHost, script_hosts
 
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded import image_builder
 

@@ -1,8 +1,8 @@
 """An install script that knows only the release site, on a host that does not reach it."""
 
-from nomad_testkit.deployment.amis import launched
-from nomad_testkit.images import base_image
-from nomad_testkit.images.architecture import machine_architecture
+from nomad_testkit.amis.build import launched
+from nomad_testkit.downloads import base_image
+from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 

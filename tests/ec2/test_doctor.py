@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from nomad_testkit.cli import main
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded import image_builder
 

@@ -17,7 +17,7 @@ from eventually import eventually
 from image_forms import as_disk, as_oci, as_tar
 
 from nomad_testkit import programs
-from nomad_testkit.deployment.ami_import import import_image
+from nomad_testkit.amis.importing import import_image
 from nomad_testkit.ec2.machines.container_storage import STORAGE
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.targets.embedded import imported
@@ -260,7 +260,7 @@ def test_the_next_import_removes_what_a_killed_one_left(root: Path, tmp_path: Pa
 def test_only_the_reader_of_a_disk_sees_its_mount(root: Path, tmp_path: Path) -> None:
     disk = as_disk(root, tmp_path / "disk.raw")
     code = (
-        "import sys; from pathlib import Path; from nomad_testkit.images.disk import root_of_disk\n"
+        "import sys; from pathlib import Path; from nomad_testkit.ec2.machines.disk_image import root_of_disk\n"
         f"with root_of_disk(Path({str(disk)!r}), Path('disk'), Path({str(tmp_path)!r})) as found:\n"
         "    print((found / 'etc/file').read_text(), flush=True); sys.stdin.read()\n"
     )

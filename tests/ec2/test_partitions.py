@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from nomad_testkit.images.disk import find_root
+from nomad_testkit.ec2.machines.disk_image import find_root
 
 MIB = 1 << 20
 

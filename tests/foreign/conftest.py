@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from pytest_runs import Project, project_in
 
-from nomad_testkit.deployment.ami_import import import_image
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.base_image import base_image
-from nomad_testkit.images.cache import Cache
+from nomad_testkit.amis.importing import import_image
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.base_image import base_image
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.settings import Settings
 
 

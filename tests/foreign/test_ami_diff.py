@@ -6,7 +6,7 @@ from dataclasses import replace
 from pytest_runs import Project
 
 from nomad_testkit import Deadline, Settings, diff_amis, wait_until
-from nomad_testkit.deployment.amis import launched
+from nomad_testkit.amis.build import launched
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.single_host import await_state

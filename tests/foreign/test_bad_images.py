@@ -10,7 +10,7 @@ import pytest
 from pytest_runs import Project
 
 from nomad_testkit import Host, Settings
-from nomad_testkit.deployment.amis import launched
+from nomad_testkit.amis.build import launched
 from nomad_testkit.errors import HostError
 from nomad_testkit.suite import test_ami as suite
 from nomad_testkit.targets import Target, open_target

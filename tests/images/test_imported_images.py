@@ -13,8 +13,8 @@ import requests
 from image_forms import as_disk, as_oci
 
 from nomad_testkit import Host
-from nomad_testkit.deployment.ami_import import import_image
-from nomad_testkit.deployment.amis import default_template, launched
+from nomad_testkit.amis.build import default_template, launched
+from nomad_testkit.amis.importing import import_image
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.imported import ImportedImage, delete_image

@@ -21,10 +21,10 @@ from opentofu import cli_configuration, get_opentofu, get_provider_mirror
 from pytest_runs import Project, PytestRun, descendants, project_in
 from resources import resources, tags
 
-from nomad_testkit.deployment.nightly_amis import NAME_TAG
+from nomad_testkit.amis.keep import NAME_TAG
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import snapshots_of
 from nomad_testkit.targets.embedded import image_builder

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from pytest_runs import Project
 
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.policy import policy_file
 from nomad_testkit.targets.embedded import image_builder

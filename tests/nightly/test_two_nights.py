@@ -13,8 +13,8 @@ from command_line import call
 from workflows import Runner
 
 from nomad_testkit import Example
-from nomad_testkit.deployment.amis import default_template
-from nomad_testkit.images.cache import Cache
+from nomad_testkit.amis.build import default_template
+from nomad_testkit.downloads.cache import Cache
 
 
 def results(runner: Runner) -> dict[str, set[str]]:

@@ -10,7 +10,7 @@ import tarfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from nomad_testkit.images.architecture import machine_architecture
+from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.programs import BUSYBOX_STATIC, find, run
 
 IDLE = ("sh", "-c", "trap exit TERM INT; sleep 999999 & wait")

@@ -4,10 +4,10 @@ import json
 import tempfile
 from pathlib import Path
 
+from nomad_testkit.downloads.agents.binary import machine_architecture
+from nomad_testkit.downloads.agents.conda import install_package
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.events import Progress
-from nomad_testkit.images.agents.binary import machine_architecture
-from nomad_testkit.images.agents.conda import install_package
-from nomad_testkit.images.cache import Cache
 
 OPENTOFU, PROVIDER = "1.11.5", "6.46.0"
 OLD_PROVIDER = "4.67.0"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import rattler
 
-from nomad_testkit.images.cache import Cache
+from nomad_testkit.downloads.cache import Cache
 
 
 def main(version: str, *command: str) -> None:

@@ -14,9 +14,9 @@ from typing import Any
 
 from eventually import eventually
 
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
 
 Done = subprocess.CompletedProcess[str]

@@ -7,9 +7,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit import Settings
+from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
-from nomad_testkit.images.agents import get_agents
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.targets.embedded import image_builder
 
 

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from nomad_testkit.downloads.agents import golang
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import PreflightError, TestkitError
 from nomad_testkit.faults.linearizability import checker as checker_module
 from nomad_testkit.faults.linearizability.checker import Judgement, check_history, get_checker, preflight
 from nomad_testkit.faults.linearizability.history import Ending, Kind, Operation, OperationHistory
-from nomad_testkit.images.agents import golang
-from nomad_testkit.images.cache import Cache
 
 KEY = "k"
 

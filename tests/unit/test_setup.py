@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit import downloads, errors, programs, setup
+from nomad_testkit import errors, programs, setup
+from nomad_testkit.downloads import retries as downloads
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import PreflightError, TestkitError
-from nomad_testkit.images.cache import Cache
 
 
 @pytest.fixture

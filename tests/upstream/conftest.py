@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from nomad_testkit.images import packer
-from nomad_testkit.images.agents import get_agents
+from nomad_testkit.amis.packer import program as packer
+from nomad_testkit.downloads.agents import get_agents
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target

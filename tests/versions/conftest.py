@@ -2,7 +2,7 @@
 
 import pytest
 
-from nomad_testkit.images.agents.versions import KNOWN
+from nomad_testkit.downloads.agents.versions import KNOWN
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

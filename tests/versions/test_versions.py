@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from nomad_testkit.images.agents.versions import KNOWN
+from nomad_testkit.downloads.agents.versions import KNOWN
 
 CONSUL = [version for version in KNOWN["consul"] if version != "1.13.9"]  # which is only upgraded from
 SECONDS = 1800.0

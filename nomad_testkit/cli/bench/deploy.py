@@ -17,10 +17,10 @@ from nomad_testkit.checks import AllocationsRunning
 from nomad_testkit.cli.bench.floor import FloorHost, measure_floor
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.deployment.lifecycle import deployed
+from nomad_testkit.downloads.agents import get_agents
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.formats import numbered, require_format
-from nomad_testkit.images.agents import get_agents
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 

@@ -29,6 +29,7 @@ from nomad_testkit.deployment.terraform.state_bucket import delete_state, state_
 from nomad_testkit.deployment.terraform.strays import terminate_strays
 from nomad_testkit.deployment.terraform.tag_guard import ignore_run_tags
 from nomad_testkit.deployment.terraform.workspace import STATE, Workspace
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import DeployError, SettingsError, TerraformError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.cluster_outputs import ROLES
@@ -36,7 +37,6 @@ from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.examples.terraform_tool import Tool, checked, find_tool
 from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.base import Target, instances

@@ -15,11 +15,11 @@ import subprocess
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from nomad_testkit.downloads.architecture import ON_EC2, elf_architecture, machine_architecture
 from nomad_testkit.ec2.machines import container_storage
+from nomad_testkit.ec2.machines.disk_image import root_of_disk
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.errors import PreflightError, UsageError
-from nomad_testkit.images.architecture import ON_EC2, elf_architecture, machine_architecture
-from nomad_testkit.images.disk import root_of_disk
 from nomad_testkit.programs import missing, run
 
 _QCOW2, _EXTERNAL_DATA = b"QFI\xfb", 4

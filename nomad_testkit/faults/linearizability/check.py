@@ -16,6 +16,7 @@ from typing import get_args
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.faults import Faults
@@ -26,7 +27,6 @@ from nomad_testkit.faults.linearizability.kv_clients import ANSWER_SECONDS, Read
 from nomad_testkit.faults.linearizability.sequence import Done, FaultStep, carry_out, steps
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.files.private import private_folder
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.nodes.clients.consul import ConsulClient
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

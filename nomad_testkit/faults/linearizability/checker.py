@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
+from nomad_testkit.downloads.agents import golang
+from nomad_testkit.downloads.architecture import machine_architecture
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import PreflightError, Requirement
 from nomad_testkit.events import Progress
-from nomad_testkit.images.agents import golang
-from nomad_testkit.images.architecture import machine_architecture
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.programs import run
 
 Verdict = Literal["ok", "illegal", "unknown"]

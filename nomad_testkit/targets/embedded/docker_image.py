@@ -11,17 +11,17 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from nomad_testkit.downloads import base_image
+from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 from nomad_testkit.errors import ImageError
-from nomad_testkit.images import base_image
-from nomad_testkit.images.architecture import ON_EC2, machine_architecture
 from nomad_testkit.programs import run
 from nomad_testkit.targets.embedded.image_builder import FOLDER, save, upload_scripts
 from nomad_testkit.targets.embedded.single_host import single_host
 
 if TYPE_CHECKING:
+    from nomad_testkit.downloads.cache import Cache
     from nomad_testkit.events import Progress
-    from nomad_testkit.images.cache import Cache
 
 PACKAGES = ("docker.io", "containernetworking-plugins")
 _SECONDS = 1800.0

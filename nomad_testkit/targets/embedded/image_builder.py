@@ -12,18 +12,18 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from nomad_testkit.downloads import base_image
+from nomad_testkit.downloads.agents.binary import sha256_of
+from nomad_testkit.downloads.agents.mirror import pack
+from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
-from nomad_testkit.images import base_image
-from nomad_testkit.images.agents.binary import sha256_of
-from nomad_testkit.images.agents.mirror import pack
-from nomad_testkit.images.architecture import ON_EC2, machine_architecture
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.targets.embedded.single_host import SingleHost, await_state, single_host
 
 if TYPE_CHECKING:
+    from nomad_testkit.downloads.agents import Agent
+    from nomad_testkit.downloads.cache import Cache
     from nomad_testkit.events import Progress
-    from nomad_testkit.images.agents import Agent
-    from nomad_testkit.images.cache import Cache
     from nomad_testkit.ssh import SshConnection
 
 KIND = "nomad-consul-image"

@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from nomad_testkit import programs
+from nomad_testkit.downloads import agents, base_image, prepare
+from nomad_testkit.downloads.agents.sources import cached_agent, wanted
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2 import handle
 from nomad_testkit.ec2.machines.isolation import missing_isolation
 from nomad_testkit.ec2.registry import store
 from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import LATER, MISSING, PreflightError, Requirement
 from nomad_testkit.files.disk_space import free_bytes, nearest_existing, writable_folder
-from nomad_testkit.images import agents, base_image, prepare
-from nomad_testkit.images.agents.sources import cached_agent, wanted
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.targets.embedded import capacity, image_builder, trial
 

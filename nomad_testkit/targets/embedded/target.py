@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.parse import urlsplit
 
+from nomad_testkit.downloads import base_image, prepare
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2 import handle as ec2_handle
 from nomad_testkit.ec2.aws_proxy import aws_proxy
 from nomad_testkit.ec2.handle import EmbeddedEc2
@@ -17,8 +19,6 @@ from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError
 from nomad_testkit.files.disk_space import writable_folder
-from nomad_testkit.images import base_image, prepare
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.targets.base import OnEc2, console_output, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, imported
@@ -78,8 +78,8 @@ class EmbeddedTarget(OnEc2):
 
         Raise PreflightError with everything that this machine lacks, and the errors of building an image.
         """
-        from nomad_testkit.images.agents import get_agents
-        from nomad_testkit.images.agents.mirror import RELEASES, release_mirror
+        from nomad_testkit.downloads.agents import get_agents
+        from nomad_testkit.downloads.agents.mirror import RELEASES, release_mirror
         from nomad_testkit.targets.embedded import image_builder, trial
 
         cache = Cache()
@@ -304,7 +304,7 @@ def _catch_up(ec2: EmbeddedEc2, stored: Sequence[imported.ImportedImage]) -> Non
 
 def preflight(settings: Settings, cache: Cache) -> list[Requirement]:
     """List everything that this machine lacks to run the embedded EC2 with these settings."""
-    from nomad_testkit.images.agents import missing_agents
+    from nomad_testkit.downloads.agents import missing_agents
 
     folder = writable_folder("cache folder", cache.root, "NOMAD_TESTKIT_CACHE")
     missing = [*ec2_handle.preflight(egress=settings.egress), *([folder] if folder.state == MISSING else [])]

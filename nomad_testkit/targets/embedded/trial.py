@@ -12,18 +12,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from nomad_testkit.downloads.prepare import duration
 from nomad_testkit.ec2.machines import devices, syscalls
 from nomad_testkit.ec2.machines.isolation import missing_isolation
 from nomad_testkit.errors import BrokenError, PreflightError, Requirement, TestkitError
 from nomad_testkit.files.formats import this_release
-from nomad_testkit.images.prepare import duration
 from nomad_testkit.programs import run
 from nomad_testkit.targets.embedded.single_host import single_host
 
 if TYPE_CHECKING:
+    from nomad_testkit.downloads.cache import Cache
     from nomad_testkit.ec2.machines.layers import LocalImage
     from nomad_testkit.events import Progress
-    from nomad_testkit.images.cache import Cache
     from nomad_testkit.ssh import SshConnection
 
 _SECONDS = 10.0  # on an idle machine

@@ -63,7 +63,7 @@ def test_doctor_proves_last_what_needs_everything_else(monkeypatch: pytest.Monke
 def test_doctor_looks_at_the_programs_and_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(programs, "find", lambda name: None if name in ("nft", "haproxy") else f"/bin/{name}")
     lacking = [Requirement("nomad", "name a binary")]
-    monkeypatch.setattr("nomad_testkit.images.agents.preflight", lambda *_, **__: lacking)
+    monkeypatch.setattr("nomad_testkit.downloads.agents.preflight", lambda *_, **__: lacking)
     found = {one.what: one for one in doctor.findings(Settings())}
     assert (found["nft"].state, found["nft"].remedy) == ("missing", "apt-get install nftables")
     assert (found["ip"].state, found["ip"].where) == ("found", "/bin/ip")

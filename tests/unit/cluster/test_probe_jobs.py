@@ -14,8 +14,8 @@ from eventually import SECONDS, eventually
 
 from nomad_testkit.cluster.probe_image import program
 from nomad_testkit.cluster.probe_jobs import probe_job
+from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import UsageError, WaitTimeout
-from nomad_testkit.images.architecture import machine_architecture
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 Json = dict[str, Any]

@@ -14,8 +14,8 @@ from moto_account import OTHER, Client, launch, make_client, moto_account, of_ru
 from moto_account import RUN as OLD
 from moto_account import security_group as make_security_group
 
+from nomad_testkit.amis.build import keep_image
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.amis import keep_image
 from nomad_testkit.deployment.lost_runs import LostRun, destroy_lost, find_lost
 from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import TeardownError

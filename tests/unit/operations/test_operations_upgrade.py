@@ -10,8 +10,8 @@ from recording_host import RecordingHost
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.downloads.agents import Agent
 from nomad_testkit.errors import AgentApiError, DeployError, HostError, UsageError
-from nomad_testkit.images.agents import Agent
 from nomad_testkit.operations import upgrade
 from nomad_testkit.ssh import CommandResult
 

@@ -8,10 +8,10 @@ from unittest.mock import Mock
 import pytest
 from local_server import QuietHandler, serving
 
+from nomad_testkit.downloads.agents import conda, release
+from nomad_testkit.downloads.agents.vault import get_vault
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import AgentApiError, AgentSourceError, Lacking, UsageError
-from nomad_testkit.images.agents import conda, release
-from nomad_testkit.images.agents.vault import get_vault
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.operations.vault import Vault, dev_vault
 from nomad_testkit.redaction import remember
 from nomad_testkit.targets.embedded.target import EmbeddedTarget

@@ -27,7 +27,7 @@ def nomad_target():
 
 @pytest.fixture(scope="session")
 def nomad_ami_host():
-    from nomad_testkit.inspection import boot
+    from nomad_testkit.amis.inspection import boot
 
     boot.await_boot = lambda host, deadline: None
 """

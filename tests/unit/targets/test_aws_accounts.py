@@ -19,8 +19,8 @@ from click.testing import CliRunner
 from mfa_terminal import PROFILE, with_mfa_code
 from scripted_aws import CLOSE, REFUSE, Answer, Call, ec2_answer, ec2_error, replayed, scripted_aws
 
+from nomad_testkit.amis.build import _support_tokens
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.amis import _support_tokens
 from nomad_testkit.deployment.plan import plan
 from nomad_testkit.deployment.survey import survey
 from nomad_testkit.errors import ExampleError, PreflightError, UsageError

@@ -12,11 +12,11 @@ import pytest
 from api_lab import AMI, cloud_lab
 
 from nomad_testkit import Example
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.control import FIRST_OPERATIONS
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import DeployError, PreflightError
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded import built_amis, capacity, image_builder, target
@@ -26,7 +26,7 @@ from nomad_testkit.targets.embedded.target import EmbeddedTarget, preflight
 @pytest.fixture(autouse=True)
 def _agents_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without Go, the search for them would ask the release site and conda-forge."""
-    monkeypatch.setattr("nomad_testkit.images.agents.missing_agents", lambda *_, **__: [])
+    monkeypatch.setattr("nomad_testkit.downloads.agents.missing_agents", lambda *_, **__: [])
 
 
 def test_all_that_is_missing_is_listed_with_its_remedy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import Ec2Error, PreflightError
-from nomad_testkit.images.cache import Cache
 from nomad_testkit.targets.embedded import trial
 
 IMAGE = LocalImage("ami-1", "debian", ())

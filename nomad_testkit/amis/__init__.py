@@ -1,0 +1,1 @@
+"""AMIs: build one with Packer, import, inspect, compare and keep it."""

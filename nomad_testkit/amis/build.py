@@ -1,0 +1,286 @@
+"""Build an AMI with Packer for one run, and launch one instance of it; both are deleted at the end of the run."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.amis.claims import claim
+from nomad_testkit.amis.packer import program as packer
+from nomad_testkit.amis.packer.checked import Checked
+from nomad_testkit.amis.packer.guard import AS_IT_IS
+from nomad_testkit.amis.packer.inputs import INSTANCE_TYPES, TemplateInputs
+from nomad_testkit.amis.packer.outline import Outline
+from nomad_testkit.amis.packer.program import Made, Template
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.deployment.apply import apply
+from nomad_testkit.deployment.boot import Boot
+from nomad_testkit.deployment.lifecycle import new_run
+from nomad_testkit.deployment.other_regions import copy_clients, destroy_copies, note_regions
+from nomad_testkit.deployment.patience import patiently
+from nomad_testkit.deployment.plan import instance_plan
+from nomad_testkit.deployment.provisioners import Modules
+from nomad_testkit.deployment.readiness import Readiness
+from nomad_testkit.downloads.agents import Agent, get_agents
+from nomad_testkit.downloads.agents.mirror import pack
+from nomad_testkit.errors import DeployError, PackerError, PreflightError, TestkitError
+from nomad_testkit.events import Progress
+from nomad_testkit.examples.roles import Roles
+from nomad_testkit.interrupts import deferred
+from nomad_testkit.modules.bundle import examples_dir, host_scripts
+from nomad_testkit.modules.network import Instance
+from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, expiry_tags, tag_list
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets import remedy_for_ami, without_stored_ami
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.base import LaunchRequest, Target, find_image, snapshots_of
+from nomad_testkit.targets.key_pair import write_key_pair
+from nomad_testkit.wait import Deadline
+
+EXAMPLE = "nomad-consul-ami"
+BUILD_SECONDS = 1800.0
+"""For one image: on AWS its snapshot alone may take ten minutes."""
+
+
+def default_template() -> Path:
+    """Return the folder of the bundled template. Raise TestkitError if the installation lacks it."""
+    return examples_dir() / EXAMPLE
+
+
+@dataclass(frozen=True, slots=True)
+class BuiltAmi:
+    """An AMI that Packer built in this run."""
+
+    ami_id: str
+    run_id: str
+
+
+@contextmanager
+def built(
+    settings: Settings,
+    *,
+    target: Target,
+    progress: Progress,
+    template: Path | None = None,
+    only: str | None = None,
+    variables: Mapping[str, str] | None = None,
+    var_files: Sequence[Path] = (),
+) -> Iterator[BuiltAmi]:
+    """Build an AMI with Packer and yield it; delete it and its snapshot afterwards, on every exit.
+
+    `template` is any Packer template, by default the bundled one; `only` is a glob that selects one of several builds.
+    `variables` and `var_files` are Packer's -var and -var-file. With the setting `keep` nothing is deleted.
+
+    In an AWS account, a copy of the template is built, with the run's name and tags; see `deployment.templates`.
+
+    Raise PreflightError if Packer is missing, UsageError for a wrong variable, no choice among several builds or
+    missing consent, PackerError with Packer's output if it rejects the template (before anything is created) or the
+    build fails, and TeardownError if something is left.
+    """
+    if missing := packer.preflight():
+        raise PreflightError(missing)
+    environment = packer.environment(
+        endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
+    )
+    path, allowed = template or default_template(), settings.allow_outside or ()
+    outline = checked = None
+    if target.time_limit is not None and AS_IT_IS not in allowed:
+        version = packer.packer_version()
+        outline = Outline.read(Template(path).argument(version))
+        if "hcp_packer_registry" not in allowed:  # environment variables alone make Packer publish a build
+            environment["HCP_PACKER_REGISTRY"] = "off"
+
+    def to_build(recipe: Template, tags: Mapping[str, str] | None = None) -> AbstractContextManager[Template]:
+        return checked.copy(recipe, tags) if checked else nullcontext(recipe)
+
+    # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
+    with target.in_place_of_aws() as more:
+        declared = outline.declarations() if outline else packer.inspect(Template(path), {**environment, **more})
+        inputs = TemplateInputs.of(Template(path, variables or {}, only or "", var_files), declared, only is None)
+        agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
+        recipe = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
+        if outline:
+            checked = Checked.of(outline, recipe, version, target, allowed)
+        with to_build(recipe) as recipe:
+            packer.validate(recipe, {**environment, **more})
+    for source in inputs.ignored(settings):
+        progress(f"{source} has no effect on the AMI: {path} declares no variable for it")
+    if template and checked and checked.withheld:
+        progress(
+            f"the build leaves out {', '.join(checked.withheld)} of {path}, so that it cannot replace or pass for "
+            "production's AMI; --nomad-allow-outside NAME keeps one"
+        )
+    with new_run(settings, (), target=target, progress=progress) as run, _with_copies(run, settings, target, progress):
+        name, tags = f"nomad-consul-{run.run_id}", {RUN_TAG: run.run_id, **expiry_tags(target.time_limit)}
+        progress(f"building an AMI with Packer as {run.run_id}")
+        run.journal.record(IMAGE, name, template=str(path))
+        note_regions(run, checked.regions if checked else (), target)
+        with (
+            _staged(run.folder / "upload", agents) as upload,
+            target.in_place_of_aws() as more,
+            to_build(inputs.filled(run.run_id, upload, settings, target, agents), tags) as recipe,
+            _claimed(run, tags, target, progress) as made,
+        ):
+            ami = _build(recipe, {**environment, **more}, target, progress, made)
+        run.journal.created(IMAGE, name, ami)
+        if template is None and target.time_limit is not None:
+            _support_tokens(target.client("ec2"), ami, progress)
+        yield BuiltAmi(ami, run.run_id)
+        if target.time_limit is not None and _is_kept(run, settings):
+            _keep(run, made, target, progress)
+
+
+def _is_kept(run: Run, settings: Settings) -> bool:
+    return bool(settings.keep or run.description().get("kept"))
+
+
+@contextmanager
+def _claimed(run: Run, tags: Mapping[str, str], target: Target, progress: Progress) -> Iterator[Made]:
+    """Yield the record for Packer's reports, and claim what it made on every exit."""
+    made = Made()
+    with _finally(lambda: claim(run, made, tags, target), progress):
+        yield made
+
+
+@contextmanager
+def _with_copies(run: Run, settings: Settings, target: Target, progress: Progress) -> Iterator[None]:
+    """Destroy the copies in other regions, unless the run is left up."""
+    has_ended = False
+
+    def end() -> None:
+        if not (settings.keep or (has_ended and _is_kept(run, settings))):
+            destroy_copies(run, target, lambda line: None)
+
+    with _finally(end, progress):
+        yield
+        has_ended = True
+
+
+@contextmanager
+def _finally(action: Callable[[], None], progress: Progress) -> Iterator[None]:
+    """Do something on every exit, undisturbed by Ctrl-C; if the block has failed, its error stays the first."""
+    try:
+        yield
+    except BaseException as first:
+        try:
+            with deferred(progress):
+                action()
+        except TestkitError as error:
+            first.add_note(str(error))
+        raise
+    with deferred(progress):
+        action()
+
+
+def _keep(run: Run, made: Made, target: Target, progress: Progress) -> None:
+    """Let the AMI of a run that is left up never expire, nor its copies."""
+    clients = {target.region: target.client, **copy_clients(run, target)}
+    for ami, region in made.images.items():
+        try:
+            if region in clients:
+                keep_image(clients[region]("ec2"), ami, run.run_id)
+        except AWS_ERRORS as error:
+            progress(f"{ami} keeps the expiry of its run, and `sweep --expired` deletes it: {describe_error(error)}")
+
+
+def _build(template: Template, environment: Mapping[str, str], target: Target, progress: Progress, made: Made) -> str:
+    """Run Packer. An AMI that an earlier build stored on this machine does not keep it from using the same name."""
+    deadline = Deadline.after(BUILD_SECONDS)
+    with ExitStack() as hidden:
+        while True:
+            try:
+                return packer.build(
+                    template, environment, deadline=deadline, progress=progress, made=made, region=target.region
+                )
+            except PackerError as error:
+                other = re.search(r"existing AMI: (ami-\w+)", str(error))
+                if not (other and hidden.enter_context(without_stored_ami(target, other[1]))):
+                    raise
+
+
+def keep_image(ec2: Any, image_id: str, run_id: str) -> None:
+    """Let an AMI and its snapshots never expire: Packer tags them with the expiry of its run. Raise boto3's errors."""
+    # The policy for Packer allows only tags of a run.
+    tags = tag_list({RUN_TAG: run_id, EXPIRES_TAG: NEVER})
+
+    def tag() -> None:
+        image = ec2.describe_images(ImageIds=[image_id]).get("Images") or [{}]
+        ec2.create_tags(Resources=[image_id, *snapshots_of(image[0])], Tags=tags)
+
+    patiently(tag)
+
+
+@contextmanager
+def launched(settings: Settings, ami: str, *, ssh_user: str, target: Target, progress: Progress) -> Iterator[Host]:
+    """Launch one instance of an image without user data and yield its host; terminate it afterwards, on every exit.
+
+    Raise DeployError, BrokenError or WaitTimeout if SSH does not work, and TeardownError if something is left.
+    """
+    deadline = Deadline.after(settings.timeout)
+    facts = _image(target, ami)
+    hosts: list[Host] = []
+    with new_run(settings, hosts, target=target, progress=progress) as run:
+        progress(f"launching {ami} ({facts.get('Name', '')}) as {run.run_id}")
+        network = target.network()
+        kind = INSTANCE_TYPES.get(facts.get("Architecture", ""), INSTANCE_TYPES["x86_64"])
+        target.check_capacity([LaunchRequest("image", 1, kind, ami, subnets=network.subnets[:1])], progress=progress)
+        steps = instance_plan(
+            run_id=run.run_id,
+            network=network,
+            image_id=ami,
+            instance_type=kind,
+            public_key=write_key_pair(run.key_path),
+            inbound_cidrs=target.inbound_cidrs,
+            more_tags=expiry_tags(target.time_limit),
+        )
+        apply(steps, target.client, run.journal, deadline=deadline)
+
+        def make(instance: Instance) -> Host:
+            hosts.append(Host(instance, address=target.address(instance), ssh_user=ssh_user, key_path=run.key_path))
+            return hosts[-1]
+
+        boot = Boot(f"{ami} as {run.run_id}", deadline, say=progress)
+        with Readiness(Modules(run, target), boot, Roles(())) as readiness:
+            (host,) = readiness.await_hosts({"image": 1}, make)
+        # Wait for cloud-init to set up users; its own failure is not this function's business.
+        host.run("cloud-init status --wait", timeout=deadline.remaining(), check=False)
+        yield host
+
+
+@contextmanager
+def _staged(folder: Path, agents: Sequence[Agent]) -> Iterator[Path]:
+    """Yield a folder with the files to upload: the host scripts, and the agents as zip files."""
+    folder.mkdir()
+    try:
+        for script in host_scripts():
+            shutil.copy(script, folder)
+        for agent in agents:
+            pack(agent, folder / f"{agent.name}.zip")
+        yield folder
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _support_tokens(ec2: Any, ami: str, progress: Progress) -> None:
+    """Tell AWS that the image's programs know version 2 of the metadata service, so that its hosts require it."""
+    try:
+        ec2.modify_image_attribute(ImageId=ami, ImdsSupport={"Value": "v2.0"})
+    except AWS_ERRORS as error:
+        progress(f"hosts of {ami} have both versions of the metadata service: {describe_error(error)}")
+
+
+def _image(target: Target, ami: str) -> Mapping[str, Any]:
+    try:
+        image = find_image(target.client("ec2"), ami)
+    except AWS_ERRORS as error:
+        raise DeployError(f"{ami} could not be described: {describe_error(error)}") from error
+    if image is None:
+        expected = f"expected one of that region (--nomad-ami){remedy_for_ami(target, ami)}"
+        raise DeployError(f"found no AMI {ami} in {target.region}; {expected}")
+    return image

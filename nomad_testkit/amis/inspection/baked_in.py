@@ -1,0 +1,149 @@
+"""Find identities and secrets that every host of an image would share.
+
+Files are searched on the host, and only their paths leave it.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Sequence
+from fnmatch import fnmatch
+
+from nomad_testkit.amis.inspection.configuration import config_files
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.errors import HostError
+from nomad_testkit.examples.login_key import public_line
+
+SEARCH_SECONDS = 300.0
+"""For a search of the whole disk: a new EBS volume fetches each block from its snapshot."""
+_DISKS = "$({ echo /; df --local --output=target -x tmpfs -x devtmpfs -x squashfs | grep ^/; } | sort -u)"
+_CONTROL = "/etc/passwd"
+"""Every search must find this file, which proves that it has run."""
+
+_STATE = {
+    "*/node-id": "a node id",
+    "*/client/client-id": "a node id",
+    "*/client/secret-id": "a client's secret id",
+    "*/client/state.db": "a client's state",
+    "*/raft/raft.db": "Raft state",
+    "*/raft/peers.*": "Raft state",
+    "*/raft/wal/*": "Raft state",
+    "*/raft/snapshots/*/state.bin": "Raft state",
+    "*/serf/local.snapshot": "the members of a cluster",
+    "*/serf/remote.snapshot": "the members of a cluster",
+    "*/server/serf/snapshot": "the members of a cluster",
+    "*/serf/*.keyring": "a gossip key",
+    "*/server/serf.keyring": "a gossip key",
+    "*/keystore/*.nks.json": "a root key",
+    "*/acl-tokens.json": "a token",
+}
+"""What the agents write to their data directories. The whole disk is searched: user data may choose the directory."""
+
+_UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
+_IS = r"""["']?\s*[=: ]\s*["']?"""
+_SECRETS = {
+    "a private key": r"^\s*-----BEGIN [A-Z ]*PRIVATE KEY-----\s*$|PRIVATE KEY-----\\n[A-Za-z0-9+/]{20}",
+    "an AWS credential": rf"\bA[KS]IA[0-9A-Z]{{16}}\b|(secret_access_key|SECRET_ACCESS_KEY){_IS}[0-9A-Za-z/+]{{40}}",
+    "a gossip key": rf"(encrypt|ENCRYPT|(gossip|GOSSIP)[A-Za-z_-]*){_IS}([0-9A-Za-z/+]{{43}}=|[0-9A-Za-z/+]{{22}}==)",
+    "a token": rf"(token|Token|TOKEN|Secret ?ID){_IS}{_UUID}|\bhv[sb]\.[0-9A-Za-z_-]{{24}}",
+}
+"""Extended regular expressions. They require the form of a real value, so that a placeholder does not match."""
+_SAMPLE = "EXAMPLE|0{8}-0{4}-0{4}"
+"""AWS's documentation has this word in its keys, and Consul's anonymous token has such an id."""
+_SEARCHED = ("/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/var/lib/cloud", "/var/log", "/var/tmp")  # noqa: S108
+LIBRARIES = ("site-packages", "dist-packages", "node_modules", "gems", "awscli", "testdata", "*_test.go")
+"""Other people's code, whose tests and manuals have keys."""
+_HARMLESS = ("/etc/ssh/ssh_host_*_key", "*/ssl-cert-snakeoil.key", "*/go/src/crypto/*")
+"""Host keys have their own test. Nothing trusts the key of Debian's package ssl-cert, or those in Go's source."""
+
+_LITERAL = '"[^"$<{%@_A-Z][^"]*"'
+"""A string that does not begin like a placeholder."""
+_SETTINGS = {
+    "a node id": rf'\bnode_id"? *[=:] *"{_UUID}"',
+    "a token": rf'\b(tokens"?[ =:]*\{{[^}}]*|(token|replication_token|acl_[a-z_]*token)"? *)[=:] *{_LITERAL}',
+}
+"""In an agent's configuration, whose comment lines and line breaks are removed."""
+
+
+def agent_state(host: Host, launched: float) -> list[str]:
+    """List the node ids, Raft state and keyrings that came with the image. Raise HostError."""
+    patterns = " -o ".join(f"-path {shlex.quote(pattern)}" for pattern in _STATE)
+    files = from_image(host, launched, _find(host, _DISKS, f"\\( {patterns} \\)"), born=True)
+    found = [f"{path} has {next(what for at, what in _STATE.items() if fnmatch(path, at))}" for path in files]
+    units = [agent.unit for agent in host.agents.values() if agent.unit]
+    option = f'systemctl cat "$file" | grep -qE -e {shlex.quote(f"-node-id[= ]{_UUID}")}'
+    found += [f"{unit} has a node id" for unit in _filter(host, units, option)]
+    return found + _in_settings(host, launched, "a node id")
+
+
+def secrets(host: Host, launched: float) -> list[str]:
+    """List the files of the image that have a private key, a gossip key, a token or a credential. Raise HostError."""
+    agents = host.agents.values()
+    own = [path for agent in agents for path in (*agent.config_paths, agent.data_dir) if path]
+    if units := [agent.unit for agent in agents if agent.unit]:
+        shown = host.run(f"systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {shlex.join(units)}").stdout
+        own += re.findall(r"(?<=[= ])/\S+", shown)
+    skipped = " -o ".join(f"-name {shlex.quote(name)}" for name in LIBRARIES)
+    grep = f"env LC_ALL=C grep -IlE {shlex.quote('|'.join(_SECRETS.values()))}"
+    search = f"\\( {skipped} \\) -prune -o -type f -size -4096k -exec {grep} {{}} +"
+    files = from_image(host, launched, _find(host, shlex.join([*_SEARCHED, *own]), search, prints=True))
+    files = [path for path in files if not any(fnmatch(path, harmless) for harmless in _HARMLESS)]
+    found = _in_settings(host, launched, "a token")
+    for what, pattern in _SECRETS.items():
+        test = f'grep -ohE {shlex.quote(pattern)} "$file" | grep -qvE {shlex.quote(_SAMPLE)}'
+        found += [f"{path} has {what}" for path in _filter(host, files, test)]
+    return sorted(set(found))
+
+
+def authorized_keys(host: Host) -> list[str]:
+    """List the SSH keys that may log in, other than that of the run and certificate authorities. Raise HostError."""
+    own = public_line(host.ssh.key_path).split()[1]
+    names = "\\( -name authorized_keys -o -name authorized_keys2 -o -path '*/ssh/authorized_keys*/*' \\)"
+    found = []
+    for path in _find(host, _DISKS, names):
+        for number, line in enumerate(host.read(path, sudo=True).splitlines(), 1):
+            # A quoted option may hold a secret, and a word that begins like the type of a key.
+            key = re.search(r"(?:ssh|ecdsa|sk)-\S+ +(\S+) *(.*)", re.sub(r'="(?:[^"\\]|\\.)*"', "", line))
+            # cloud-init adds the run's key for root too, with a command that refuses logins.
+            if key and own not in line and not line.lstrip().startswith("#") and "cert-authority" not in line:
+                found.append(f"{path}:{number} has the key of {key[2] or 'an unnamed owner'}")
+    return found
+
+
+def from_image(host: Host, launched: float, paths: Sequence[str], *, born: bool = False) -> list[str]:
+    """Select the files that have content from before the launch, in seconds since 1970.
+
+    With `born`, a file that was changed since then counts too, if its file system knows that it was created before.
+    That suits a database, but not a placeholder that is filled in at boot.
+    """
+    before = f"-lt {int(launched)}"
+    times = f'set -- $(stat -L -c "%Y {"%W" if born else 0}" "$file")'
+    return _filter(host, paths, f'[ -s "$file" ] && {times} && {{ [ $1 {before} ] || [ $2 -gt 0 -a $2 {before} ]; }}')
+
+
+def _find(host: Host, roots: str, expression: str, *, prints: bool = False) -> list[str]:
+    """List the regular files below some roots that match an expression of find(1), or those that it `prints`."""
+    action = "" if prints else "-type f -print"
+    command = f"find -H {roots} -xdev -path {_CONTROL} -print -o {expression} {action}"
+    result = host.run(command, sudo=True, check=False, timeout=SEARCH_SECONDS)
+    paths = set(result.stdout.splitlines())
+    # A root may be absent, and a file may vanish meanwhile.
+    errors = [line for line in result.stderr.splitlines() if re.match("(find|grep|env): ", line)]
+    if _CONTROL not in paths or any("No such file" not in line for line in errors):
+        raise HostError(f"{host}: expected to search the disk with find and grep, found: {result.stderr[-500:]}")
+    return sorted(paths - {_CONTROL})
+
+
+def _filter(host: Host, paths: Sequence[str], test: str) -> list[str]:
+    """Select the paths for which a shell command succeeds, which finds each in $file."""
+    if not paths:
+        return []
+    script = f'for file in {shlex.join(paths)}; do if {test}; then printf "%s\\n" "$file"; fi; done'
+    return host.run(script, sudo=True, timeout=SEARCH_SECONDS).stdout.splitlines()
+
+
+def _in_settings(host: Host, launched: float, what: str) -> list[str]:
+    files = from_image(host, launched, [path for agent in host.agents.values() for path in config_files(host, agent)])
+    test = f"""grep -vE '^\\s*(#|//)' "$file" | tr '\\n\\t' '  ' | grep -qE {shlex.quote(_SETTINGS[what])}"""
+    return [f"{path} has {what}" for path in _filter(host, files, test)]

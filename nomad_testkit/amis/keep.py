@@ -1,0 +1,161 @@
+"""The AMIs that nightly runs keep: the last good one, and the latest one if it failed.
+
+Tags on an AMI are the only record, so a machine needs no state besides the AMIs. On AWS they are in the account; on the
+embedded target they are stored in the state folder.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
+
+from nomad_testkit.amis.build import BuiltAmi
+from nomad_testkit.amis.export import exported
+from nomad_testkit.deployment.inventory import unless_missing
+from nomad_testkit.deployment.other_regions import destroy_copies
+from nomad_testkit.deployment.patience import patiently
+from nomad_testkit.errors import DeployError
+from nomad_testkit.events import Progress
+from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, RUN_TAG, expiry_tags, tag_list, tag_value
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets import open_target
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.base import Target, find_image, find_instances, snapshots_of
+from nomad_testkit.targets.embedded import imported
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+NAME_TAG = "nomad-testkit-nightly"
+"""The name of the nightly run that built an AMI."""
+ID_TAG = "nomad-testkit-nightly-ami"
+"""The AMI's own id: a copy with all tags, such as one for production, is not the nightly run's to delete."""
+PASSED_TAG = "nomad-testkit-passed"
+"""When an AMI passed its night."""
+Build = Callable[..., AbstractContextManager[BuiltAmi]]
+
+
+@dataclass(frozen=True, slots=True)
+class NightlyAmi:
+    """An AMI that a nightly run has built."""
+
+    ami_id: str
+    run_id: str
+    passed: str = ""
+    """The time in ISO 8601; empty if its night failed or did not end."""
+
+
+class NightlyAmis:
+    """The AMIs of the nightly run of one name, in an AWS account. Methods raise TestkitError."""
+
+    def __init__(self, settings: Settings, name: str, progress: Progress) -> None:
+        self.settings, self.name, self.progress = settings, name, progress
+
+    @staticmethod
+    def of(settings: Settings, name: str, progress: Progress) -> NightlyAmis:
+        """Return those of the settings' target."""
+        return (_Stored if settings.target == EmbeddedTarget.name else NightlyAmis)(settings, name, progress)
+
+    def every(self) -> list[NightlyAmi]:
+        """List them; the last good one, if there is one, comes last."""
+        amis = [
+            NightlyAmi(ami, tag_value(tags, RUN_TAG), tag_value(tags, PASSED_TAG))
+            for ami, tags in self._tags().items()
+            if tag_value(tags, NAME_TAG) == self.name
+        ]
+        return sorted(amis, key=lambda ami: ami.passed)
+
+    def build(self, build: Build) -> NightlyAmi:
+        """Build an AMI that outlives this process, and that no sweep deletes."""
+        with self._target() as target:
+            with build(self.settings, target=target, progress=self.progress) as made:
+                _tag(target, made.ami_id, {RUN_TAG: made.run_id, NAME_TAG: self.name, ID_TAG: made.ami_id})
+                run = Run.find(made.run_id)
+                destroy_copies(run, target, self.progress)  # no later night would
+                run.leave_up()
+            run.forget()
+        return NightlyAmi(made.ami_id, made.run_id)
+
+    def mark_good(self, ami: NightlyAmi) -> None:
+        """Make an AMI the last good one."""
+        with self._target() as target:  # the policy for Packer allows only tags of a run
+            _tag(target, ami.ami_id, {RUN_TAG: ami.run_id, PASSED_TAG: _now()})
+
+    def delete(self, ami: NightlyAmi) -> None:
+        """Delete an AMI and its snapshots, unless an instance uses it."""
+        with self._target() as target:
+            ec2 = target.client("ec2")
+            states = ["pending", "running", "stopping", "stopped"]
+            if users := find_instances(ec2, {"image-id": [ami.ami_id], "instance-state-name": states}):
+                self.progress(f"{ami.ami_id} is not deleted while {min(users)} uses it")
+            elif image := find_image(ec2, ami.ami_id):
+                _delete(ec2, ami, image)
+                self.progress(f"deleted {ami.ami_id}")
+
+    def _tags(self) -> Mapping[str, Any]:
+        with self._target() as target:
+            filters = [{"Name": "tag-key", "Values": [NAME_TAG]}]
+            images = target.client("ec2").describe_images(Owners=["self"], Filters=filters)["Images"]
+        return {one["ImageId"]: one["Tags"] for one in images if tag_value(one["Tags"], ID_TAG) == one["ImageId"]}
+
+    @contextmanager
+    def _target(self) -> Iterator[Target]:
+        try:
+            with open_target(self.settings, progress=lambda line: None) as target:
+                yield target
+        except AWS_ERRORS as error:
+            raise DeployError(f"the AMIs of the nightly run {self.name!r}: {describe_error(error)}") from error
+
+
+class _Stored(NightlyAmis):
+    """Those of the embedded target."""
+
+    def build(self, build: Build) -> NightlyAmi:
+        with (
+            ExitStack() as stored,
+            open_target(self.settings, progress=self.progress) as target,
+            build(self.settings, target=target, progress=self.progress) as made,
+        ):
+            assert isinstance(target, EmbeddedTarget)
+            _tag(target, made.ami_id, {RUN_TAG: made.run_id, NAME_TAG: self.name})
+            stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=self.progress))
+        return NightlyAmi(made.ami_id, made.run_id)
+
+    def mark_good(self, ami: NightlyAmi) -> None:
+        imported.tag_image(ami.ami_id, tag_list({PASSED_TAG: _now()}))
+
+    def delete(self, ami: NightlyAmi) -> None:
+        if image := imported.imported_image(ami.ami_id):
+            imported.delete_image(image)
+            self.progress(f"deleted {ami.ami_id}")
+
+    def _tags(self) -> Mapping[str, Any]:
+        return {image.ami_id: image.attributes.get("Tags", ()) for image in imported.imported_images()}
+
+
+def _delete(ec2: Any, ami: NightlyAmi, image: Mapping[str, Any]) -> None:
+    snapshots = snapshots_of(image)
+    # Only the AMI leads to its snapshots. Once they have expired, a sweep deletes whatever this process does not.
+    if tag_value(image.get("Tags", ()), EXPIRES_TAG) == NEVER:
+        tags = tag_list({RUN_TAG: ami.run_id, **expiry_tags(0)})
+        patiently(partial(ec2.create_tags, Resources=[ami.ami_id, *snapshots], Tags=tags))
+    patiently(partial(unless_missing, partial(ec2.deregister_image, ImageId=ami.ami_id)))
+    faults = []
+    for snapshot in snapshots:
+        try:
+            patiently(partial(unless_missing, partial(ec2.delete_snapshot, SnapshotId=snapshot)))
+        except AWS_ERRORS as error:
+            faults.append(f"{snapshot} ({describe_error(error)})")
+    if faults:
+        raise DeployError(f"{ami.ami_id} is deleted, but not {', '.join(faults)}; run `nomad-testkit sweep --expired`")
+
+
+def _tag(target: Target, ami: str, tags: Mapping[str, str]) -> None:
+    patiently(partial(target.client("ec2").create_tags, Resources=[ami], Tags=tag_list(tags)))
+
+
+def _now() -> str:
+    return datetime.now(UTC).isoformat(timespec="microseconds")

@@ -1,0 +1,133 @@
+"""Choose the build and the variables for a Packer template, which need not know anything about this package."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.amis.packer.program import Declarations, Template
+from nomad_testkit.downloads.agents import Agent
+from nomad_testkit.errors import UsageError, near_miss
+from nomad_testkit.examples.tfvars import in_file
+from nomad_testkit.redaction import LEAST, KnownSecrets, is_secret_name, remember
+from nomad_testkit.runs.tags import RUN_TAG, expiry_tags
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets.base import Target
+
+BUILD = "*.debian-12"
+"""The build of the bundled template whose source image both targets have."""
+INSTANCE_TYPES = {"x86_64": "t3.micro", "arm64": "t4g.micro"}
+_AWS_REGION = re.compile(r"[a-z]+(-[a-z]+)+-[0-9]+")
+_FOR_SETTINGS = {
+    "consul_version": "consul_version",
+    "nomad_version": "nomad_version",
+    "consul_binary": "consul_zip",
+    "nomad_binary": "nomad_zip",
+}
+"""The variable by which each setting reaches the image."""
+
+
+@dataclass(frozen=True)
+class TemplateInputs:
+    """A template with the user's values, to which a run adds its own."""
+
+    template: Template
+    declared: Declarations
+    assigned: frozenset[str]
+    """The variables that the user has set; a run leaves them alone."""
+
+    @classmethod
+    def of(cls, template: Template, declared: Declarations, choose_build: bool) -> TemplateInputs:
+        """Check the user's values, and hide those that may be secret from now on.
+
+        Raise UsageError for an unknown variable, a file that cannot be read, or several builds with no default.
+        """
+        in_files = [(one.name, one.value) for file in template.var_files for one in in_file(file, declared.variables)]
+        given = [*template.variables.items(), *in_files]
+        named = [text for name, value in given if is_secret_name(name) for text in _texts(value)]
+        remember(*named)
+        # Any value of --var may be a secret. Packer masks sensitive ones itself, but not if they have a comma or lines.
+        others = [text for _, value in in_files for text in _texts(value) if re.search(r"[,\n]", text)]
+        others += template.variables.values()
+        secrets = KnownSecrets([*named, *(text for text in others if len(text) >= LEAST or "," in text)])
+        # Without builds the template is invalid, which Packer reports better.
+        if declared.builds and (unknown := [name for name in template.variables if name not in declared.variables]):
+            hint = near_miss(unknown[0], list(declared.variables)) if declared.variables else "it declares none"
+            raise UsageError(f"--var: {template.path} declares no variable {unknown[0]!r}; {hint}")
+        only = _default_build(template.path, declared) if choose_build else template.only
+        return cls(replace(template, only=only, secrets=secrets), declared, frozenset(name for name, _ in given))
+
+    @property
+    def takes_agents(self) -> bool:
+        """Whether the template installs agents from files that a run provides."""
+        return any(f"{agent}_zip" in self.declared.variables for agent in ("consul", "nomad"))
+
+    def ignored(self, settings: Settings) -> list[str]:
+        """List the sources of the settings for agents that cannot reach the image."""
+        if settings.cached_releases or self.takes_agents:
+            return []
+        unused = [name for name, variable in _FOR_SETTINGS.items() if variable not in self.declared.variables]
+        return [settings.source(name) for name in unused if settings.source(name) != "default"]
+
+    def filled(
+        self, run_id: str, upload: Path, settings: Settings, target: Target, agents: Sequence[Agent]
+    ) -> Template:
+        """Return the template with a run's values; those that are not strings are in HCL syntax."""
+        values = {
+            "aws_region": target.region,
+            "region": target.region,
+            "ec2_endpoint": target.endpoint_url or "",
+            "ami_name_prefix": f"nomad-consul-{run_id or 'validated'}",
+            "consul_version": settings.consul_version,
+            "nomad_version": settings.nomad_version,
+            "host_scripts": str(upload),
+            "allowed_ssh_cidr_blocks": json.dumps(list(target.inbound_cidrs)),
+            "tags": json.dumps({RUN_TAG: run_id, **expiry_tags(target.time_limit)} if run_id else {}),
+            **{f"{agent.name}_zip": f"{agent.name}.zip" for agent in agents},
+        }
+        if agents and os.uname().machine == "aarch64":  # these agents run only on hosts of this machine's architecture
+            values |= {"architecture": "arm64", "instance_type": INSTANCE_TYPES["arm64"]}
+        own = {name: value for name, value in values.items() if self._sets(name, settings)}
+        return replace(self.template, variables={**own, **self.template.variables})
+
+    def _sets(self, name: str, settings: Settings) -> bool:
+        """Whether a run sets a variable: all those of the bundled template, and of another as few as possible."""
+        declared = self.declared.variables
+        if name not in declared or name in self.assigned:
+            return False
+        value = declared[name]
+        if name == "region":  # it may be Nomad's
+            return "aws_region" not in declared and (not value or bool(_AWS_REGION.fullmatch(value)))
+        if "host_scripts" in declared or name in ("aws_region", "ec2_endpoint"):
+            return True
+        if name.endswith("_version"):  # the cached releases have only the versions of the settings
+            return value is None or settings.cached_releases or settings.source(name) != "default"
+        return name == "tags" and value == "{}"
+
+
+def _default_build(path: Path, declared: Declarations) -> str:
+    """Return the glob for the build to run; empty if there is only one. Raise UsageError if the user has to choose."""
+    if len(declared.builds) < 2:
+        return ""
+    # Packer 1.6 does not print the names that a build block gives to its sources.
+    if any(f'{BUILD.removeprefix("*.")}"' in file.read_text(errors="replace") for file in declared.files):
+        return BUILD
+    on_ec2 = [glob for glob, builder in declared.builds if builder.startswith("amazon-")]
+    if len(on_ec2) == 1:
+        return on_ec2[0]
+    listed = ", ".join(repr(glob) for glob in on_ec2) or "none"
+    raise UsageError(f"{path}: expected one build of an AMI, found {listed}; choose one with --only")
+
+
+def _texts(value: Any) -> Iterator[str]:
+    """Yield every string and number in a value."""
+    if isinstance(value, dict | list):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _texts(item)
+    elif value is not None and not isinstance(value, bool):
+        yield str(value)

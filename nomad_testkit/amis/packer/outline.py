@@ -1,0 +1,210 @@
+"""What a Packer template would run, read from its files: even `packer inspect` runs data sources and plugins."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.amis.packer.program import HCL, USER, Declarations, Template, is_hcl
+from nomad_testkit.amis.packer.syntax import UNKNOWN, Block, File, read_file
+from nomad_testkit.examples.tfvars import in_file
+
+_PASSIVE = {"packer", "variable", "variables", "local", "locals", "source", "data", "build"}
+_PASSIVE_LEGACY = {"description", "min_packer_version", "variables", "sensitive-variables", "builders"}
+_PASSIVE_IN_BUILD = {"name", "description", "sources", "source"}
+_PROVISIONERS = ("provisioner", "error-cleanup-provisioner")
+_LEGACY_STEPS = {"provisioners": "provisioner", "error-cleanup-provisioner": "provisioner"}
+_LEGACY_STEPS |= {"post-processors": "post-processor"}
+_REFERENCE = re.compile(r'\$\{ *(var|local|env)(?:\.|\(")([\w-]+)(?:"\))? *\}')
+_LEGACY_REFERENCE = re.compile(r'\{\{ *(user|env) +[`"]([\w-]+)[`"] *\}\}')
+_COMPUTED = re.compile(r"[$%{]\{")
+_MOST_REFERENCES = 20
+
+
+@dataclass(frozen=True)
+class Step:
+    """A provisioner, post-processor, data source or plugin, or a block that is not known."""
+
+    kind: str
+    type: str
+    place: str
+    block: Block | None = None
+
+
+@dataclass(frozen=True)
+class Build:
+    """One use of a source; in a legacy template, a builder."""
+
+    type: str
+    blocks: tuple[Block, ...]
+    """The source, and the block in `build` that adds to it, if there is one."""
+    names: tuple[str, ...]
+    """What -only and a step's `only` may call it; the plain name comes first."""
+    steps: tuple[Step, ...]
+
+    def keys(self) -> dict[str, str]:
+        """Map its settings to their places."""
+        return {key: place for block in self.blocks for key, place in block.keys().items()}
+
+    def value(self, key: str) -> Any:
+        """Return a setting as it is written; None without it."""
+        return next((block.value(key) for block in self.blocks if key in block.keys()), None)  # noqa: SIM118
+
+    def may_match(self, only: str) -> bool:
+        """Return whether Packer may run it with this -only; in doubt it may."""
+        if not re.fullmatch(r"[\w.*, -]+", only) or any(_COMPUTED.search(name) for name in self.names):
+            return True
+        return any(fnmatchcase(name, glob) for name in self.names for glob in only.split(","))
+
+
+@dataclass
+class Outline:
+    """A parsed template."""
+
+    argument: Path
+    """The file or directory that Packer reads."""
+    files: dict[Path, File] = field(default_factory=dict)
+    builds: list[Build] = field(default_factory=list)
+    loaded: list[Step] = field(default_factory=list)
+    """What runs whichever build is chosen."""
+    unread: list[str] = field(default_factory=list)
+    """The places that cannot be parsed, each with the reason."""
+    defaults: dict[str, Any] = field(default_factory=dict, repr=False)
+    locals: dict[str, Any] = field(default_factory=dict, repr=False)
+
+    @classmethod
+    def read(cls, argument: Path) -> Outline:
+        """Read the file or directory of `Template.argument`."""
+        outline = cls(argument)
+        paths = [path for path in sorted(argument.iterdir()) if path.name.endswith(HCL)] if argument.is_dir() else []
+        for path in paths or [argument]:
+            try:
+                outline.files[path] = read_file(path)
+            except ValueError as error:
+                outline.unread.append(str(error))
+        try:
+            if is_hcl(argument):
+                outline._read_hcl()
+            elif outline.files:
+                outline._read_legacy(outline.files[argument])
+        except ValueError as error:
+            outline.unread.append(str(error))
+        return outline
+
+    def _blocks(self, kind: str, labels: int = 0) -> list[Block]:
+        return [block for file in self.files.values() for block in file.blocks(kind, labels)]
+
+    def _read_hcl(self) -> None:
+        self.defaults = {block.labels[0]: block.value("default") for block in self._blocks("variable", 1)}
+        self.defaults |= _values(self._blocks("variables"))
+        self.locals = _values(self._blocks("locals"))
+        self.loaded += [step for file in self.files.values() for step in _others(file, _PASSIVE)]
+        self.loaded += [Step("data source", block.labels[0], block.place, block) for block in self._blocks("data", 2)]
+        for block in (one for packer in self._blocks("packer") for one in packer.blocks("required_plugins")):
+            self.loaded += [Step("plugin", name, place, block) for name, place in block.keys().items()]
+        sources = {".".join(block.labels): block for block in self._blocks("source", 2)}
+        for build in self._blocks("build"):
+            steps, listed = tuple(_steps(build)), build.value("sources") or []
+            if not isinstance(listed, list):
+                raise ValueError(f"{build.place}: only Packer can evaluate its sources")
+            uses: list[tuple[str, tuple[Block, ...]]] = [(str(name), ()) for name in listed]
+            uses += [(block.labels[0], (block,)) for block in build.blocks("source", 1)]
+            for reference, more in uses:
+                source = sources.get(".".join(reference.split(".")[-2:]))
+                if source is None:
+                    raise ValueError(f"{build.place}: found no source {reference}")
+                kind, name = source.labels
+                names = [f"{kind}.{one}" for one in (name, *(block.value("name") for block in more)) if one]
+                names += [f"{build.value('name')}.{one}" for one in names if build.value("name")]
+                self.builds.append(Build(kind, (source, *more), tuple(names), steps))
+
+    def _read_legacy(self, file: File) -> None:
+        used = USER.findall("".join(map(file.text, file.keys())))
+        self.defaults = dict.fromkeys(used, "") | _values(file.blocks("variables"))
+        self.loaded += [one for one in _others(file, {*_PASSIVE_LEGACY, *_LEGACY_STEPS}) if one.type[:1] != "_"]
+        steps = tuple(
+            Step(kind, str(block.value("type")), block.place, block)
+            for key, kind in _LEGACY_STEPS.items()
+            for block in file.blocks(key)
+        )
+        for block in file.blocks("builders"):
+            kind = str(block.value("type"))
+            self.builds.append(Build(kind, (block,), (str(block.value("name") or kind),), steps))
+
+    def values(self, template: Template) -> Values:
+        """Return the variables' values in Packer's order of precedence. Raise ExampleError for a damaged file."""
+        given: dict[str, Any] = {}
+        if is_hcl(self.argument):
+            given = {name: os.environ[f"PKR_VAR_{name}"] for name in self.defaults if f"PKR_VAR_{name}" in os.environ}
+        automatic = sorted(self.argument.glob("*.auto.pkrvars.*")) if self.argument.is_dir() else []
+        for file in (*(path for path in automatic if path.suffix in (".hcl", ".json")), *template.var_files):
+            given |= {one.name: one.value if one.parsed else UNKNOWN for one in in_file(file, self.defaults)}
+        return Values({**self.defaults, **given, **template.variables}, self.locals, is_hcl(self.argument))
+
+    def declarations(self) -> Declarations:
+        """Return what `packer.inspect` would."""
+        values = self.values(Template(self.argument))
+        found = {name: values.of(value) for name, value in values.variables.items()}
+        texts = {name: one if one is None or isinstance(one, str) else json.dumps(one) for name, one in found.items()}
+        builds = [(f"{'*' * is_hcl(self.argument)}{build.names[0]}", build.type) for build in self.builds]
+        return Declarations(texts, builds, list(self.files))
+
+
+@dataclass(frozen=True)
+class Values:
+    """Evaluates literals and plain references, and nothing else."""
+
+    variables: Mapping[str, Any] = field(repr=False)
+    locals: Mapping[str, Any] = field(repr=False)
+    is_hcl: bool
+
+    def of(self, value: Any, depth: int = 0) -> Any:
+        """Return the value, or UNKNOWN."""
+        if isinstance(value, list):
+            items = [self.of(item, depth) for item in value]
+            return UNKNOWN if UNKNOWN in items else items
+        if not isinstance(value, str):
+            return value
+        reference = (_REFERENCE if self.is_hcl else _LEGACY_REFERENCE).fullmatch(value)
+        if reference and depth < _MOST_REFERENCES:
+            scope, name = reference.groups()
+            if scope == "env":
+                return os.environ.get(name, "")
+            return self.of((self.locals if scope == "local" else self.variables).get(name, UNKNOWN), depth + 1)
+        if _COMPUTED.search(value):
+            return UNKNOWN
+        if depth and self.is_hcl and value.startswith("["):  # a list from the command line or the environment
+            try:
+                return json.loads(value)
+            except ValueError:
+                return UNKNOWN
+        return value
+
+    def texts(self, value: Any) -> list[str]:
+        """Return a value as a list without empty items; UNKNOWN is one item."""
+        found = self.of(value)
+        if isinstance(found, str):
+            found = found.split(",")
+        return [str(item) for item in (found if isinstance(found, list) else [found]) if item and item != "false"]
+
+
+def _values(blocks: list[Block]) -> dict[str, Any]:
+    return {key: block.value(key) for block in blocks for key in block.keys()}  # noqa: SIM118
+
+
+def _others(block: Block, known: set[str]) -> list[Step]:
+    return [Step("block", key, place) for key, place in block.keys().items() if key not in known]
+
+
+def _steps(build: Block) -> Iterator[Step]:
+    for key in _PROVISIONERS:
+        yield from (Step("provisioner", block.labels[0], block.place, block) for block in build.blocks(key, 1))
+    for chain in (build, *build.blocks("post-processors")):
+        yield from (Step("post-processor", one.labels[0], one.place, one) for one in chain.blocks("post-processor", 1))
+    yield from _others(build, {*_PASSIVE_IN_BUILD, *_PROVISIONERS, "post-processor", "post-processors"})

@@ -1,0 +1,203 @@
+"""Download an official release, and check it against its signed SHA256SUMS."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import zipfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from nomad_testkit.downloads.agents.binary import Product, sha256_of
+from nomad_testkit.downloads.agents.versions import licence, newest
+from nomad_testkit.downloads.architecture import machine_architecture
+from nomad_testkit.downloads.retries import ATTEMPTS
+from nomad_testkit.errors import AgentSourceError, WaitTimeout, root_cause
+from nomad_testkit.events import Progress
+from nomad_testkit.modules.bundle import host_scripts
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+if TYPE_CHECKING:
+    from requests import Response
+
+T = TypeVar("T")
+
+OFFICIAL_SITE = "https://releases.hashicorp.com"
+SITE_VARIABLE = "NOMAD_TESTKIT_RELEASES_URL"
+"""The site with the releases of Consul and Nomad (default: https://releases.hashicorp.com)."""
+
+KEY_VARIABLE = "NOMAD_TESTKIT_RELEASES_KEY"
+"""The file with the public key of that site's releases (default: HashiCorp's key)."""
+_KEY_ID = "72D7468F"
+"""The id of HashiCorp's current key, in the name of its signatures.
+
+The plain .sig of old releases is by a revoked key; new releases may have only that one, by the current key.
+"""
+_CHECK = next(path for path in host_scripts() if path.name == "host_signature.py")
+
+# Short, since a machine without access to the site builds the agent instead.
+_CONNECT_SECONDS = 3.05
+_READ_SECONDS = 30.0
+_SUMS_SECONDS = 20.0
+_ZIP_SECONDS = 900.0
+_RETRY_SECONDS = 1.0
+_PROGRESS_BYTES = 8 * 1024 * 1024
+_BUSY = frozenset({408, 425, 429, 500, 502, 503, 504})
+
+
+class ReleaseUnavailable(AgentSourceError):
+    """The site is unreachable or lacks this version, so another source may have it."""
+
+
+def site() -> str:
+    """Return the base URL of the release site: $NOMAD_TESTKIT_RELEASES_URL, else the official one."""
+    return (os.environ.get(SITE_VARIABLE) or OFFICIAL_SITE).rstrip("/")
+
+
+def published_sha256(name: Product, version: str) -> str:
+    """Return the checksum of a release's zip from NAME/VERSION/NAME_VERSION_SHA256SUMS on the release site.
+
+    Raises ReleaseUnavailable if the site is unreachable (after about 3 s) or lacks the release, and AgentSourceError if
+    SHA256SUMS is not signed with HashiCorp's key or the one in $NOMAD_TESTKIT_RELEASES_KEY.
+    """
+    folder = f"{site()}/{name}/{version}"
+    url = f"{folder}/{name}_{version}_SHA256SUMS"
+
+    content = _fetch(url, _content)
+    _require_signature(url, content)
+    wanted = zip_name(name, version)
+    for line in content.decode(errors="replace").splitlines():
+        sha256, _, file_name = line.partition(" ")
+        if file_name.strip() == wanted and re.fullmatch(r"[0-9a-f]{64}", sha256):
+            return sha256
+    raise ReleaseUnavailable(f"{url} lists no {wanted}")
+
+
+def newest_version(name: Product) -> str:
+    """Return the newest version that the release site has, without previews and other editions.
+
+    Raises AgentSourceError if the site does not say it.
+    """
+    url = f"{site()}/{name}/index.json"
+    try:
+        content = _fetch(url, _content)
+        return newest(json.loads(content)["versions"])
+    except (ReleaseUnavailable, ValueError, KeyError, TypeError) as error:
+        reason = error if isinstance(error, ReleaseUnavailable) else f"{url} is no list of releases: {error!r}"
+        raise AgentSourceError(f"the newest version of {name} is unknown: {reason}; name a version") from error
+
+
+def _require_signature(url: str, sums: bytes) -> None:
+    own = os.environ.get(KEY_VARIABLE)
+    remedy = f"do not trust that site, or name the file with its public key in ${KEY_VARIABLE}"
+    try:
+        signature = _signature([f"{url}.sig"] if own else [f"{url}.{_KEY_ID}.sig", f"{url}.sig"])
+    except ReleaseUnavailable as error:
+        raise AgentSourceError(f"{url} comes without its signature: {error}; {remedy}") from error
+    with tempfile.TemporaryDirectory(prefix="nomad-testkit-release-") as folder:
+        Path(folder, "sums").write_bytes(sums)
+        Path(folder, "sums.sig").write_bytes(signature)
+        key = ["--key", str(Path(own).expanduser().absolute())] if own else []
+        command = [sys.executable, str(_CHECK), *key, f"{folder}/sums", f"{folder}/sums.sig"]
+        checked = subprocess.run(command, capture_output=True, text=True, check=False)
+    if checked.returncode:
+        raise AgentSourceError(f"the signature of {url} is refused: {checked.stderr.strip()}; {remedy}")
+
+
+def _signature(urls: list[str]) -> bytes:
+    """Return the first signature that the site has."""
+    for url in urls[:-1]:
+        with contextlib.suppress(ReleaseUnavailable):
+            return _fetch(url, _content, reached=True)
+    return _fetch(urls[-1], _content, reached=True)
+
+
+def download(name: Product, version: str, sha256: str, folder: Path, progress: Progress) -> Path:
+    """Download the release's binary into `folder` and return its path.
+
+    Raises AgentSourceError if the zip's checksum is not `sha256` or the zip lacks the binary, and ReleaseUnavailable if
+    it cannot be downloaded.
+    """
+    archive = folder / zip_name(name, version)
+    url = f"{site()}/{name}/{version}/{archive.name}"
+
+    def save(response: Response) -> Path:
+        total = int(response.headers.get("Content-Length", 0))
+        done, reported = 0, 0
+        with archive.open("wb") as file:
+            for chunk in response.iter_content(1024 * 1024):
+                file.write(chunk)
+                done += len(chunk)
+                if done - reported >= _PROGRESS_BYTES:
+                    reported = done
+                    progress(f"downloading {name} {version}: {_mib(done)} of {_mib(total) if total else 'unknown'}")
+        return archive
+
+    progress(f"downloading {name} {version} ({licence(name, version)}) from {url}")
+    _fetch(url, save, _ZIP_SECONDS, reached=True)
+    digest = sha256_of(archive)
+    if digest != sha256:
+        raise AgentSourceError(
+            f"{url} has the SHA-256 {digest}; expected {sha256} by its SHA256SUMS. Try again; if it is the "
+            f"same, do not trust that site: name a binary of your own, or another site in ${SITE_VARIABLE}"
+        )
+    try:
+        with zipfile.ZipFile(archive) as opened, opened.open(name) as source, (folder / name).open("wb") as target:
+            shutil.copyfileobj(source, target)
+    except (zipfile.BadZipFile, KeyError) as error:
+        raise AgentSourceError(f"{url} holds no {name} binary: {error}") from error
+    archive.unlink()
+    (folder / name).chmod(0o755)
+    return folder / name
+
+
+def zip_name(name: Product, version: str) -> str:
+    """Return the name of a release's file for this machine."""
+    return f"{name}_{version}_linux_{machine_architecture()}.zip"
+
+
+def _content(response: Response) -> bytes:
+    return response.content
+
+
+def _mib(size: int) -> str:
+    return f"{size / 1024 / 1024:.0f} MiB"
+
+
+def _fetch(url: str, read: Callable[[Response], T], seconds: float = _SUMS_SECONDS, *, reached: bool = False) -> T:
+    """GET `url`; try for `seconds` while the site is busy, and ATTEMPTS times if a connection stalls or breaks.
+
+    A site that cannot be connected to is given up at once, unless it was `reached` before.
+    """
+    # Imported late, since every pytest run on the machine loads the plugin, and few download anything.
+    import requests
+
+    def probe() -> Ok[T] | Pending:
+        nonlocal reached
+        with requests.get(url, stream=True, timeout=(_CONNECT_SECONDS, _READ_SECONDS)) as response:
+            reached = True
+            if response.status_code in _BUSY:
+                return Pending(f"HTTP {response.status_code} {response.reason}")
+            if response.status_code != 200:
+                raise ReleaseUnavailable(f"{url}: HTTP {response.status_code} {response.reason}")
+            return Ok(read(response))
+
+    for _ in range(ATTEMPTS):
+        try:
+            return wait_until(url, probe, deadline=Deadline.after(seconds), interval=_RETRY_SECONDS)
+        except WaitTimeout as error:
+            raise ReleaseUnavailable(str(error)) from error
+        except requests.RequestException as error:
+            if not reached and not isinstance(error, requests.ReadTimeout):
+                raise ReleaseUnavailable(f"{url} cannot be reached ({root_cause(error)})") from error
+            failure = error
+        time.sleep(_RETRY_SECONDS)
+    raise ReleaseUnavailable(f"{url} stalled or broke off in {ATTEMPTS} attempts ({root_cause(failure)})") from failure

@@ -1,0 +1,117 @@
+"""The known versions of Consul and Nomad: where each comes from, its digests, and its licence.
+
+Nothing else compares version numbers: where agents behave differently, their answers tell. A version that is not in the
+table is used as well.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from packaging.version import Version
+
+from nomad_testkit.downloads.agents.binary import AgentName, Product
+
+_BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, int]] = {"consul": (1, 17), "nomad": (1, 7), "vault": (1, 15)}
+
+_LAST_OF_1: dict[AgentName, int] = {"consul": 22, "nomad": 11}
+"""The last minor version before 2.0."""
+_STEP = 2
+"""The most minor versions that HashiCorp supports one upgrade over."""
+
+
+@dataclass(frozen=True, slots=True)
+class Known:
+    """A version that is tested."""
+
+    builds: bool = False
+    """Whether Go can build it, from the go.mod and go.sum in ``gomod/NAME/VERSION/``, which has the digests."""
+    packages: Mapping[str, str] = field(default_factory=dict)
+    """The SHA-256 of its package on conda-forge, for each architecture that has one."""
+
+
+KNOWN: dict[AgentName, dict[str, Known]] = {
+    "consul": {
+        "1.13.9": Known(builds=True),
+        "1.14.0": Known(builds=True),
+        "1.16.3": Known(builds=True),
+    },
+    "nomad": {
+        "1.6.1": Known(builds=True),
+        "1.7.7": Known(packages={"amd64": "2604d2f12a7b4cfa7d360e11d1c219f030cecee4342cfb69376d2b6bd242fadb"}),
+        "1.9.7": Known(packages={"amd64": "e33a73102dd9ff67b90b0bb3ce223d36b6875b63eb11af743c7964c9ed364933"}),
+        "1.11.3": Known(packages={"amd64": "c74ba7ce3b5a9c420276cadcc49cd996f628b513d950450cf798ddc1852f7dc1"}),
+    },
+}
+"""Only versions under the MPL are built; the newer ones come as their makers or conda-forge publish them."""
+VAULT_VERSION = "1.21.4"
+"""The version of the dev server, unless PATH has a Vault."""
+_VAULT = {VAULT_VERSION: Known(packages={"amd64": "bf36e0d86fe7df75851955037453084268d7209286ed57fb0f19c5c53b6dc1e4"})}
+
+
+def known(name: Product, version: str) -> Known | None:
+    """Return what is known of a version; None if it is not tested."""
+    return (_VAULT if name == "vault" else KNOWN[name]).get(version)
+
+
+def licence(name: Product, version: str) -> str:
+    """Return the SPDX id of a version's licence.
+
+    >>> licence("nomad", "1.6.1"), licence("nomad", "1.11.3")
+    ('MPL-2.0', 'BUSL-1.1')
+    """
+    return "BUSL-1.1" if _minor(version) >= _BUSINESS_SOURCE_LICENCE[name] else "MPL-2.0"
+
+
+def is_newer(version: str, than: str) -> bool:
+    """Return whether a version was released after another one.
+
+    >>> is_newer("1.10.0", "1.9.7"), is_newer("1.10.0-beta.1", "1.10.0")
+    (True, False)
+    """
+    return Version(version) > Version(than)
+
+
+def newest(versions: Iterable[str]) -> str:
+    """Return the newest final version; others, such as ``1.11.0-rc.1`` and ``1.11.0+ent``, do not count.
+
+    Raises ValueError if there is none.
+    """
+    return max((version for version in versions if re.fullmatch(r"\d+\.\d+\.\d+", version)), key=Version)
+
+
+def upgrade_steps(name: AgentName, running: str, wanted: str) -> tuple[str, ...]:
+    """List the versions to upgrade to one after the other, up to `wanted`; known ones where there are some.
+
+    >>> upgrade_steps("nomad", "1.6.1", "1.11.3"), upgrade_steps("nomad", "1.10.0", "2.0.5")
+    (('1.7.7', '1.9.7', '1.11.3'), ('2.0.5',))
+    >>> upgrade_steps("consul", "1.14.0", "1.16.3"), upgrade_steps("consul", "1.16.3", "1.20.0")
+    (('1.16.3',), ('1.18', '1.20.0'))
+    """
+    steps = []
+    reached, last = _position(name, running), _position(name, wanted)
+    while last - reached > _STEP:
+        within = {at: version for version in KNOWN[name] if 0 < (at := _position(name, version)) - reached <= _STEP}
+        reached = max(within, default=reached + _STEP)
+        steps.append(within.get(reached) or _series(name, reached))
+    return (*steps, wanted)
+
+
+def _position(name: AgentName, version: str) -> int:
+    """Number the minor versions without a gap: Nomad 2.0 follows 1.11."""
+    major, minor = _minor(version)
+    return minor if major < 2 else _LAST_OF_1[name] + 1 + minor
+
+
+def _series(name: AgentName, position: int) -> str:
+    last = _LAST_OF_1[name]
+    return f"1.{position}" if position <= last else f"2.{position - last - 1}"
+
+
+def _minor(version: str) -> tuple[int, int]:
+    match = re.match(r"(\d+)\.(\d+)", version)
+    if match is None:
+        raise ValueError(f"found the version {version!r}, expected one such as 1.11.3")
+    return int(match[1]), int(match[2])

@@ -1,0 +1,151 @@
+"""The base image: Debian bookworm with systemd, sshd and cloud-init, made by mmdebstrap."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import platform
+import re
+import shlex
+import subprocess
+from collections import deque
+from pathlib import Path
+
+from nomad_testkit.downloads.architecture import SUPPORTED, machine_architecture
+from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.errors import ImageError, Requirement
+from nomad_testkit.events import Progress
+from nomad_testkit.programs import KEYRING, missing
+
+SUITE = "bookworm"
+DESCRIPTION = "Debian bookworm for the embedded EC2"
+OWNER_ID = "136693071363"
+"""The AWS account of Debian's own images, so that a search for those finds this one."""
+MIRROR_VARIABLE = "NOMAD_TESTKIT_MIRROR"
+"""The Debian mirror for the base image (default: the one of this machine's apt, else mmdebstrap's)."""
+PACKAGES = (
+    "ca-certificates",
+    "cloud-init",
+    "curl",
+    "dbus",
+    "dnsmasq",
+    "iproute2",
+    "iputils-ping",
+    "locales",
+    "nftables",
+    "openssh-server",
+    "procps",
+    "python3",
+    "sudo",
+    "systemd",
+    "systemd-resolved",
+    "systemd-sysv",
+    "systemd-timesyncd",
+)
+# As in Debian's slim images. Nomad links every file of the image for each exec task, so fewer are better.
+_DPKG_OPTIONS = (
+    *(f"path-exclude=/usr/share/{folder}/*" for folder in ("man", "info", "locale", "i18n/charmaps", "lintian", "doc")),
+    "path-exclude=/usr/share/zoneinfo/right/*",
+    *(f"path-exclude=/usr/share/{folder}/*" for folder in ("bash-completion", "zsh")),
+    "path-exclude=/etc/update-motd.d/*",  # run for each login, also for that of a program
+    "path-exclude=/usr/lib/*/perl-base/unicore/lib/*",  # only for Unicode::UCD; perl itself has these tables built in
+    "path-include=/usr/share/doc/*/copyright",
+    "path-include=/usr/share/i18n/charmaps/UTF-8.gz",
+)
+# Debian's installer begins with a merged /usr, too; without this, the package that merges it later brings all of Perl.
+_MERGED_USR = Path("/usr/share/mmdebstrap/hooks/merged-usr")
+_HOOKS = (f"--hook-dir={_MERGED_USR}",) if _MERGED_USR.is_dir() else ()
+_FILES = Path(__file__).with_name("image_files")
+NAME = f"debian-12-{machine_architecture()}-nomad-testkit"
+"""In the format of Debian's own names (https://wiki.debian.org/Cloud/AmazonEC2Image/Bookworm)."""
+
+
+def preflight() -> list[Requirement]:
+    """List what this machine lacks for making the base image."""
+    lacking = missing("mmdebstrap", KEYRING)
+    if platform.machine() not in SUPPORTED:
+        lacking.append(
+            Requirement(f"an architecture with a base image, not {platform.machine()}", "use x86_64 or aarch64")
+        )
+    return lacking
+
+
+def image_key() -> dict[str, str]:
+    """Return everything that determines the base image; equal keys mean equal images."""
+    digest = hashlib.sha256("\0".join((*PACKAGES, *_DPKG_OPTIONS, *_HOOKS, "")).encode())
+    for path in sorted(_FILES.rglob("*")):
+        if path.is_file():
+            digest.update(f"{path.relative_to(_FILES)}\0".encode() + path.read_bytes())
+    return {
+        "suite": SUITE,
+        "architecture": machine_architecture(),
+        "mirror": os.environ.get(MIRROR_VARIABLE, ""),
+        "recipe": digest.hexdigest(),
+    }
+
+
+def base_image(cache: Cache, progress: Progress) -> Path:
+    """Return the root folder of the base image, and make it if the cache has none.
+
+    Raises ImageError with the end of mmdebstrap's output, and CacheError.
+    """
+    return cache.get("base-image", image_key(), lambda folder: _make(folder, progress), progress)
+
+
+def _mirror() -> str | None:
+    """Return the mirror that the environment names, or that apt uses on this machine; None for mmdebstrap's default."""
+    if named := os.environ.get(MIRROR_VARIABLE):
+        return named
+    try:
+        listed = subprocess.run(["apt-get", "update", "--print-uris"], capture_output=True, text=True, check=False)
+        release = platform.freedesktop_os_release()
+    except OSError:
+        return None
+    # Of the repositories for a release of Debian, only Debian's own has one for its updates.
+    own = re.search(rf"^'(\S+)/dists/{release.get('VERSION_CODENAME')}-updates/", listed.stdout, re.MULTILINE)
+    return own[1] if own and release.get("ID") == "debian" else None
+
+
+def _make(folder: Path, progress: Progress) -> None:
+    mirror = _mirror()
+    progress(f"making the base image: Debian {SUITE} from {mirror or 'the default mirror'}")
+    suites = (SUITE, f"{SUITE}-updates") if mirror else ()
+    command = [
+        "mmdebstrap",
+        "--mode=root",
+        "--variant=minbase",
+        *_HOOKS,
+        f"--include={','.join(PACKAGES)}",
+        *(f"--dpkgopt={option}" for option in _DPKG_OPTIONS),
+        f'--customize-hook=/bin/sh {shlex.quote(str(_FILES / "customize.sh"))} "$1"',
+        SUITE,
+        str(folder),
+        *(f"deb [signed-by={KEYRING}] {mirror} {suite} main" for suite in suites),
+    ]
+    last: deque[str] = deque(maxlen=20)
+    with subprocess.Popen(
+        command,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+        errors="replace",
+        env={**os.environ, "LC_ALL": "C.UTF-8"},
+        umask=0o022,
+    ) as process:
+        try:
+            assert process.stderr is not None
+            for line in process.stderr:
+                last.append(line.rstrip())
+                if line.startswith("I: "):
+                    progress(f"base image: {line[3:].strip()}")
+        except BaseException:
+            process.terminate()  # else it would write to a folder that the cache removes
+            raise
+    if process.returncode:
+        words = "\n".join(last) or "(nothing)"
+        raise ImageError(
+            f"mmdebstrap could not make the base image (status {process.returncode}). "
+            f"Is {mirror or 'its default mirror'} reachable? "
+            f"{MIRROR_VARIABLE} names another mirror. The end of its output:\n{words}"
+        )

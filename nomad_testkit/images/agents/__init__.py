@@ -1,8 +1,0 @@
-"""Get a Consul or Nomad binary: from the user, the cache, the official release, or a build with Go."""
-
-from __future__ import annotations
-
-from nomad_testkit.images.agents.binary import Agent, AgentName, Source, identify
-from nomad_testkit.images.agents.sources import get_agent, get_agents, missing_agents, preflight
-
-__all__ = ["Agent", "AgentName", "Source", "get_agent", "get_agents", "identify", "missing_agents", "preflight"]
