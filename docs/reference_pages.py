@@ -41,7 +41,7 @@ HELD: Mapping[str, Sequence[str]] = {
     "nomad_testkit.cluster.clients": ("ConsulClient", "NomadClient"),
     "nomad_testkit.wait": ("Deadline", "wait_until", "Ok", "Pending", "Broken"),
     "nomad_testkit.cluster.timeline": ("HostTimeline",),
-    "nomad_testkit.cluster.probe_jobs": ("probe_job", "probe_clients"),
+    "nomad_testkit.jobs.probes": ("probe_job", "probe_clients"),
 }
 """The objects that tests use, by the module that they are imported from."""
 GIVEN = {

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.old_names import find_moved_modules
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.agent import Agent
     from nomad_testkit.amis.diff import diff_amis
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
-    from nomad_testkit.cluster.jobs import Job
     from nomad_testkit.deployment.lifecycle import deployed
     from nomad_testkit.deployment.terraform.reapply import reapply
     from nomad_testkit.deployment.terraform.second_plan import pending_changes
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.nodes.agents import Agent
+    from nomad_testkit.jobs.job import Job
     from nomad_testkit.settings import Settings
     from nomad_testkit.wait import Deadline, wait_until
 
@@ -40,12 +40,12 @@ __all__ = [
 ]
 
 _HOMES = {
-    "Agent": "nomad_testkit.nodes.agents",
+    "Agent": "nomad_testkit.agents.agent",
     "Cluster": "nomad_testkit.cluster.cluster",
     "Deadline": "nomad_testkit.wait",
     "Example": "nomad_testkit.examples.example",
     "Host": "nomad_testkit.cluster.host",
-    "Job": "nomad_testkit.cluster.jobs",
+    "Job": "nomad_testkit.jobs.job",
     "Settings": "nomad_testkit.settings",
     "deployed": "nomad_testkit.deployment.lifecycle",
     "diff_amis": "nomad_testkit.amis.diff",

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nomad_testkit.audit.rule import NotChecked
-from nomad_testkit.cluster.discovery import scaling_groups
+from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.runs.tags import RUN_TAG

@@ -7,10 +7,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.audit.facts import ClusterFacts, HostFacts
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.modules.ports import Port
-from nomad_testkit.nodes.agents import AgentName
 
 JOBS = "the ports of jobs"
 

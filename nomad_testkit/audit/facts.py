@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from functools import wraps
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess
-from nomad_testkit.nodes.agents import Agent, AgentName
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.cloud import Cloud

@@ -10,6 +10,7 @@ from dataclasses import asdict
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.audit.cloud import Cloud
 from nomad_testkit.audit.connections import Connection, connections
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at
@@ -17,7 +18,6 @@ from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.script import Wanted, script, sections
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
-from nomad_testkit.nodes.agents import Agent, AgentName
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster

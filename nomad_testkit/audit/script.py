@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from nomad_testkit.nodes.agents import Agent
+from nomad_testkit.agents.agent import Agent
 
 _SECONDS = {"seconds": "2", "more_seconds": "8"}
 """For a connection or a lookup, and for a second attempt: a busy host must not look like a firewall."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.checks.advertised import AdvertisedAddresses
 from nomad_testkit.checks.drivers import SameDrivers
 from nomad_testkit.checks.healing import (
@@ -33,7 +34,6 @@ from nomad_testkit.checks.topology import ConsulAgents, SeparateServers
 from nomad_testkit.checks.units import UnitsActive
 from nomad_testkit.checks.versions import RunsVersion
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, require
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+from nomad_testkit.agents.agent import node_name, serf_status
 from nomad_testkit.checks.per_agent import agents_of
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, host_refs, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
-from nomad_testkit.nodes.agents import node_name, serf_status
 from nomad_testkit.wait import Ok, Pending
 
 _OWN_ZONE = "its own availability zone"

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nomad_testkit.checks.evaluations import Evaluation
-from nomad_testkit.checks.needs import Client, ready_clients
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.jobs.demands import Client, ready_clients
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
 
 _REMEDY = "a larger instance type has more; on the embedded target, --nomad-unlimited lifts the limits"
 _NAMED = 3

@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.job_state import JobState, job_state
-from nomad_testkit.checks.needs import Client, driver_fault
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import HostError
+from nomad_testkit.jobs.demands import Client, driver_fault
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.cluster.check import ClusterView
     from nomad_testkit.cluster.host import Host
-    from nomad_testkit.cluster.jobs import Job
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.jobs.job import Job
 
 DOCKER_EXAMPLE = "nomad-consul-docker-cluster"
 _LIMITS = {

@@ -11,7 +11,7 @@ from nomad_testkit.cluster.host import CONSUL_DNS_PORT, Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.clients.dns import DnsAnswer
+    from nomad_testkit.agents.clients.dns import DnsAnswer
 
 _NEEDS = "Consul's DNS port"
 _ANY = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - read from a configuration, not bound
@@ -57,7 +57,7 @@ class ConsulDns:
 
     def ask(self, service: str, kind: Literal["A", "AAAA", "SRV"] = "A", *, tcp: bool = False) -> DnsAnswer:
         """Look a service up. Raises AgentApiError, and NeedsAccess if only a shell on the host would tell."""
-        from nomad_testkit.nodes.clients import dns
+        from nomad_testkit.agents.clients import dns
 
         if self.direct:
             with suppress(AgentApiError):  # a security group may close the port to this machine

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.cluster.check import Check, NotLookedAt, Verdict, brief, needs_of, seen_in, verdicts
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.examples.roles import AgentCounts
-from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.wait import Broken, Pending
 
 if TYPE_CHECKING:

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar
 
+from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.checks.capacity import first_few
-from nomad_testkit.checks.needs import Client, driver_fault, ready_clients
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
-from nomad_testkit.nodes.agents import healthy_drivers
+from nomad_testkit.jobs.demands import Client, driver_fault, ready_clients
 from nomad_testkit.wait import Ok, Pending
 
 Peers = Mapping[tuple[str, str], Mapping[HostRef, Client]]

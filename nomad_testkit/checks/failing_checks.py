@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.errors import AgentApiError
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.clients.consul import ConsulClient
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.agents.clients.consul import ConsulClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
 
 _OUTPUT = 300
 """Characters of a check's output to show; an HTTP check's contains the whole body."""

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import ClassVar
 
+from nomad_testkit.agents.agent import AgentName, serf_status
 from nomad_testkit.checks.deployments import why_it_waits
 from nomad_testkit.checks.per_agent import agents_of, servers_of
 from nomad_testkit.checks.scheduling import JobCheck, JobView, judge_running, on_hosts
@@ -15,7 +16,6 @@ from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Una
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.nodes.agents import AgentName, serf_status
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 

@@ -6,13 +6,13 @@ from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from nomad_testkit.agents.agent import AgentName, serf_status
 from nomad_testkit.checks.per_agent import AgentView, PerAgentCheck, all_of, is_sized, relied_on, servers_of
 from nomad_testkit.cluster.check import ClusterView, Verdict, ask_every, host_refs, is_shared, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.nodes.agents import AgentName, serf_status
 from nomad_testkit.wait import Ok, Pending
 
 _NON_VOTER_TAGS = ("nonvoter", "read_replica", "ap_zone")

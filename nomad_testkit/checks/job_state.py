@@ -10,20 +10,20 @@ from datetime import UTC, datetime
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Literal
 
+from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.allocations import Allocation, will_replace
 from nomad_testkit.checks.capacity import explaining_clients
 from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.evaluations import Evaluation
-from nomad_testkit.checks.needs import Client, Needs, unmet
 from nomad_testkit.checks.placement import BY_VOLUMES, open_failures
 from nomad_testkit.checks.system_jobs import LeftOut, counted, last_word, left_out
 from nomad_testkit.checks.units import STEADY_SECONDS
-from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.nodes.clients.session import in_path
+from nomad_testkit.jobs.demands import Client, Needs, unmet
+from nomad_testkit.jobs.job import Job
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
 
 Goal = Literal["running", "complete"]
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, TypeVar
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.check import (
     Answer,
     Check,
@@ -20,7 +21,6 @@ from nomad_testkit.cluster.check import (
     seen_in,
 )
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.wait import Broken, Ok, Pending
 
 ViewT = TypeVar("ViewT")

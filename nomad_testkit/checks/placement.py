@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from nomad_testkit.agents.clients.references import meant_attributes
 from nomad_testkit.checks.capacity import first_few, shortage
 from nomad_testkit.checks.evaluations import BY_CLASS, Evaluation, PlacementFailure
-from nomad_testkit.checks.needs import Client, Needs, driver_fault, unavailable
-from nomad_testkit.nodes.references import meant_attributes
+from nomad_testkit.jobs.demands import Client, Needs, driver_fault, unavailable
 
 BY_DRIVERS = "missing drivers"
 BY_NETWORK = "missing network"

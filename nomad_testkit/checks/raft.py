@@ -7,11 +7,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, AgentName
 from nomad_testkit.checks.per_agent import PerAgentCheck, in_agents, servers_of
 from nomad_testkit.cluster.check import Answer, ClusterView, HostRef, Verdict, ask_every, host_refs, is_shared
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
-from nomad_testkit.nodes.agents import AGENTS, RPC_PORTS, AgentName
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 LEASE_SECONDS = 2.0

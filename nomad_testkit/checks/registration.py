@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.failing_checks import check_text
 from nomad_testkit.checks.nodes import CLIENTS
 from nomad_testkit.checks.nodes import NodesReady as NodesReady  # earlier releases defined it here
@@ -26,7 +27,6 @@ from nomad_testkit.cluster.check import (
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, NeedsAccess
-from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.wait import Broken, Ok, Pending
 
 _NOMAD_SERVICES = {"nomad": "_nomad-server-", "nomad-client": "_nomad-client-"}

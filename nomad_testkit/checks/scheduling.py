@@ -11,13 +11,13 @@ from nomad_testkit.checks.capacity import first_few
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.deployments import why_failed, why_it_waits
 from nomad_testkit.checks.job_state import Goal, JobState
-from nomad_testkit.checks.needs import unavailable
 from nomad_testkit.checks.placement import lacks_room, nowhere, why_not_placed
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
+from nomad_testkit.jobs.demands import unavailable
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 
 __all__ = ["Allocation", "AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]

@@ -7,6 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
+from nomad_testkit.agents.clients.nomad import NomadClient
+from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.consul_dns import ConsulDns
 from nomad_testkit.checks.failing_checks import check_text
 from nomad_testkit.checks.per_agent import agents_of, own_hosts
@@ -29,8 +31,6 @@ from nomad_testkit.cluster.check import (
 )
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
-from nomad_testkit.nodes.clients.nomad import NomadClient
-from nomad_testkit.nodes.clients.session import in_path
 from nomad_testkit.wait import Ok, Pending
 
 

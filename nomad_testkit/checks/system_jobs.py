@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.evaluations import BY_CLASS, Evaluation, PlacementFailure
-from nomad_testkit.checks.needs import (
+from nomad_testkit.checks.placement import BY_DRIVERS, BY_NETWORK, reasons_of
+from nomad_testkit.errors import AgentApiError
+from nomad_testkit.jobs.demands import (
     Client,
     Needs,
     constraint_text,
@@ -21,11 +23,9 @@ from nomad_testkit.checks.needs import (
     probe_job,
     unavailable,
 )
-from nomad_testkit.checks.placement import BY_DRIVERS, BY_NETWORK, reasons_of
-from nomad_testkit.errors import AgentApiError
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
 
 Json = dict[str, Any]
 

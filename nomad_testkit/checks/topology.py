@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from nomad_testkit.agents.agent import AGENTS, serf_status
 from nomad_testkit.checks.per_agent import relied_on
 from nomad_testkit.checks.raft import RaftView, observe_raft, out_of_date
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, host_refs, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
-from nomad_testkit.nodes.agents import AGENTS, serf_status
 from nomad_testkit.wait import Broken, Ok, Pending
 
 _REPLACED = ": its servers were all replaced, and it looks for others when it starts; restart consul and nomad there"

@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from weakref import WeakKeyDictionary
 
+from nomad_testkit.agents.agent import AGENTS, serf_status
 from nomad_testkit.checks.per_agent import agents_of, hosts_of, own_hosts
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.cluster.matching import HostIndex, Row
 from nomad_testkit.errors import NeedsSsh
-from nomad_testkit.nodes.agents import AGENTS, serf_status
 from nomad_testkit.wait import Broken, Ok, Pending
 
 AGENT_UNITS = ("consul", "nomad")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.wait import Ok, Pending
 
 

@@ -16,7 +16,7 @@ from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.cli.options import Seconds
 from nomad_testkit.cli.watching import show, watch_option
 from nomad_testkit.cluster.check import DEFAULT_WITHIN, NotLookedAt, brief, count_unseen, explained
-from nomad_testkit.cluster.discovery import with_names
+from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import AgentApiError, UsageError, WaitTimeout, near_miss
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

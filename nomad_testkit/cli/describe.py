@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 import click
 
+from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.cli.group import answer, columns, json_option, main
 from nomad_testkit.cli.lookup import (
     GONE,
@@ -23,7 +24,6 @@ from nomad_testkit.cli.lookup import (
 )
 from nomad_testkit.cluster.state import found_on
 from nomad_testkit.errors import AgentApiError, DeployError, HostError, NeedsAccess
-from nomad_testkit.nodes.agents import healthy_drivers
 from nomad_testkit.targets.base import find_instances
 
 if TYPE_CHECKING:

@@ -10,14 +10,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from nomad_testkit.agents.access import SHELL
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.nodes.access import SHELL
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.agent import AgentName
     from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.nodes.agents import AgentName
 
 
 @main.command(short_help="Print environment variables for nomad, consul and aws.")

@@ -14,7 +14,7 @@ from nomad_testkit.cli.group import answer, json_option, main, say, visible_widt
 from nomad_testkit.cli.lookup import GONE, chosen_run, every_host, named_run, opened_cluster
 from nomad_testkit.cli.options import Age
 from nomad_testkit.cli.watching import LOOK_SECONDS
-from nomad_testkit.cluster.discovery import group_activities, with_names
+from nomad_testkit.cluster.groups import group_activities, with_names
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.targets.base import find_instances
 

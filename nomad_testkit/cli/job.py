@@ -14,18 +14,18 @@ from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, 
 from nomad_testkit.cli.job_scope import find_job, job_to_run, list_jobs, namespace_option, stop_command
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.cli.options import Seconds, Whole
-from nomad_testkit.cluster.discovery import with_names
-from nomad_testkit.cluster.job_files import Text
-from nomad_testkit.cluster.jobs import Job, parse
+from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import AgentApiError, BrokenError, TestkitError, UsageError, WaitTimeout, near_miss
+from nomad_testkit.jobs.files import Text
+from nomad_testkit.jobs.job import Job, parse
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.checks.scheduling import Allocation, JobState
     from nomad_testkit.cluster.check import Verdict
     from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.nodes.clients.nomad import NomadClient
     from nomad_testkit.runs.run import Run
 
 Json = dict[str, Any]

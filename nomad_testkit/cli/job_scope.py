@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.cluster.job_copies import own_namespace
-from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.errors import UsageError, WriteRefused, near_miss
+from nomad_testkit.jobs.copies import own_namespace
+from nomad_testkit.jobs.job import Job
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
 
 namespace_option = click.option(
     "--namespace", metavar="NAMESPACE", help="The job's namespace; a connected cluster defaults to the connection's."
@@ -53,7 +53,7 @@ def stop_command(job_id: str, name: str | None, namespace: str | None) -> str:
 
 def job_to_run(nomad: NomadClient, spec: dict[str, Any], namespace: str | None, *, force: bool) -> Job:
     """Return the job to register for a file. Raises WriteRefused if it would harm the users of a connected cluster."""
-    from nomad_testkit.nodes.clients.nomad import SUBMITTED  # slow, and every command loads this module
+    from nomad_testkit.agents.clients.nomad import SUBMITTED  # slow, and every command loads this module
 
     if (sharing := nomad.sharing) is None:
         return Job(nomad, spec | ({"Namespace": namespace} if namespace else {}))

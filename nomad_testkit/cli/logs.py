@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cli.group import json_option, main, say, say_json
 from nomad_testkit.cli.lookup import (
     chosen_host,
@@ -29,10 +30,9 @@ from nomad_testkit.cli.lookup import (
 from nomad_testkit.cli.options import Age, Whole
 from nomad_testkit.cli.watching import LOOK_SECONDS
 from nomad_testkit.cluster.agent_logs import new_lines
-from nomad_testkit.cluster.discovery import instances
+from nomad_testkit.cluster.groups import instances
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
 from nomad_testkit.errors import AgentApiError, NeedsAccess, TestkitError, UsageError
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.cluster.discovery import group_names
+from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.errors import DeployError, Ec2Error, TestkitError, UsageError, did_you_mean
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.base import find_instances

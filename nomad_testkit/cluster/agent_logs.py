@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.cluster.state import found_on
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.nodes.agents import AgentName
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster

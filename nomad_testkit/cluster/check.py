@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.answers import (
     FORBIDDEN,
     Answer,
@@ -24,7 +25,7 @@ from nomad_testkit.cluster.answers import (
     merged,
 )
 from nomad_testkit.cluster.arguments import check_arguments
-from nomad_testkit.cluster.discovery import names_alone, with_names
+from nomad_testkit.cluster.groups import names_alone, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import (
@@ -39,7 +40,6 @@ from nomad_testkit.errors import (
     full_message,
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)

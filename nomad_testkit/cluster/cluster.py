@@ -9,7 +9,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from nomad_testkit.cluster import discovery
+from nomad_testkit.agents.agent import Agent, AgentName
+from nomad_testkit.cluster import groups as discovery
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.cluster.secrets import RunSecrets
@@ -17,16 +18,15 @@ from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import AgentApiError, DeployError, Lacking
 from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.agents import Agent, AgentName
 from nomad_testkit.old_names import OldCluster
 from nomad_testkit.targets.source import CONNECTED, has_ec2
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.consul import ConsulClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.cluster.check import Check
-    from nomad_testkit.cluster.jobs import Job
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.nodes.clients.consul import ConsulClient
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.jobs.job import Job
     from nomad_testkit.targets.base import Target
     from nomad_testkit.targets.connected.source import ConnectedSource
     from nomad_testkit.targets.source import Source
@@ -308,7 +308,7 @@ class Cluster(OldCluster):
     @contextmanager
     def submitted(self, job: str | Path, **overrides: Any) -> Iterator[Job]:
         """Run a job for the duration of a `with` block; see `jobs.submitted` for the options."""
-        from nomad_testkit.cluster.jobs import submitted
+        from nomad_testkit.jobs.job import submitted
 
         server = self._leading("nomad")
         with submitted(server.nomad, job, **overrides) as made:

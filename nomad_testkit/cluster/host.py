@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from nomad_testkit.agents.access import Access
+from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, Agent, AgentName
+from nomad_testkit.agents.inventory import Inventory, with_port
 from nomad_testkit.errors import CommandFailed, HostError
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.access import Access
-from nomad_testkit.nodes.agents import AGENTS, RPC_PORTS, Agent, AgentName
-from nomad_testkit.nodes.inventory import Inventory, with_port
 from nomad_testkit.old_names import OldHost
 from nomad_testkit.redaction import hide_known, redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult, NoSsh, SshConnection
@@ -22,9 +22,9 @@ from nomad_testkit.wait import Deadline
 if TYPE_CHECKING:
     import testinfra.host
 
+    from nomad_testkit.agents.clients.consul import ConsulClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.cluster.secrets import RunSecrets
-    from nomad_testkit.nodes.clients.consul import ConsulClient
-    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 CONSUL_DNS_PORT = 8600
 _UNIT_PROPERTIES = "ActiveState,SubState,Result,ExecMainStatus,NRestarts,ActiveEnterTimestampMonotonic"

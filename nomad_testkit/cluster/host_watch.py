@@ -12,10 +12,10 @@ import socket
 import threading
 from collections.abc import Callable
 
+from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster import node_ids
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError, TestkitError
-from nomad_testkit.nodes.agents import AGENTS
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh import SshConnection
 from nomad_testkit.wait import Deadline, Ok, Pending

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Collection
 from typing import Any
 
-from nomad_testkit.cluster.discovery import group_activities
+from nomad_testkit.cluster.groups import group_activities
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.wait import Clock
 

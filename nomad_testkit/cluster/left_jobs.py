@@ -9,13 +9,13 @@ import shlex
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.cluster.job_owner import OWNER, Owner
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.jobs.owner import OWNER, Owner
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.nodes.clients.nomad import NomadClient
 
 
 def left_jobs(cluster: Cluster) -> list[str]:

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
+from nomad_testkit.agents.agent import node_name, serf_status
 from nomad_testkit.cluster.answers import HostRef
-from nomad_testkit.nodes.agents import node_name, serf_status
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host

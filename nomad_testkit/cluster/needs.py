@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from nomad_testkit.cluster.discovery import group_of, scaling_groups
+from nomad_testkit.agents.agent import AGENTS, healthy_drivers
+from nomad_testkit.cluster.groups import group_of, scaling_groups
 from nomad_testkit.errors import UsageError, did_you_mean
-from nomad_testkit.nodes.agents import AGENTS, healthy_drivers
 from nomad_testkit.targets.source import has_ec2
 
 DRIVER = "driver:"

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from nomad_testkit.agents.clients.access import ApiAccess, Https
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.private import create_private, write_private
-from nomad_testkit.nodes.clients.access import ApiAccess, Https
 from nomad_testkit.redaction import HIDDEN, remember
 from nomad_testkit.targets.login.description import Login
 

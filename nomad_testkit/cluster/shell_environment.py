@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.agents.agent import AGENTS
+from nomad_testkit.agents.clients.access import ApiAccess
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.ec2.access_key import SECRET_KEY
 from nomad_testkit.ec2.aws_variables import ENFORCING, bypassing
-from nomad_testkit.nodes.agents import AGENTS
-from nomad_testkit.nodes.clients.access import ApiAccess
 from nomad_testkit.targets.source import CONNECTED
 
 _REDIRECTING = (

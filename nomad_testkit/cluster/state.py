@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.agent import AGENTS, AgentName, serf_status
 from nomad_testkit.cluster.matching import HostIndex, Row
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.nodes.agents import AGENTS, AgentName, serf_status
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:

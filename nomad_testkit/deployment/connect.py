@@ -8,11 +8,11 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError, FaultError, SettingsError, TestkitError, near_miss
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults.recovery import recover
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets import attach_target
 from nomad_testkit.targets.connected.access import own_names

@@ -15,15 +15,15 @@ from typing import Any
 
 import requests
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
+from nomad_testkit.agents.clients.session import AgentClient
+from nomad_testkit.agents.configuration import read_files
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.discovery import group_names
+from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
 from nomad_testkit.errors import HostError, WaitTimeout
 from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.nodes.agents import AGENTS, AgentName
-from nomad_testkit.nodes.clients.session import AgentClient
-from nomad_testkit.nodes.configuration import read_files
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.targets.base import Target

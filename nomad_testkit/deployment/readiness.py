@@ -8,12 +8,13 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, ConsulAgents, Leader, NodesReady, NotSplit, RaftPeers
 from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import all_of, servers_of
 from nomad_testkit.cluster.check import Verdict, explained
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.discovery import group_names, with_names
+from nomad_testkit.cluster.groups import group_names, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch, is_configured
 from nomad_testkit.cluster.launch_failures import LaunchFailures
@@ -27,7 +28,6 @@ from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.base import Target
 from nomad_testkit.wait import Broken, Ok, Pending, wait_until

@@ -11,13 +11,13 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from functools import partial
 
+from nomad_testkit.agents.configuration import read_files
+from nomad_testkit.agents.roles import configured_roles
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT, explain, is_configured
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.nodes.configuration import read_files
-from nomad_testkit.nodes.roles import configured_roles
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 USER_DATA_SECONDS = 120.0

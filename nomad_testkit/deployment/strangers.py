@@ -8,10 +8,10 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.errors import AgentApiError, TestkitError
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.runs.tags import RUN_TAG, tag_value
 from nomad_testkit.targets.base import find_instances
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import UsageError
 from nomad_testkit.faults import agent_config, agents, changes, clock, disk, instances, network, scaling, traffic
 from nomad_testkit.faults.fault import Fault, checked_hosts
 from nomad_testkit.faults.repairs import raise_left
-from nomad_testkit.nodes.agents import AgentName
 
 if TYPE_CHECKING:
     from nomad_testkit.faults.leader_watch import watching_leaders

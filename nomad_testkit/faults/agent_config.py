@@ -6,12 +6,12 @@ import posixpath
 import shlex
 from collections.abc import Mapping, Sequence
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
 from nomad_testkit.faults.agents import at_once
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
-from nomad_testkit.nodes.agents import AgentName
 
 RESTART_SECONDS = 330.0
 """A little more than the time-out of the units that run_consul and run_nomad write."""

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
@@ -14,7 +15,6 @@ from nomad_testkit.errors import FaultError, UsageError, WaitTimeout, did_you_me
 from nomad_testkit.faults.arguments import boolean
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, describe_failure, undoes
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 WITHIN = 60.0

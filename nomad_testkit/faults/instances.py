@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.discovery import instances
+from nomad_testkit.cluster.groups import instances
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
 from nomad_testkit.errors import HostError, Lacking

@@ -9,12 +9,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import groupby
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, CheckFailed
 from nomad_testkit.events import CheckEvent, emit
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 
 INTERVAL = 0.5
 """Seconds between two requests to the same server."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import AutopilotHealthy, Check, Leader, NodesReady, RaftPeers
 from nomad_testkit.checks.healing import leader_of
 from nomad_testkit.checks.per_agent import servers_of
@@ -12,7 +13,6 @@ from nomad_testkit.cluster.check import Unanswered
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, CheckFailed
-from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 T = TypeVar("T")

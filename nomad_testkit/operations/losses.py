@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.audit import Finding
 from nomad_testkit.checks import Answer, Check, ClusterView, Verdict, ask_every
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.nodes.clients.session import in_path
 from nomad_testkit.wait import Ok, Pending
 
 Json = Mapping[str, Any]

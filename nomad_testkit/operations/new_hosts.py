@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.checks import Check, ClusterView, Verdict, ask_every
 from nomad_testkit.checks.per_agent import agents_of, all_of, servers_of
 from nomad_testkit.cluster.check import explained, verdicts
@@ -20,7 +21,6 @@ from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
-from nomad_testkit.nodes.agents import AgentName, healthy_drivers
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.targets.aws.errors import probe_aws
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until

@@ -9,11 +9,11 @@ from functools import partial
 from typing import Any
 from urllib.parse import quote
 
+from nomad_testkit.agents.agent import AgentName, serf_status
 from nomad_testkit.checks import AllocationsRunning
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import step
@@ -21,7 +21,7 @@ from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults.changes import keep_ineligible, make_eligible
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.faults.scaling import await_termination, members, restore_size, scale_in, scaling_group, update
-from nomad_testkit.nodes.agents import AgentName, serf_status
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.operations.drain import drain_nodes, node_ids_of, running_on
 from nomad_testkit.operations.health import await_leader, once_started, server_checks
 from nomad_testkit.operations.new_hosts import await_new_hosts

@@ -9,7 +9,7 @@ from typing import Any
 
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.discovery import group_of, scaling_groups
+from nomad_testkit.cluster.groups import group_of, scaling_groups
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, Lacking, TestkitError, UsageError, did_you_mean
 from nomad_testkit.faults.arguments import boolean, integer, number

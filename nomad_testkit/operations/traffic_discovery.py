@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.clients.session import in_path
+from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, did_you_mean
-from nomad_testkit.nodes.agents import AgentName
-from nomad_testkit.nodes.clients.session import in_path
-from nomad_testkit.nodes.inventory import with_port
-from nomad_testkit.nodes.job_services import services_of
+from nomad_testkit.jobs.services import services_of
 
 _ALLOCATION = re.compile(r"_nomad-task-([0-9a-f-]{36})")
 """The beginning of the ids of the services that Nomad registers in Consul."""

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 
 from nomad_testkit.checks import AllocationsRunning, ServiceHealthy
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.faults.arguments import number
+from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations.health import WITHIN
 
 

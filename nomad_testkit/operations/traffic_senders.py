@@ -16,8 +16,8 @@ from itertools import count
 
 import requests
 
+from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import HostError
-from nomad_testkit.nodes.inventory import with_port
 from nomad_testkit.ssh import SshConnection
 
 OK, UNMEASURED = "ok", "unmeasured"

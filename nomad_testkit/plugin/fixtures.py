@@ -18,11 +18,11 @@ from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from nomad_testkit.agents.clients import ConsulClient, NomadClient
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.examples.example import Example
     from nomad_testkit.faults import Faults
-    from nomad_testkit.nodes.clients import ConsulClient, NomadClient
     from nomad_testkit.operations.vault import Vault
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets import Target

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 
 from nomad_testkit.checks.capacity import with_left
 from nomad_testkit.checks.evaluations import Evaluation
-from nomad_testkit.checks.needs import Client, Needs, ready_clients
 from nomad_testkit.checks.placement import why_unplaced
-from nomad_testkit.cluster.discovery import with_names
+from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.deployment.evidence import EVIDENCE_NOTE, HOSTS_FILE, INCOMPLETE_FILE, journal_file
 from nomad_testkit.errors import TestkitError, full_message
+from nomad_testkit.jobs.demands import Client, Needs, ready_clients
 from nomad_testkit.redaction import redact
 
 MOST_HOSTS = 3

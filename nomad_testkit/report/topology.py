@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
-from nomad_testkit.cluster.discovery import group_names
+from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.report.model import ClusterRecord
 from nomad_testkit.targets.source import CONNECTED
 

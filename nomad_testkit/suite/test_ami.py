@@ -24,9 +24,9 @@ from nomad_testkit.operations import get_agent
 from nomad_testkit.plugin.audit_hooks import record
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.agent import Agent
     from nomad_testkit.audit.waivers import Waiver
     from nomad_testkit.checks import AgentName
-    from nomad_testkit.nodes.agents import Agent
     from nomad_testkit.targets import Target
 
 pytestmark = [pytest.mark.ami, pytest.mark.xdist_group("ami")]

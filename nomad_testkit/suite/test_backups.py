@@ -15,8 +15,8 @@ import pytest
 
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.checks import AllocationsRunning, DeploymentSucceeds, ServiceHealthy, node_ids
-from nomad_testkit.cluster.jobs import Job
-from nomad_testkit.cluster.probe_jobs import probe_job
+from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations import Backup, restore, save
 from nomad_testkit.suite.own_clusters import need_agent, need_clients, own_cluster, read_values, write_value
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from nomad_testkit import Cluster, Deadline, Example, Job, wait_until
+from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.checks import (
     AdvertisedAddresses,
     AllocationsRunning,
@@ -33,9 +34,8 @@ from nomad_testkit.checks import (
     Spread,
     UnitsActive,
 )
-from nomad_testkit.cluster.discovery import group_of
-from nomad_testkit.cluster.probe_jobs import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
-from nomad_testkit.nodes.agents import healthy_drivers
+from nomad_testkit.cluster.groups import group_of
+from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
 
 if TYPE_CHECKING:
     from pathlib import Path

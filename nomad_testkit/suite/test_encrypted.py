@@ -19,12 +19,12 @@ from typing import Any
 import pytest
 
 from nomad_testkit import Cluster, Host
+from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.checks import AGENTS, AgentName
 from nomad_testkit.checks.per_agent import hosts_of, servers_of
 from nomad_testkit.cluster.secrets import CA, KIT_CERT, KIT_KEY, RunSecrets, new_gossip_key
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 from nomad_testkit.faults.changes import delete_data
-from nomad_testkit.nodes.inventory import with_port
 from nomad_testkit.suite.own_clusters import read_values, write_value
 
 pytestmark = pytest.mark.encrypted

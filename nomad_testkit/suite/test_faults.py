@@ -32,8 +32,8 @@ from nomad_testkit.checks import (
     node_ids,
 )
 from nomad_testkit.checks.per_agent import servers_of
-from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.faults import Fault, Faults, Workload, watching_leaders, writing
+from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations import require_healthy
 from nomad_testkit.suite.own_clusters import (
     leaves_consul,

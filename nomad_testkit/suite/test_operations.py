@@ -15,9 +15,9 @@ import pytest
 
 from nomad_testkit import Cluster, Deadline, Example, Host, Settings, wait_until
 from nomad_testkit.checks import AllocationsRunning, Ok, Pending, SameNodes, Spread, node_ids
-from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults import watching_leaders, writing
+from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations import cut_power, drained, node_id, replace_servers, require_healthy, scale
 from nomad_testkit.suite.own_clusters import (
     need_clients,

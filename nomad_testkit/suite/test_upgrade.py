@@ -16,9 +16,9 @@ import pytest
 
 from nomad_testkit import Cluster, Example, Host, Settings
 from nomad_testkit.checks import AllocationsRunning, RunsVersion, ServiceHealthy, leader_of
-from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.faults import watching_leaders, writing
+from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations import Agent, get_agent, upgrade
 from nomad_testkit.suite.own_clusters import need_agent, need_clients, own_cluster
 from nomad_testkit.targets import Target, open_target

@@ -15,7 +15,7 @@ from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, checked_run_id, tag_valu
 from nomad_testkit.targets.source import Source
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.access import Access
+    from nomad_testkit.agents.access import Access
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from nomad_testkit.modules.network import Instance
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.access import Access
+    from nomad_testkit.agents.access import Access
 
 
 CONNECTED = "connected"

@@ -17,9 +17,9 @@ from nomad_testkit import Cluster
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, ServiceHealthy, Spread
 from nomad_testkit.checks.job_state import job_state
 from nomad_testkit.checks.scheduling import allocations_on
-from nomad_testkit.cluster.job_files import Text
-from nomad_testkit.cluster.jobs import Job, parse
 from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
+from nomad_testkit.jobs.files import Text
+from nomad_testkit.jobs.job import Job, parse
 from nomad_testkit.wait import Pending
 
 # The first of a job's allocations fails, all others run.

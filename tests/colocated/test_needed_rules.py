@@ -12,8 +12,8 @@ from verdicts import pending
 from nomad_testkit import Cluster
 from nomad_testkit.checks import Check, Leader, NodesReady, RaftPeers, ServiceReachable, ServiceResolves, UnitsActive
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.probe_jobs import probe_job
 from nomad_testkit.errors import CheckFailed, HostError
+from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.wait import Deadline
 
 SERVERS, CLIENTS = 3, 2

@@ -14,7 +14,7 @@ from nomad_testkit.settings import Settings
 COLOCATED = """
 import pytest
 from nomad_testkit.checks import BatchCompleted, Leader, NodesReady
-from nomad_testkit.cluster.jobs import Job, prepare
+from nomad_testkit.jobs.job import Job, prepare
 
 pytestmark = pytest.mark.colocated
 

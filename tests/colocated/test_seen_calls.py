@@ -10,7 +10,7 @@ from seen_calls import busy_example, note_calls
 
 from nomad_testkit import Example
 from nomad_testkit.amis.build import launched
-from nomad_testkit.cluster.discovery import group_activities
+from nomad_testkit.cluster.groups import group_activities
 from nomad_testkit.deployment import evidence
 from nomad_testkit.faults import Faults
 from nomad_testkit.operations import scale

@@ -8,9 +8,9 @@ from container_images import busybox_archive
 from eventually import SECONDS, eventually
 
 from nomad_testkit import Cluster, Host, Job
+from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.audit import audit
 from nomad_testkit.checks import AllocationsRunning, NodesReady, ServiceHealthy, ServiceReachable
-from nomad_testkit.nodes.agents import healthy_drivers
 
 JOBS = Path(__file__).with_name("jobs")
 

@@ -43,7 +43,7 @@ import logging
 import pytest
 
 from nomad_testkit.checks import AllocationsRunning, AutopilotHealthy, NodesReady, UnitsActive
-from nomad_testkit.nodes.clients import NomadClient
+from nomad_testkit.agents.clients import NomadClient
 
 
 def test_a_check_fails(nomad_cluster):

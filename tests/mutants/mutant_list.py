@@ -59,7 +59,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("checks/drivers.py", "checks_system_jobs"): [("SameDrivers.observe", "host.instance.image_id", '""')],
     ("checks/causes.py", "checks_causes"): [("_explained", "job.original_id != job.id", "False")],
     ("nodes/clients/structs.py", "checks_zero_values"): [("_decoded", "shape() if value is None else value", "value")],
-    ("cluster/jobs.py", "kept_ids"): [
+    ("jobs/job.py", "kept_ids"): [
         ("_register_new", "only_new=True", "only_new=False"),
         ("Job._is_own", "and _submission(current) == submission", ""),
     ],
@@ -309,7 +309,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("WorkerGroup._find", "if resource.result() != result:", "if False:"),
         ("WorkerGroup._await_the_last", 'last.acquire("the other workers to end")', "pass"),
     ],
-    ("cluster/jobs.py", "jobs"): [
+    ("jobs/job.py", "jobs"): [
         ("Job._deregister", "error.is_transient", "error.status is None"),
         ("Job._ended", "not error.is_transient", "False"),
         ("Job._ended", "not in _ENDED", 'not in (*_ENDED, "pending")'),

@@ -11,13 +11,13 @@ from rollout_images import changed, image_with
 
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.checks import RunsVersion, ServiceHealthy
-from nomad_testkit.cluster.discovery import scaling_groups
-from nomad_testkit.cluster.jobs import prepare
+from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
 from nomad_testkit.faults import writing
 from nomad_testkit.faults.recovery import has_faults
 from nomad_testkit.faults.scaling import scale_in
+from nomad_testkit.jobs.job import prepare
 from nomad_testkit.operations import rehearsal, require_healthy, roll
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.suite import test_rollout as bundled

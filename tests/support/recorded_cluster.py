@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 import requests
 
+from nomad_testkit.agents.agent import AGENTS, Agent, AgentName
+from nomad_testkit.agents.clients import dns
+from nomad_testkit.agents.clients.dns import DnsAnswer
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.modules.bundle import fixtures_dir
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.agents import AGENTS, Agent, AgentName
-from nomad_testkit.nodes.clients import dns
-from nomad_testkit.nodes.clients.dns import DnsAnswer
 from nomad_testkit.ssh import CommandResult
 
 

@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.agents.agent import AGENTS, Agent, AgentName
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import CommandFailed
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.agents import AGENTS, Agent, AgentName
 from nomad_testkit.ssh import CommandResult
 
 

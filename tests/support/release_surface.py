@@ -23,7 +23,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "nomad_testkit.cluster.clients": ("ConsulClient", "NomadClient"),
     "nomad_testkit.cluster.host": ("UnitState",),
     "nomad_testkit.cluster.http": (),
-    "nomad_testkit.cluster.probe_jobs": (),
+    "nomad_testkit.jobs.probes": (),
     "nomad_testkit.cluster.steps": (),
     "nomad_testkit.cluster.timeline": ("HostTimeline",),
     "nomad_testkit.errors": (),

@@ -9,10 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 from nomad_testkit import Cluster, old_names
+from nomad_testkit.agents.clients import ConsulClient, NomadClient
 from nomad_testkit.checks import Answer, HostRef
-from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.faults.linearizability import Done, FaultStep
-from nomad_testkit.nodes.clients import ConsulClient, NomadClient
+from nomad_testkit.jobs.job import Job
 
 HERE = HostRef("i-1", "172.31.0.4", "127.31.0.4")
 DONE = Done(FaultStep("stop", 0, 1, 1), "stop consul", 1, 2, 3, 4)

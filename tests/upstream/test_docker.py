@@ -9,8 +9,8 @@ from eventually import SECONDS
 from nomad_testkit import Example
 from nomad_testkit.amis.build import built
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, ServiceHealthy
-from nomad_testkit.cluster.probe_jobs import MESSAGE, probe_job
 from nomad_testkit.deployment.lifecycle import deployed
+from nomad_testkit.jobs.probes import MESSAGE, probe_job
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from nomad_testkit.agents.configuration import without_values
 from nomad_testkit.amis.inspection.configuration import is_incomplete
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.cluster.host_watch import last_failure
 from nomad_testkit.errors import HostError
-from nomad_testkit.nodes.configuration import without_values
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:

@@ -6,9 +6,9 @@ import posixpath
 import re
 import shlex
 
+from nomad_testkit.agents.agent import Agent
+from nomad_testkit.agents.configuration import option_values, without_values
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.nodes.agents import Agent
-from nomad_testkit.nodes.configuration import option_values, without_values
 
 _DEFAULTS = {
     "consul": {"data_dir": '"/nonexistent"', "bind_addr": '"127.0.0.1"'},

@@ -9,10 +9,10 @@ from functools import partial
 
 from cryptography import x509
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, each, per_agent
 from nomad_testkit.audit.observe import TOKENS
 from nomad_testkit.audit.rule import rule as any_rule
-from nomad_testkit.nodes.agents import AgentName
 
 rule = partial(any_rule, topic="Has headroom")
 Found = Iterator[tuple[Sequence[HostFacts], str]]

@@ -7,11 +7,11 @@ import re
 from collections.abc import Iterator, Sequence
 from functools import partial
 
+from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at, each, known, per_agent, per_client
 from nomad_testkit.audit.observe import ANONYMOUS, TOKENS
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.rule import rule as any_rule
-from nomad_testkit.nodes.agents import AgentName, healthy_drivers
 
 rule = partial(any_rule, topic="Is locked")
 Found = Iterator[tuple[Sequence[HostFacts], str]]

@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.audit.bundled.restart import seconds
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at, each, known, per_agent, per_client
 from nomad_testkit.audit.observe import AUTOPILOT, PEERS, RAFT
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.rule import rule as any_rule
-from nomad_testkit.nodes.agents import AgentName
 
 rule = partial(any_rule, topic="Survives a loss")
 Found = Iterator[tuple[Sequence[HostFacts], str]]

@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator
 from functools import partial
 
+from nomad_testkit.agents.configuration import without_values
 from nomad_testkit.audit.facts import AgentFacts, HostFacts, per_agent
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.rule import rule as any_rule
-from nomad_testkit.nodes.configuration import without_values
 
 rule = partial(any_rule, topic="Survives a restart")
 

@@ -7,13 +7,13 @@ import re
 from collections.abc import Iterator, Sequence
 from functools import cache, partial
 
+from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.audit.connections import JOBS, Connection, connections
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at, each, known, per_client
 from nomad_testkit.audit.observe import AWS_NAME, names_to_resolve
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.rule import rule as any_rule
 from nomad_testkit.modules.ports import Port
-from nomad_testkit.nodes.agents import AgentName, healthy_drivers
 
 rule = partial(any_rule, topic="Runs workloads")
 Found = Iterator[tuple[Sequence[HostFacts], str]]

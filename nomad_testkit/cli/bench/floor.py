@@ -17,12 +17,12 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from nomad_testkit.checks.needs import ready_clients
+from nomad_testkit.agents.clients import NomadClient
+from nomad_testkit.agents.clients.access import ApiAccess
 from nomad_testkit.ec2.vpc.network import HostLink, route_hosts
 from nomad_testkit.errors import AgentApiError, TestkitError
+from nomad_testkit.jobs.demands import ready_clients
 from nomad_testkit.modules.bundle import host_scripts
-from nomad_testkit.nodes.clients import NomadClient
-from nomad_testkit.nodes.clients.access import ApiAccess
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 CONSUL_LEADER = "Consul leader"

@@ -9,12 +9,12 @@ from base64 import b64decode
 from collections.abc import Mapping
 from contextlib import suppress
 
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.api_protection import Tls
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import SERVER_NAMES, RunSecrets, tls_files
 from nomad_testkit.deployment.terraform.credential_sources import OPTION, Sources
 from nomad_testkit.errors import DeployError
-from nomad_testkit.nodes.agents import AgentName
-from nomad_testkit.nodes.api_protection import Tls
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 _KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)

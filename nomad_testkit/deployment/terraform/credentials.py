@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.api_protection import Tls, has_acls, settings_of, tls_of
+from nomad_testkit.agents.configuration import read_files
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import CONSUL_MANAGEMENT, NOMAD_MANAGEMENT, RunSecrets
@@ -15,9 +18,6 @@ from nomad_testkit.deployment.terraform.certificates import store_certificates
 from nomad_testkit.deployment.terraform.credential_sources import OPTION, NotThere, Sources, tokens_in
 from nomad_testkit.deployment.terraform.tokens import NAMED_SECONDS, TokenSearch
 from nomad_testkit.errors import HostError
-from nomad_testkit.nodes.agents import AgentName
-from nomad_testkit.nodes.api_protection import Tls, has_acls, settings_of, tls_of
-from nomad_testkit.nodes.configuration import read_files
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 _LOOK_SECONDS = 60.0

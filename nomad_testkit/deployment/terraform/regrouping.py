@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nomad_testkit.cluster.discovery import group_of, scaling_groups
+from nomad_testkit.cluster.groups import group_of, scaling_groups
 from nomad_testkit.deployment.terraform.adoption import adopt
 from nomad_testkit.deployment.terraform.groups import Group, holders
 from nomad_testkit.deployment.terraform.state import State

@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -20,7 +21,6 @@ from nomad_testkit.deployment.terraform.groups import Group
 from nomad_testkit.deployment.terraform.regrouping import tag_at_once
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.targets.aws.capacity import capacity_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.wait import Broken, Ok, Pending

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.discovery import with_names
+from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.deployment.apply import Applied, Context
 from nomad_testkit.deployment.role_discovery import RoleDiscovery, is_bastion

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
 from nomad_testkit.deployment.terraform.credential_sources import OPTION, Found, NotThere, Sources, tokens_in
 from nomad_testkit.errors import AgentApiError, HostError
-from nomad_testkit.nodes.agents import AgentName
 from nomad_testkit.redaction import remember
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 

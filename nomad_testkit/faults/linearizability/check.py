@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import get_args
 
+from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.cache import Cache
@@ -27,7 +28,6 @@ from nomad_testkit.faults.linearizability.kv_clients import ANSWER_SECONDS, Read
 from nomad_testkit.faults.linearizability.sequence import Done, FaultStep, carry_out, steps
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.files.private import private_folder
-from nomad_testkit.nodes.clients.consul import ConsulClient
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

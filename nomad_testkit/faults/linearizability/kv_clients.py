@@ -10,9 +10,9 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
+from nomad_testkit.agents.clients.session import never_sent
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults.linearizability.history import Ending, Kind, Operation, OperationHistory
-from nomad_testkit.nodes.clients.session import never_sent
 
 Reads = Literal["consistent", "default", "stale"]
 """Consul's consistency modes of reads (https://developer.hashicorp.com/consul/api-docs/features/consistency)."""

@@ -10,12 +10,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 from urllib.parse import urlsplit
 
+from nomad_testkit.agents.access import Access
+from nomad_testkit.agents.agent import AGENTS, AgentName, node_name
+from nomad_testkit.agents.clients.consul import ConsulClient
+from nomad_testkit.agents.clients.nomad import NomadClient
+from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import AgentApiError, HostError, Lacking, NeedsAccess
-from nomad_testkit.nodes.access import Access
-from nomad_testkit.nodes.agents import AGENTS, AgentName, node_name
-from nomad_testkit.nodes.clients.consul import ConsulClient
-from nomad_testkit.nodes.clients.nomad import NomadClient
-from nomad_testkit.nodes.inventory import with_port
 from nomad_testkit.ssh import NoSsh
 from nomad_testkit.targets.connected.shell import OpenSsh
 

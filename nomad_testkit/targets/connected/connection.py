@@ -7,8 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.nodes.agents import AGENTS, AgentName
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.connected.identity import Identity
 from nomad_testkit.targets.source import is_connected

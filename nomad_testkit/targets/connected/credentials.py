@@ -20,9 +20,9 @@ from typing import Any
 import requests
 from requests.auth import HTTPBasicAuth
 
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentSession, describe_request_error
 from nomad_testkit.errors import AgentApiError, SettingsError, WrongCluster
-from nomad_testkit.nodes.agents import AgentName
-from nomad_testkit.nodes.clients.session import TOKEN_HEADERS, AgentSession, describe_request_error
 from nomad_testkit.targets.connected import identity
 from nomad_testkit.targets.connected.connection import Connection, connections
 from nomad_testkit.targets.connected.environment import ADDRESS, LOGIN, TOKEN, ApiOptions, address_of, requires_tls

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Literal
 from urllib.parse import unquote, urlsplit
 
+from nomad_testkit.agents.clients.transport import UNIX
 from nomad_testkit.ec2.upstream_proxy import proxy_variable
 from nomad_testkit.errors import SettingsError
-from nomad_testkit.nodes.clients.transport import UNIX
 from nomad_testkit.redaction import remember
 
 AgentName = Literal["consul", "nomad"]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Any
 
-from nomad_testkit.nodes.agents import AgentName
+from nomad_testkit.agents.agent import AgentName
 
 Identity = Mapping[str, Sequence[str]]
 Get = Callable[[str], Any]

@@ -8,7 +8,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.nodes.job_services import (
+from nomad_testkit.jobs.services import (
     allocation_variables,
     group_services,
     interpolated,
@@ -17,7 +17,7 @@ from nomad_testkit.nodes.job_services import (
 )
 
 if TYPE_CHECKING:
-    from nomad_testkit.nodes.clients.nomad import NomadClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
 
 Spec = Mapping[str, Any]
 

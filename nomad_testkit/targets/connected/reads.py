@@ -13,7 +13,7 @@ import posixpath
 import re
 from urllib.parse import unquote, urlsplit
 
-from nomad_testkit.nodes.clients.transport import UNIX
+from nomad_testkit.agents.clients.transport import UNIX
 
 JOB_CHANGES = r"action|dispatch|dispatch/payload|evaluate|periodic/force|revert|scale|stable|versions/[^/]+/tag"
 """The endings of /v1/job/ID that change a job. Nomad takes any unknown ending for a part of the id."""

@@ -12,8 +12,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import IO, Any
 
+from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import CommandFailed, HostError, WaitTimeout
-from nomad_testkit.nodes.inventory import with_port
 from nomad_testkit.ssh import ATTEMPT_TIMEOUT, SshConnection
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

@@ -10,14 +10,14 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, TypeVar
 from urllib.parse import urlsplit
 
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.clients.consul import ConsulClient
+from nomad_testkit.agents.clients.nomad import JOB_PREFIX, NomadClient
+from nomad_testkit.agents.clients.session import READ_TIMEOUT, AgentSession, in_path
+from nomad_testkit.agents.clients.transport import UNIX, Dial, SharedTransport
+from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import AgentApiError, Lacking, WrongCluster
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.agents import AgentName
-from nomad_testkit.nodes.clients.consul import ConsulClient
-from nomad_testkit.nodes.clients.nomad import JOB_PREFIX, NomadClient
-from nomad_testkit.nodes.clients.session import READ_TIMEOUT, AgentSession, in_path
-from nomad_testkit.nodes.clients.transport import UNIX, Dial, SharedTransport
-from nomad_testkit.nodes.inventory import with_port
 from nomad_testkit.targets.connected.access import MemberAccess
 from nomad_testkit.targets.connected.connection import Connection, store_identity, with_identity
 from nomad_testkit.targets.connected.credentials import Gate

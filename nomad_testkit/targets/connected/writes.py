@@ -17,15 +17,15 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs, quote, urlsplit
 
+from nomad_testkit.agents.clients.nomad import JOB_PREFIX, SUBMITTED
 from nomad_testkit.errors import AgentApiError, WriteRefused
-from nomad_testkit.nodes.clients.nomad import JOB_PREFIX, SUBMITTED
 from nomad_testkit.targets.connected.joining import joined_service
 from nomad_testkit.targets.connected.reads import JOB_CHANGES, api_paths, is_read
 
 if TYPE_CHECKING:
     import requests
 
-    from nomad_testkit.nodes.clients.session import AgentSession
+    from nomad_testkit.agents.clients.session import AgentSession
     from nomad_testkit.targets.connected.source import ConnectedSource
 
 KEY_PREFIX = "nomad-testkit/"

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 import pytest
 from command_line import call
 
+from nomad_testkit.agents.agent import Agent
 from nomad_testkit.amis.inspection import baked_in, contents, disk
 from nomad_testkit.amis.inspection.comparison import Booted, compare, file_change
 from nomad_testkit.amis.inspection.contents import File
 from nomad_testkit.amis.inspection.difference import AmiDiff, FileChange, changes
-from nomad_testkit.nodes.agents import Agent
 
 OPEN = File("644", "root:root", 10, digest="a")
 PRIVATE = replace(OPEN, mode="600")

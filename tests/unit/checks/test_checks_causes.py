@@ -10,8 +10,8 @@ from verdicts import broken, pending
 from nomad_testkit import Example
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted
 from nomad_testkit.checks.allocations import Allocation
-from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.errors import HostError
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.ssh import CommandResult
 
 

@@ -13,6 +13,7 @@ from recorded_cluster import RecordedCluster, recorded
 from verdicts import Scripted
 
 import nomad_testkit.checks
+from nomad_testkit.agents.clients import NomadClient
 from nomad_testkit.checks import (
     AllocationsRunning,
     Check,
@@ -26,10 +27,9 @@ from nomad_testkit.checks import (
 )
 from nomad_testkit.checks.healing import LeaderReelected, RefusesWrites, RunsElsewhere
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.jobs import Job
 from nomad_testkit.errors import UsageError
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.clients import NomadClient
 from nomad_testkit.wait import Deadline, Ok, Pending
 
 SPEC = {"ID": "web-1", "Name": "web-1", "Datacenters": ["dc1"], "TaskGroups": [{"Name": "web", "Count": 1}]}

@@ -6,6 +6,7 @@ import pytest
 from recording_host import RecordingHost
 from verdicts import broken, pending
 
+from nomad_testkit.agents.clients import NomadClient
 from nomad_testkit.checks import Check
 from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.healing import (
@@ -20,8 +21,7 @@ from nomad_testkit.checks.healing import (
 )
 from nomad_testkit.checks.scheduling import Allocation, JobState, JobView
 from nomad_testkit.cluster.check import Answer, HostRef
-from nomad_testkit.cluster.jobs import Job
-from nomad_testkit.nodes.clients import NomadClient
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 
 SPEC = {"ID": "web-1", "Type": "service", "TaskGroups": [{"Name": "web", "Count": 1}]}

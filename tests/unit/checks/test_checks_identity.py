@@ -9,10 +9,10 @@ import pytest
 from eventually import eventually
 from recording_host import RecordingHost
 
+from nomad_testkit.agents.agent import Agent
 from nomad_testkit.checks import OwnNodeIds
 from nomad_testkit.cluster.host_watch import HostWatch
 from nomad_testkit.errors import HostError
-from nomad_testkit.nodes.agents import Agent
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 CONSUL, SERVER, CLIENT = "/var/consul/node-id", "/srv/a b/server/node-id", "/srv/a b/client/client-id"

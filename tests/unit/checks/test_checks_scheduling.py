@@ -12,10 +12,10 @@ from nomad_testkit.checks import AllocationsRunning, BatchCompleted, Check, Spre
 from nomad_testkit.checks.allocations import Allocation, will_replace
 from nomad_testkit.checks.evaluations import Evaluation, PlacementFailure
 from nomad_testkit.checks.failing_checks import failing_checks
-from nomad_testkit.checks.needs import Client, Needs
 from nomad_testkit.checks.placement import why_not_placed, why_unplaced
 from nomad_testkit.checks.scheduling import JobState, JobView, judge_state
-from nomad_testkit.cluster.jobs import Job
+from nomad_testkit.jobs.demands import Client, Needs
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 
 # -- running

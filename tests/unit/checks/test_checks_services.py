@@ -6,9 +6,9 @@ import pytest
 from recorded_cluster import RecordedCluster, recorded
 from verdicts import first, pending
 
+from nomad_testkit.agents.clients import dns
 from nomad_testkit.checks import ServiceGone, ServiceHealthy, ServiceResolves
 from nomad_testkit.checks.services import GoneView
-from nomad_testkit.nodes.clients import dns
 from nomad_testkit.wait import Ok, Pending
 
 IN_NOMAD = "/v1/services?namespace=%2A&stale=true"

@@ -6,11 +6,11 @@ import pytest
 from recorded_cluster import recorded
 from verdicts import pending
 
+from nomad_testkit.agents.agent import RPC_PORTS, AgentName
 from nomad_testkit.checks import ConsulAgents, SeparateServers
 from nomad_testkit.checks.raft import RaftView
 from nomad_testkit.checks.topology import ConsulAgentsView
 from nomad_testkit.cluster.check import Answer, HostRef
-from nomad_testkit.nodes.agents import RPC_PORTS, AgentName
 from nomad_testkit.wait import Broken, Ok, Pending
 
 ONE, TWO, THREE = (HostRef(f"i-{n}", f"172.31.16.{n}", f"127.31.16.{n}") for n in (1, 2, 3))

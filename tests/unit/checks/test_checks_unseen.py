@@ -9,6 +9,7 @@ from fake_clusters import deployments_alone, run
 from recorded_cluster import RecordedCluster, recorded
 from verdicts import Scripted, broken, pending
 
+from nomad_testkit.agents.clients import dns
 from nomad_testkit.checks import (
     AutopilotHealthy,
     OwnNodeIds,
@@ -24,7 +25,6 @@ from nomad_testkit.cluster.check import Check, ClusterView, NotLookedAt, Verdict
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, CheckFailed, NeedsAccess, NeedsSsh, NothingLookedAt
 from nomad_testkit.events import CheckEvent, listen
-from nomad_testkit.nodes.clients import dns
 from nomad_testkit.wait import Broken, Deadline, Ok
 
 

@@ -6,6 +6,7 @@ from typing import Any, cast
 
 import pytest
 
+from nomad_testkit.agents.agent import AGENTS, Agent
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import RunSecrets
@@ -13,7 +14,6 @@ from nomad_testkit.errors import CommandFailed, HostError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import Security
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.agents import AGENTS, Agent
 from nomad_testkit.ssh import CommandResult
 
 INSTANCE = Instance("i-1", "servers", "running", "172.31.16.5", "127.31.16.5", "us-east-1a", "ami-1")

@@ -10,10 +10,10 @@ from unittest.mock import Mock
 import pytest
 
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.job_owner import OWNER, Owner
-from nomad_testkit.cluster.jobs import prepare
 from nomad_testkit.cluster.left_jobs import left_jobs
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.jobs.job import prepare
+from nomad_testkit.jobs.owner import OWNER, Owner
 
 BATCH = '{"ID": "batch", "Datacenters": ["dc1"], "TaskGroups": [], "Meta": {"own": "1"}}'
 

@@ -5,8 +5,8 @@ import json
 import pytest
 from snapshots import snapshot
 
+from nomad_testkit.agents.clients.snapshots import check_snapshot
 from nomad_testkit.errors import UsageError
-from nomad_testkit.nodes.clients.snapshots import check_snapshot
 
 
 @pytest.mark.parametrize(

@@ -7,12 +7,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from nomad_testkit.agents.agent import RPC_PORTS, AgentName
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import UnitState
 from nomad_testkit.cluster.state import ClusterState, state_of
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.nodes.agents import RPC_PORTS, AgentName
 
 REFUSED = AgentApiError("agent", "", None, "refused")
 

@@ -20,7 +20,7 @@ from moto_account import (
     tag_list,
 )
 
-from nomad_testkit.cluster.discovery import instances
+from nomad_testkit.cluster.groups import instances
 from nomad_testkit.deployment.apply import Plan, apply
 from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import DeployError, TeardownError, UsageError

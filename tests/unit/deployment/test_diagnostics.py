@@ -15,11 +15,11 @@ from unittest.mock import Mock
 import pytest
 import requests
 
+from nomad_testkit.agents.agent import AGENTS, Agent
 from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.evidence import LOG_BYTES, collect, log_end
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.modules.network import Instance
-from nomad_testkit.nodes.agents import AGENTS, Agent
 from nomad_testkit.wait import Deadline
 
 

@@ -19,7 +19,7 @@ from configurations import write
 from seen_calls import noting
 
 from nomad_testkit import Example
-from nomad_testkit.cluster.discovery import instances
+from nomad_testkit.cluster.groups import instances
 from nomad_testkit.deployment.apply import Applied, Context
 from nomad_testkit.deployment.provisioners import provisioner_for
 from nomad_testkit.deployment.terraform.deploy import apply_terraform, destroy_terraform

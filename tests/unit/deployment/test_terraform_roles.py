@@ -6,13 +6,13 @@ import json
 import pytest
 from configurations import write
 
+from nomad_testkit.agents.agent import Agent
+from nomad_testkit.agents.roles import configured_roles
 from nomad_testkit.deployment.role_discovery import Layout, Seen, is_bastion, lacking_agents, layout
 from nomad_testkit.deployment.terraform.groups import Group, groups_in
 from nomad_testkit.deployment.terraform.state import Resource, State
 from nomad_testkit.deployment.terraform.tag_guard import ignore_run_tags
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.nodes.agents import Agent
-from nomad_testkit.nodes.roles import configured_roles
 from nomad_testkit.wait import Broken, Ok
 
 ASG, INSTANCE = "aws_autoscaling_group", "aws_instance"

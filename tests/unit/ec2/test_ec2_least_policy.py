@@ -12,7 +12,7 @@ from api_lab import AMI, PUBLIC_KEY, Lab, cloud_lab, refused
 from aws_user import settings_for
 from seen_calls import busy_example
 
-from nomad_testkit.cluster.discovery import group_activities, instances
+from nomad_testkit.cluster.groups import group_activities, instances
 from nomad_testkit.cluster.missing_rules import missing_rules
 from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.plan import instance_plan, plan

@@ -14,13 +14,13 @@ from kv_lab import CHECK, QUICK, Lab, without_pauses  # noqa: F401
 from kv_stores import Interrupted, MemoryStore
 from local_server import QuietHandler, serving
 
+from nomad_testkit.agents.clients import ConsulClient
 from nomad_testkit.errors import AgentApiError, CheckFailed, FaultError, UsageError, WaitTimeout
 from nomad_testkit.faults import Fault
 from nomad_testkit.faults.linearizability import FaultStep, sequence, steps
 from nomad_testkit.faults.linearizability.checker import Judgement
 from nomad_testkit.faults.linearizability.history import OperationHistory
 from nomad_testkit.faults.linearizability.kv_clients import read_everything, run_clients, without_effect
-from nomad_testkit.nodes.clients import ConsulClient
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 # -- clients

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 from snapshots import snapshot
 
+from nomad_testkit.agents.clients.access import ApiAccess
 from nomad_testkit.errors import UsageError
-from nomad_testkit.nodes.clients.access import ApiAccess
 from nomad_testkit.operations import Backup, restore
 from nomad_testkit.operations.backup import _agents, _purge
 from nomad_testkit.wait import Ok, Pending

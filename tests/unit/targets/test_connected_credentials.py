@@ -13,10 +13,10 @@ import pytest
 from eventually import eventually
 from scripted_agent import ScriptedAgent, scripted_agent
 
+from nomad_testkit.agents.clients import NomadClient
+from nomad_testkit.agents.clients.transport import POOL_SIZE
 from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.errors import AgentApiError, WrongCluster
-from nomad_testkit.nodes.clients import NomadClient
-from nomad_testkit.nodes.clients.transport import POOL_SIZE
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.connected import credentials
 from nomad_testkit.targets.connected.credentials import fingerprint, objection
@@ -242,7 +242,7 @@ def test_a_sign_in_page_in_place_of_the_public_keys_is_no_obstacle(lab: Scripted
 
 def test_all_clients_of_an_address_share_a_few_connections(lab: ScriptedAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     # So many connections overflow the server's backlog, and the kernel repeats each only after a second or more.
-    monkeypatch.setattr("nomad_testkit.nodes.clients.session.CONNECT_TIMEOUT", 120.0)
+    monkeypatch.setattr("nomad_testkit.agents.clients.session.CONNECT_TIMEOUT", 120.0)
     full = threading.Barrier(POOL_SIZE, timeout=120)
     lab.public["/v1/nodes"] = lambda: [full.wait()]
     with closing(ConnectedSource(lab_at(lab.url))) as source, ThreadPoolExecutor(4 * POOL_SIZE) as pool:

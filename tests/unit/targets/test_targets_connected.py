@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from local_server import QuietHandler, serving
 
+from nomad_testkit.agents.clients import ConsulClient
 from nomad_testkit.errors import AgentApiError, Lacking, NeedsSsh, SettingsError
-from nomad_testkit.nodes.clients import ConsulClient
 from nomad_testkit.ssh import NoSsh
 from nomad_testkit.targets.connected.access import own_names
 from nomad_testkit.targets.connected.environment import address_of, options_of, proxy_of

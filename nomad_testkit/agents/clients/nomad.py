@@ -1,0 +1,257 @@
+"""Nomad's HTTP API."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any, Protocol
+from urllib.parse import quote
+
+from nomad_testkit.agents.clients.references import meant_attributes
+from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, in_path
+from nomad_testkit.errors import AgentApiError
+from nomad_testkit.old_names import OldNomadClient
+
+Json = dict[str, Any]
+
+SENDING_TIMEOUT = 120.0
+
+
+JOB_PREFIX = "nomad-testkit-"
+"""The beginning of the ids of all jobs that tests submit to a connected cluster."""
+SUBMITTED = "nomad_testkit_submitted"
+"""The key in the meta block of a job that `nomad-testkit job run` submitted to a connected cluster."""
+
+
+class Sharing(Protocol):
+    """What the submitter of a job has to know about a cluster that others use."""
+
+    region: str
+    allows_faults: bool
+
+    def require_faults_allowed(self, change: str = "") -> None:
+        """Raise WriteRefused unless the user has allowed to disturb the cluster; `change` is what was to be done."""
+        ...
+
+    def is_foreign(self, namespace: str, job_id: str) -> bool:
+        """Return whether a job exists that nomad_testkit did not submit."""
+        ...
+
+    def harm(self, namespace: str, job: Mapping[str, Any]) -> str:
+        """Describe what the submission of a job as it is would do to those of others; empty if nothing."""
+        ...
+
+    def consent(self, namespace: str, job_id: str) -> None:
+        """Allow writes to a job that the user has named, and to its children."""
+        ...
+
+    def services(self, provider: str, namespace: str) -> set[str] | None:
+        """Return the services that ``consul`` or ``nomad`` has registered; None if not all of them can be seen."""
+        ...
+
+
+class NomadClient(AgentClient, OldNomadClient):
+    """One Nomad agent; see AgentClient for the arguments.
+
+    >>> NomadClient("http://127.0.0.1:4646").address
+    'http://127.0.0.1:4646'
+    """
+
+    product = "nomad"
+    snapshot_path = "/v1/operator/snapshot"
+    token_header = TOKEN_HEADERS[product]
+
+    def __init__(
+        self,
+        address: str,
+        token: str | None = None,
+        *,
+        job_prefix: str = "",
+        sharing: Sharing | None = None,
+        **options: Any,
+    ) -> None:
+        super().__init__(address, token, **options)
+        self.sharing = sharing
+        """None on a cluster that nobody else uses."""
+        self.job_prefix = job_prefix
+        """The beginning of the ids of the jobs that tests submit; empty on a cluster that nobody else uses."""
+        self._token, self._options = token, options
+        self.namespace = self._session.always.get("namespace", "default")
+        self._others: dict[str, NomadClient] = {}
+
+    @cached_property
+    def raw(self) -> Any:
+        """The client of python-nomad, for calls that have no method here; it raises its own errors."""
+        from nomad_testkit.agents.clients.libraries import python_nomad
+
+        return python_nomad(self._session)
+
+    def in_namespace(self, name: str) -> NomadClient:
+        """Return a client of the same agent for the jobs of another namespace than ``default``; closed with this one.
+
+        Nomad answers a question about another namespace's job as if there were no such job.
+        """
+        if name == self.namespace:
+            return self
+        if name not in self._others:
+            params = {**self._session.always, "namespace": name}
+            options = {**self._options, "params": params, "job_prefix": self.job_prefix, "sharing": self.sharing}
+            self._others[name] = NomadClient(self.address, self._token, **options)
+        return self._others[name]
+
+    def close(self) -> None:
+        """Close the connections, including those for other namespaces."""
+        for client in self._others.values():
+            client.close()
+        super().close()
+
+    # -- servers
+
+    def leader(self) -> str:
+        """Return the Raft leader's address and port as this server knows it (GET /v1/status/leader?stale).
+
+        Empty during an election. Without ?stale, a server forwards the question to the leader; if there is none, it
+        answers with an error after some seconds.
+        """
+        return str(self._session.get_json("/v1/status/leader", self.stale) or "")
+
+    def peers(self) -> list[str]:
+        """List the Raft peers as this server knows them (GET /v1/status/peers?stale)."""
+        return [str(peer) for peer in self._session.get_json("/v1/status/peers", self.stale) or []]
+
+    def members(self) -> list[Json]:
+        """List the servers in this agent's gossip pool, or only those of the region that it was given.
+
+        The servers of all regions share one pool (GET /v1/agent/members).
+        """
+        members = self._ask("/v1/agent/members", lambda answer: list(answer["Members"]))
+        region = self._session.always.get("region")
+        return [member for member in members if region in (None, member["Tags"].get("region"))]
+
+    def agent(self) -> Json:
+        """Return this agent's own configuration, member and statistics (GET /v1/agent/self)."""
+        return self._ask("/v1/agent/self", dict)
+
+    def version(self) -> str:
+        """Return the version that this agent runs, such as "1.6.1"."""
+        return str(self.agent()["config"]["Version"]["Version"])
+
+    def has_pages(self) -> bool:
+        """Whether the web interface is in this agent's binary (GET /ui/); a build of the Go module lacks it."""
+        return "UI is not available in this binary" not in self._session.fetch("GET", "/ui/").text
+
+    def nodes(self, *, stale: bool = False, resources: bool = False) -> list[Json]:
+        """List the client nodes (GET /v1/nodes), with `resources` also their memory, CPUs and networks.
+
+        With `stale` this server answers itself; otherwise it forwards the question to the leader.
+        """
+        return list(self._read("/v1/nodes", {"resources": "true"} if resources else {}, stale=stale))
+
+    def node(self, node_id: str) -> Json:
+        """Return one node with its attributes and drivers (GET /v1/node/:id)."""
+        return dict(self.get(f"/v1/node/{in_path(node_id)}"))
+
+    def services(self, *, stale: bool = False) -> set[str]:
+        """Return the services that Nomad itself has registered, of all namespaces (GET /v1/services)."""
+        namespaces = self._read("/v1/services", {"namespace": "*"}, stale=stale)
+        return {str(service["ServiceName"]) for namespace in namespaces for service in namespace["Services"]}
+
+    # -- jobs
+
+    def parse(self, hcl: str, *, variables: str = "", hcl1: bool = False) -> Json:
+        """Convert an HCL2 job specification to JSON (POST /v1/jobs/parse).
+
+        `variables` is the text of a variables file, as `nomad job run -var-file` takes it. Nomad before 1.9 can also
+        read HCL1; newer ones ignore `hcl1`.
+        """
+        body = {"JobHCL": hcl, "Variables": variables, "Canonicalize": True} | ({"hclv1": True} if hcl1 else {})
+        return self._send("POST", "/v1/jobs/parse", json=body)
+
+    def register(self, job: Mapping[str, Any], *, only_new: bool = False) -> Json:
+        """Submit a job in its JSON form (POST /v1/jobs); the answer contains the evaluation's id.
+
+        With `only_new`, Nomad refuses to replace a job with the same id.
+        """
+        condition = {"EnforceIndex": True, "JobModifyIndex": 0} if only_new else {}
+        try:
+            return self._send("POST", "/v1/jobs", json={"Job": dict(job), **condition})
+        except AgentApiError as error:
+            hint = meant_attributes(error.message)  # refused since 1.11.2; older ones never place such a job
+            if "No path to region" in error.message:
+                hint = f" {job.get('Region')!r}, which the job specifies; without a region it runs in the cluster's"
+            if hint:
+                message = f"{error.message.strip()}{hint}"
+                raise AgentApiError(error.agent, error.url, error.status, message) from error
+            raise
+
+    def plan(self, job: Mapping[str, Any], *, diff: bool = False) -> Json:
+        """Ask the scheduler what it would do, and with `diff` also what changes (POST /v1/job/:id/plan)."""
+        return self._send("POST", f"/v1/job/{in_path(job['ID'])}/plan", json={"Job": dict(job), "Diff": diff})
+
+    def deregister(self, job_id: str, *, purge: bool = False) -> Json:
+        """Stop a job (DELETE /v1/job/:id); `purge` also removes it from the servers' state."""
+        return self._send("DELETE", f"/v1/job/{in_path(job_id)}", params={"purge": str(purge).lower()})
+
+    def job(self, job_id: str, *, stale: bool = False) -> Json:
+        """Return a job in its JSON form (GET /v1/job/:id)."""
+        return dict(self._read(f"/v1/job/{in_path(job_id)}", stale=stale))
+
+    def find_job(self, job_id: str) -> Json | None:
+        """Return a job in its JSON form, or None if there is no such job (GET /v1/job/:id)."""
+        job: Json | None = self._read(f"/v1/job/{in_path(job_id)}", optional=True)
+        return job
+
+    def job_evaluations(self, job_id: str, *, stale: bool = False) -> list[Json]:
+        """List a job's evaluations (GET /v1/job/:id/evaluations); empty for a job that does not exist."""
+        return list(self._read(f"/v1/job/{in_path(job_id)}/evaluations", stale=stale))
+
+    def job_allocations(self, job_id: str, *, stale: bool = False) -> list[Json]:
+        """List a job's allocations (GET /v1/job/:id/allocations); empty for a job that does not exist."""
+        return list(self._read(f"/v1/job/{in_path(job_id)}/allocations", {"all": "true"}, stale=stale))
+
+    def job_deployments(self, job_id: str, *, stale: bool = False) -> list[Json]:
+        """List a job's deployments (GET /v1/job/:id/deployments)."""
+        return list(self._read(f"/v1/job/{in_path(job_id)}/deployments", stale=stale))
+
+    # -- variables
+
+    def variable(self, path: str) -> Json | None:
+        """Read a variable and its items from the leader (GET /v1/var/:path); None if it does not exist."""
+        response = self._session.fetch("GET", f"/v1/var/{quote(path)}", accept=(404,))
+        return None if response.status_code == 404 else dict(self._session.decode(response))
+
+    def put_variable(self, path: str, items: Mapping[str, str], *, cas: int | None = None) -> bool:
+        """Write a variable (PUT /v1/var/:path) and return whether it was written.
+
+        With `cas` it is only written if its last change was at that index; 0 means that it must not exist yet.
+        """
+        params = {} if cas is None else {"cas": str(cas)}
+        body = {"Path": path, "Items": dict(items)}
+        return (
+            self._session.fetch("PUT", f"/v1/var/{quote(path)}", params=params, json=body, accept=(409,)).status_code
+            < 400
+        )
+
+    def delete_variable(self, path: str) -> None:
+        """Delete a variable, if it exists (DELETE /v1/var/:path)."""
+        self._session.fetch("DELETE", f"/v1/var/{quote(path)}")
+
+    # -- allocations
+
+    def logs(self, alloc_id: str, task: str, *, stream: str = "stdout", last: int | None = None) -> str:
+        """Return a task's output so far, or only its `last` bytes (GET /v1/client/fs/logs/:id).
+
+        `stream` is stdout or stderr. Any agent can be asked: a server forwards the question to the node that runs the
+        allocation.
+        """
+        params = {"task": task, "type": stream, "plain": "true", "follow": "false"}
+        params |= {} if last is None else {"origin": "end", "offset": str(last)}
+        return self._session.fetch("GET", f"/v1/client/fs/logs/{in_path(alloc_id)}", params=params).text
+
+    def allocation_checks(self, alloc_id: str) -> list[Json]:
+        """List the checks of the services that Nomad itself registers (GET /v1/client/allocation/:id/checks)."""
+        return list((self.get(f"/v1/client/allocation/{in_path(alloc_id)}/checks") or {}).values())
+
+    def _send(self, method: str, path: str, **request: Any) -> Json:
+        # Nomad needs a minute to read a job of some megabytes.
+        return dict(self._session.decode(self._session.fetch(method, path, timeout=SENDING_TIMEOUT, **request)))

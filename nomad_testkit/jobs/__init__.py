@@ -1,0 +1,1 @@
+"""Jobs of tests: their files, their copies and services, and probe jobs."""

@@ -1,0 +1,265 @@
+"""Small jobs that run on any cluster: with its clients' drivers, in their datacenters and pools, without downloads."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import secrets
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from itertools import cycle, islice
+from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
+
+from nomad_testkit.agents.agent import healthy_drivers
+from nomad_testkit.errors import AgentApiError, UsageError, near_miss
+from nomad_testkit.jobs import probe_image
+from nomad_testkit.jobs.job import STOP_WITHIN, Job
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.consul import ConsulClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
+
+Json = dict[str, Any]
+Kind = Literal["batch", "service", "http"]
+
+DRIVERS = ("raw_exec", "exec", "docker")
+"""The drivers that probes can use, the cheapest first: exec copies a whole system for each task."""
+MESSAGE = "hello from nomad-testkit"
+_SECOND = 10**9
+_FINGERPRINT_SECONDS = 90.0
+"""Nomad looks for Consul every 15 s."""
+_NOT_LINUX = re.compile(r"windows|darwin|bsd|solaris", re.IGNORECASE)
+
+# Process 1 of a pid namespace ignores signals that it has no handler for, so a shell stays in front.
+_UNTIL_STOPPED = """
+printf '%s\\n' "$MESSAGE"
+{} &
+trap 'kill $!; exit 0' INT TERM
+wait $!
+"""
+_RESPOND = r"""
+while read -r line; do case $line in ??*) ;; *) break ;; esac; done
+printf 'HTTP/1.0 200 OK\r\n\r\n%s\n' "$MESSAGE"
+"""
+_SERVE = """
+serve() {
+  if command -v systemd-socket-activate >/dev/null; then
+    exec systemd-socket-activate --listen "$NOMAD_ADDR_http" --accept --inetd -E MESSAGE /bin/sh -c "$RESPOND"
+  elif command -v busybox >/dev/null; then
+    exec busybox nc -ll -p "$NOMAD_PORT_http" -e /bin/sh -c "$RESPOND"
+  fi
+  echo "expected systemd-socket-activate or busybox to serve HTTP, found neither in $PATH" >&2
+  exit 127
+}
+"""
+_SCRIPTS = {
+    "batch": """printf '%s\\n' "$MESSAGE" """,
+    "service": _UNTIL_STOPPED.format("sleep 2000000000"),
+    "http": _SERVE + _UNTIL_STOPPED.format("serve"),
+}
+
+
+class JobCluster(Protocol):
+    """What probe jobs use of a `Cluster`."""
+
+    @property
+    def agents(self) -> Sequence[str]: ...
+    @property
+    def nomad(self) -> NomadClient: ...
+    @property
+    def consul(self) -> ConsulClient: ...
+    def has(self, *needs: str) -> bool: ...
+    def submitted(self, job: str, **overrides: Any) -> AbstractContextManager[Job]: ...
+
+
+@contextmanager
+def probe_job(
+    cluster: JobCluster,
+    kind: Kind,
+    *,
+    count: int | None = 1,
+    driver: str | None = None,
+    provider: str | None = None,
+    message: str = MESSAGE,
+    min_healthy_time: float = 1.0,
+    shutdown_delay: float | None = None,
+    within: float = 30.0,
+    stop_within: float | Deadline = STOP_WITHIN,
+) -> Iterator[Job]:
+    """Run a small job for the duration of a `with` block, as `Cluster.submitted` does.
+
+    Each task prints `message`. Then a ``batch`` job exits, a ``service`` keeps running, and ``http`` serves the message
+    on a dynamic port, as the service `job.name` with an HTTP check. `provider` registers it: ``consul`` if the cluster
+    has Consul, else ``nomad``. `count` allocations are spread over the clients; None is one for each of
+    `probe_clients`. Each client uses a driver that it has, unless `driver` selects one. A task keeps serving for
+    `shutdown_delay` after its service is deregistered. Times are in seconds.
+
+    Raises WaitTimeout with each client's reason if none can run the job `within` that time, and UsageError.
+
+    >>> with probe_job(cluster, "http", count=3) as job:  # doctest: +SKIP
+    ...     cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, 3))
+    """
+    provider = provider or ("consul" if "consul" in cluster.agents else "nomad")
+    for name, value, known in (("kind", kind, get_args(Kind)), ("provider", provider, ("consul", "nomad"))):
+        if value not in known:
+            raise UsageError(f"{name}={value!r}: {near_miss(value, known)}")
+    if count is not None and (type(count) is not int or count < 1):
+        raise UsageError(f"count={count!r}: expected an integer of 1 or more, or None for one on each client")
+    clients = probe_clients(cluster, driver=driver, within=within)
+    if kind == "http" and provider == "consul" and count != 1 and cluster.has("dedicated", "consul"):
+        _await_consul(cluster, clients)
+    spec = _job(kind, clients, count or len(clients), driver)
+    for group in spec["TaskGroups"]:
+        group |= _group(kind, group["Name"], provider, message, min_healthy_time)
+        if shutdown_delay is not None:
+            _prepare_for_traffic(group, shutdown_delay, min_healthy_time)
+    with cluster.submitted(json.dumps(spec), stop_within=stop_within) as job:
+        yield job
+
+
+def probe_clients(cluster: JobCluster, *, driver: str | None = None, within: float = 30.0) -> list[Json]:
+    """List the clients that can run a probe (GET /v1/nodes): ready, eligible, Linux, and with one of `DRIVERS`.
+
+    Raises WaitTimeout with each client's reason if there is none `within` so many seconds, and UsageError.
+    """
+    if driver is not None and driver not in DRIVERS:
+        raise UsageError(f"driver={driver!r}: {near_miss(driver, DRIVERS)}")
+    wanted = (driver,) if driver else DRIVERS
+
+    def look() -> Ok[list[Json]] | Pending:
+        try:
+            nodes = sorted(cluster.nomad.get("/v1/nodes", os="true"), key=lambda node: (node["Name"], node["ID"]))
+        except AgentApiError as error:
+            if not error.is_transient:
+                raise
+            return Pending(str(error))
+        if usable := [node for node in nodes if not _obstacle(node, wanted)]:
+            return Ok(usable)
+        reasons = [f"{node['Name']} {_obstacle(node, wanted)}" for node in nodes[:10]]
+        more = [f"and {len(nodes) - 10} more"] if len(nodes) > 10 else []
+        return Pending("; ".join([*reasons, *more]) or "Nomad has no clients")
+
+    return wait_until(f"a client that can run a job with {' or '.join(wanted)}", look, deadline=Deadline.after(within))
+
+
+def _await_consul(cluster: JobCluster, clients: Sequence[Json]) -> None:
+    """Wait until clients that have started before their Consul agents find them; the others would get all tasks."""
+
+    def look() -> Ok[None] | Pending:
+        try:
+            nodes = [cluster.nomad.node(client["ID"]) for client in clients]
+        except AgentApiError as error:
+            return Pending(str(error))
+        blind = [node["Name"] for node in nodes if "consul.version" not in node["Attributes"]]
+        return Pending(f"no attribute consul.version on {', '.join(blind)}") if blind else Ok(None)
+
+    wait_until("Nomad's clients to find their Consul agents", look, deadline=Deadline.after(_FINGERPRINT_SECONDS))
+
+
+def driver_states(node: Mapping[str, Any], wanted: Sequence[str] = DRIVERS) -> str:
+    """Describe a node that lacks the `wanted` drivers, with Nomad's reason for each."""
+    states, healthy = node.get("Drivers") or {}, healthy_drivers(node)
+    why = ", ".join(f"{name}: {states.get(name, {}).get('HealthDescription') or 'not detected'}" for name in wanted)
+    return f"has {'only ' + ', '.join(healthy) if healthy else 'no healthy driver'} ({why})"
+
+
+def _obstacle(node: Mapping[str, Any], wanted: Sequence[str]) -> str:
+    """Return why a client cannot run a probe; empty if it can."""
+    if node["Status"] != "ready":
+        return f"is {node['Status']}"
+    if node.get("SchedulingEligibility") == "ineligible":
+        return "is draining" if node.get("Drain") else "is ineligible"
+    if _NOT_LINUX.search(system := (node.get("Attributes") or {}).get("os.name", "")):
+        return f"runs {system}"
+    return "" if set(wanted) & set(healthy_drivers(node)) else driver_states(node, wanted)
+
+
+def _job(kind: Kind, clients: Sequence[Json], count: int, driver: str | None) -> Json:
+    """Return a job with a group, so far without tasks, for each driver that is needed."""
+    healthy = {client["ID"]: healthy_drivers(client) for client in clients}
+    # One driver for all, if there is one: then each allocation can move to any client.
+    common = [name for name in DRIVERS if all(name in names for names in healthy.values())]
+    preferred = [driver] if driver else [*common, *DRIVERS]
+    chosen = {node_id: next(name for name in preferred if name in names) for node_id, names in healthy.items()}
+    counts = Counter(islice(cycle(chosen.values()), count))
+
+    def constraints(name: str) -> list[Json]:
+        # Other groups' clients are excluded, not its own listed, so that a client that joins later is allowed.
+        others = [node_id for node_id, its in chosen.items() if its != name and name in healthy[node_id]]
+        return [
+            {"LTarget": "${attr.kernel.name}", "Operand": "=", "RTarget": "linux"},
+            *({"LTarget": "${node.unique.id}", "Operand": "!=", "RTarget": node_id} for node_id in others),
+        ]
+
+    pools = {client.get("NodePool") for client in clients}
+    return {
+        "ID": f"probe-{kind}",
+        "Type": "batch" if kind == "batch" else "service",
+        # The wildcard is for clients that join later; Nomad before 1.5 needs the names.
+        "Datacenters": [*sorted({client["Datacenter"] for client in clients}), "*"],
+        "NodePool": pools.pop() if len(pools) == 1 else "all",
+        "TaskGroups": [{"Name": name, "Count": n, "Constraints": constraints(name)} for name, n in counts.items()],
+    }
+
+
+def _group(kind: Kind, driver: str, provider: str, message: str, min_healthy_time: float) -> Json:
+    """Return the task and the policies of a group."""
+    task = _container(kind, message) if driver == "docker" else _script(kind, message)
+    group: Json = {
+        "Tasks": [
+            {"Name": "probe", "Driver": driver, "KillTimeout": 2 * _SECOND, "Resources": {"CPU": 50, "MemoryMB": 32}}
+            | task
+        ],
+        # The scheduler packs nodes full; this spreads the allocations evenly instead.
+        "Spreads": [{"Attribute": "${node.unique.id}", "Weight": 100}],
+    }
+    if kind == "batch":  # a failure is final, so that it is known at once
+        final = {"Attempts": 0, "Unlimited": False}
+        return group | {"RestartPolicy": {"Attempts": 0, "Mode": "fail"}, "ReschedulePolicy": final}
+    group["RestartPolicy"] = {"Attempts": 1, "Interval": 60 * _SECOND, "Delay": _SECOND, "Mode": "fail"}
+    times = {"MinHealthyTime": 0, "HealthyDeadline": 180, "ProgressDeadline": 240}
+    group["Update"] = {name: int((seconds + min_healthy_time) * _SECOND) for name, seconds in times.items()}
+    if kind == "http":
+        check = {"Type": "http", "Path": "/", "Interval": _SECOND, "Timeout": 5 * _SECOND}
+        port = {"Label": "http", "To": probe_image.PORT if driver == "docker" else 0}
+        group["Networks"] = [{"DynamicPorts": [port]}]
+        group["Services"] = [{"Name": "${JOB}", "PortLabel": "http", "Provider": provider, "Checks": [check]}]
+    return group
+
+
+def _prepare_for_traffic(group: Json, shutdown_delay: float, min_healthy_time: float) -> None:
+    """Let a group serve steady requests and migrate without losing one, on a slow machine too."""
+    group["ShutdownDelay"] = int(shutdown_delay * _SECOND)
+    group["Tasks"][0]["Resources"] = {"CPU": 200, "MemoryMB": 64}  # CPU is its share of a busy host
+    times = {"MinHealthyTime": int(min_healthy_time * _SECOND), "HealthyDeadline": 300 * _SECOND}
+    group["Migrate"] = {"MaxParallel": 1, "HealthCheck": "checks", **times}
+    for service in group.get("Services", ()):
+        service["Checks"][0]["Timeout"] = 60 * _SECOND
+
+
+def _script(kind: Kind, message: str) -> Json:
+    return {
+        "Config": {"command": "/bin/sh", "args": ["-c", _SCRIPTS[kind]]},
+        "Env": {"MESSAGE": message, "RESPOND": _RESPOND, "SYSTEMD_LOG_LEVEL": "warning"},
+    }
+
+
+def _container(kind: Kind, message: str) -> Json:
+    """Return a task that loads its image from the job; Nomad removes the image some minutes after the task."""
+    name = f"nomad-testkit-probe:{secrets.token_hex(6)}"
+    images = {arch: probe_image.image(name, kind, message, arch) for arch in probe_image.ARCHITECTURES}
+    return {
+        "Config": {"image": name, "load": "${attr.cpu.arch}.tar.gz", "ports": ["http"] if kind == "http" else []},
+        "Templates": [
+            {
+                "DestPath": f"local/{arch}.tar.gz",
+                "EmbeddedTmpl": f'{{{{ base64Decode "{base64.b64encode(image).decode()}" }}}}',
+                "ChangeMode": "noop",
+            }
+            for arch, image in images.items()
+        ],
+        "KillSignal": "SIGKILL",  # the program is process 1, and has no handlers
+    }
