@@ -21,8 +21,6 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.lifecycle import new_run
-from nomad_testkit.deployment.other_regions import copy_clients, destroy_copies, note_regions
-from nomad_testkit.deployment.patience import patiently
 from nomad_testkit.deployment.plan import instance_plan
 from nomad_testkit.deployment.provisioners import Modules
 from nomad_testkit.deployment.readiness import Readiness
@@ -33,14 +31,16 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.bundle import examples_dir, host_scripts
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, expiry_tags, tag_list
 from nomad_testkit.settings import Settings
+from nomad_testkit.sweep.other_regions import copy_clients, destroy_copies, note_regions
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import LaunchRequest, Target, find_image, snapshots_of
 from nomad_testkit.targets.key_pair import write_key_pair
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
 EXAMPLE = "nomad-consul-ami"

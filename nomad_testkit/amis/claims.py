@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from nomad_testkit.amis.packer.leftovers import ami_name, untagged
 from nomad_testkit.amis.packer.program import Made
-from nomad_testkit.deployment.inventory import unless_missing
-from nomad_testkit.deployment.other_regions import copy_clients, note_regions
-from nomad_testkit.deployment.patience import patiently
 from nomad_testkit.errors import DeployError
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import IMAGE, KEY_PAIR, RUN_TAG, SNAPSHOT, tag_list, tag_value
+from nomad_testkit.sweep.other_regions import copy_clients, note_regions
+from nomad_testkit.sweep.packer_leftovers import ami_name, untagged
+from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found
+from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, find_image, snapshots_of
 
 

@@ -15,16 +15,16 @@ from typing import Any
 
 from nomad_testkit.amis.build import BuiltAmi
 from nomad_testkit.amis.export import exported
-from nomad_testkit.deployment.inventory import unless_missing
-from nomad_testkit.deployment.other_regions import destroy_copies
-from nomad_testkit.deployment.patience import patiently
 from nomad_testkit.errors import DeployError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, RUN_TAG, expiry_tags, tag_list, tag_value
 from nomad_testkit.settings import Settings
+from nomad_testkit.sweep.other_regions import destroy_copies
+from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, find_image, find_instances, snapshots_of
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.target import EmbeddedTarget

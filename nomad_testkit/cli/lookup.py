@@ -19,8 +19,8 @@ from nomad_testkit.targets.base import find_instances
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
-    from nomad_testkit.modules.network import Instance
     from nomad_testkit.targets import Target
+    from nomad_testkit.targets.network import Instance
 
 GONE = "gone"
 """The state of an instance that the API has forgotten, as AWS does about an hour after termination."""

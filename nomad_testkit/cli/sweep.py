@@ -19,8 +19,8 @@ from nomad_testkit.targets.source import is_connected
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
-    from nomad_testkit.deployment.lost_runs import LostRun
-    from nomad_testkit.deployment.tag_search import Clients
+    from nomad_testkit.sweep.lost_runs import LostRun
+    from nomad_testkit.sweep.tag_search import Clients
 
 
 @main.command(short_help="Destroy all clusters that are not in use.")
@@ -182,8 +182,8 @@ def _sweep_account(
     names: Sequence[str],
     endpoint_url: str | None,
 ) -> None:
-    from nomad_testkit.deployment.lost_runs import find_lost
-    from nomad_testkit.deployment.tag_search import HOME, home_clients
+    from nomad_testkit.sweep.lost_runs import find_lost
+    from nomad_testkit.sweep.tag_search import HOME, home_clients
     from nomad_testkit.targets.aws import account
 
     names = names or account.enabled_regions(endpoint_url=endpoint_url)
@@ -238,9 +238,9 @@ def _destroy_lost(
 
     Raises TestkitError if something is left.
     """
-    from nomad_testkit.deployment.lost_runs import destroy_lost
     from nomad_testkit.deployment.terraform.deploy import made_by_terraform
     from nomad_testkit.deployment.terraform.state_bucket import restored
+    from nomad_testkit.sweep.lost_runs import destroy_lost
 
     if local is None and Run.by_id(run.run_id) is None:
         try:

@@ -17,8 +17,8 @@ from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import AgentApiError, DeployError, Lacking
 from nomad_testkit.examples.roles import AgentCounts, Roles
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.old_names import OldCluster
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.targets.source import CONNECTED, has_ec2
 
 if TYPE_CHECKING:

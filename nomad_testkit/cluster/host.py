@@ -13,10 +13,10 @@ from nomad_testkit.agents.access import Access
 from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, Agent, AgentName
 from nomad_testkit.agents.inventory import Inventory, with_port
 from nomad_testkit.errors import CommandFailed, HostError
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.old_names import OldHost
 from nomad_testkit.redaction import hide_known, redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult, NoSsh, SshConnection
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
     from nomad_testkit.examples.roles import Roles
     from nomad_testkit.examples.security import Security
-    from nomad_testkit.modules.network import Instance
+    from nomad_testkit.targets.network import Instance
 
 CA = "ca.pem"
 KIT_CERT, KIT_KEY = "kit.pem", "kit-key.pem"

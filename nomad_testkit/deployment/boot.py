@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from nomad_testkit.cluster.timeline import BOOTING, CONSUL_JOINED, NOMAD_READY, PENDING, PHASES, USER_DATA, HostTimeline
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
 HEARTBEAT_SECONDS = 15.0

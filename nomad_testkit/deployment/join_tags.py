@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from nomad_testkit.modules.network import REGION
+from nomad_testkit.targets.network import REGION
 
 ANY = "*"
 """Stands for a placeholder, which a template or a shell fills in."""

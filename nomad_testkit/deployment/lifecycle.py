@@ -34,13 +34,13 @@ from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, Testki
 from nomad_testkit.events import ClusterEvent, Progress, emit
 from nomad_testkit.examples.example import Example
 from nomad_testkit.interrupts import deferred, interrupts_kept, termination_raises, time_limit
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, expiry_tags
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import prepare_image
 from nomad_testkit.targets.base import Target
 from nomad_testkit.targets.key_pair import write_key_pair
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)

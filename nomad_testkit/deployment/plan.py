@@ -11,7 +11,6 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement, cluster_outputs, cluster_steps, launch_options
 from nomad_testkit.modules.cluster_variables import ClusterModule
 from nomad_testkit.modules.extra_modules import NomadJobRules
-from nomad_testkit.modules.network import Network, address_blocks
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.modules.security_group_rules import inbound_rules
 from nomad_testkit.modules.steps import Creates, Ref, Step
@@ -25,6 +24,7 @@ from nomad_testkit.runs.tags import (
     tag_specification,
 )
 from nomad_testkit.targets.base import LaunchRequest
+from nomad_testkit.targets.network import Network, address_blocks
 
 
 def plan(

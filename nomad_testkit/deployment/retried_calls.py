@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from nomad_testkit.deployment.inventory import KINDS
 from nomad_testkit.modules.steps import Step
 from nomad_testkit.runs.tags import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_value
+from nomad_testkit.sweep.resources import KINDS
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, is_not_found
 from nomad_testkit.wait import Ok, Pending
 

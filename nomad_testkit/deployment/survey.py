@@ -7,16 +7,16 @@ from dataclasses import replace
 from functools import cache, cached_property, partial
 from typing import Any
 
-from nomad_testkit.deployment.inventory import unless_missing
 from nomad_testkit.errors import DeployError, ExampleError, UsageError, did_you_mean
 from nomad_testkit.examples.example import Example, Group
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.tables import example_error
 from nomad_testkit.modules.auto_scaling_group import Placement
-from nomad_testkit.modules.network import Network
+from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets import is_own_image, remedy_for_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.base import Target, find_image, find_zones, one_subnet_per_zone, subnet_of
+from nomad_testkit.targets.network import Network
 
 
 def survey(example: Example, target: Target) -> dict[str, Placement]:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.examples.inputs import ZONE, Use, has_upstream_outputs, region_uses, uses
 from nomad_testkit.examples.module_tree import Module
 from nomad_testkit.examples.origins import UNKNOWN, parts
-from nomad_testkit.modules.network import REGION
+from nomad_testkit.targets.network import REGION
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.terraform import TerraformExample

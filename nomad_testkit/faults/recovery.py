@@ -14,9 +14,9 @@ from nomad_testkit.errors import FaultError
 from nomad_testkit.faults.journal import FOLDER, RECOVERY_LOCK
 from nomad_testkit.faults.repairs import UNDO, UndoOrder, describe_failure
 from nomad_testkit.files.locks import FileLock
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.journal import Entry, Journal
 from nomad_testkit.runs.run import run_folder
+from nomad_testkit.targets.network import Instance
 
 State = Literal["held", "undone", "left"]
 _WORDS = {

@@ -11,7 +11,6 @@ from typing import Any
 from nomad_testkit.modules.cluster_variables import ANYWHERE, ClusterModule
 from nomad_testkit.modules.extra_modules import ExtraRules, NomadJobRules
 from nomad_testkit.modules.iam_policies import ec2_trust, iam_tags
-from nomad_testkit.modules.network import Network
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.modules.security_group_rules import fit_rule_quota, inbound_rules, outbound_rules
 from nomad_testkit.modules.steps import Creates, Ref, Step, given
@@ -26,6 +25,7 @@ from nomad_testkit.runs.tags import (
     tag_list,
     tag_specification,
 )
+from nomad_testkit.targets.network import Network
 
 _Sources = tuple[tuple[str, ...], tuple[str | Ref, ...]]
 """Address blocks and security groups."""

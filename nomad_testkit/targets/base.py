@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
 from nomad_testkit.errors import DeployError
-from nomad_testkit.modules.network import Instance, Network, Subnet
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, checked_run_id, tag_value
+from nomad_testkit.targets.network import Instance, Network, Subnet
 from nomad_testkit.targets.source import Source
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.access import Access

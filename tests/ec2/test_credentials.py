@@ -29,11 +29,11 @@ from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import AgentApiError, BrokenError, SettingsError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline, Pending, wait_until
 
 CONSUL_TOKEN = "not-a-uuid-at-all"

@@ -146,26 +146,26 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_Survey.security_groups", "!= network.vpc_id", "is None"),
     ],
     # What is destroyed
-    ("deployment/sweep.py", "deploy_over_http::test_what_is_in_use_for_minutes_is_deleted_afterwards"): [
+    ("sweep/destroy.py", "deploy_over_http::test_what_is_in_use_for_minutes_is_deleted_afterwards"): [
         ("_Sweep.attempt", "is_in_use(error)", "False")
     ],
-    ("deployment/sweep.py", "deploy_sweep::test_suspends_a_group_before_its_instances_end"): [
+    ("sweep/destroy.py", "deploy_sweep::test_suspends_a_group_before_its_instances_end"): [
         ("_Sweep.destroy_all", 'self.attempt(f"suspending {group}", suspend)', "True")
     ],
-    ("deployment/sweep.py", "deploy_sweep::test_one_protected_instance_does_not_save_the_others"): [
+    ("sweep/destroy.py", "deploy_sweep::test_one_protected_instance_does_not_save_the_others"): [
         ("_Sweep.terminate", "if len(instances) > 1:", "if False:")
     ],
-    ("deployment/sweep.py", "deploy_sweep::test_applies_and_sweeps_everything"): [
+    ("sweep/destroy.py", "deploy_sweep::test_applies_and_sweeps_everything"): [
         ("_Sweep.forget", "self.journal.destroyed(resource.kind, resource.id)", "pass")
     ],
-    ("deployment/sweep.py", "ec2_least_policy::test_a_whole_run_needs_exactly_this_policy"): [
+    ("sweep/destroy.py", "ec2_least_policy::test_a_whole_run_needs_exactly_this_policy"): [
         ("_Sweep.destroy_all", "partial(self.deletions.unlink, resource, security_groups)", "lambda: None")
     ],
-    ("deployment/sweep.py", "deploy_sweep::test_goes_on_after_a_refusal_and_reports_it"): [
+    ("sweep/destroy.py", "deploy_sweep::test_goes_on_after_a_refusal_and_reports_it"): [
         ("_Sweep.prove", "if left or not proved:", "if False:")
     ],
     (
-        "deployment/lost_runs.py",
+        "sweep/lost_runs.py",
         (
             "deploy_leaks::test_finds_by_tag_in_every_region_and_destroys_that_alone "
             "deploy_leaks::test_a_run_is_as_old_as_the_first_of_what_is_left "

@@ -16,10 +16,10 @@ from moto_account import make_client
 from nomad_testkit import targets
 from nomad_testkit.errors import Ec2Error
 from nomad_testkit.examples.example import Example
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.targets.base import OnEc2, instances
+from nomad_testkit.targets.network import Instance
 
 HERE = {"name": "embedded", "endpoint_url": "http://127.31.255.1", "state_dir": "/run/cloud-0"}
 EXAMPLE = "nomad-consul-colocated-cluster"

@@ -15,13 +15,13 @@ from moto.server import ThreadedMotoServer
 from resources import resources, tags
 
 from nomad_testkit.deployment.apply import Plan, apply
-from nomad_testkit.deployment.inventory import Inventory
 from nomad_testkit.deployment.plan import plan
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement
-from nomad_testkit.modules.network import Network, Subnet
 from nomad_testkit.runs.journal import Journal
+from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.sweep.resources import Inventory
+from nomad_testkit.targets.network import Network, Subnet
 from nomad_testkit.wait import Deadline
 
 REGION, RUN, OTHER = "us-east-1", "nt-20260314-ab12cd", "nt-20260314-ffffff"
@@ -42,7 +42,7 @@ def make_client(service: str, region: str = REGION) -> Any:
 def moto_account(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     """Let boto3 clients use an empty account, without moto's hundreds of AMIs."""
     monkeypatch.setenv("MOTO_EC2_LOAD_DEFAULT_AMIS", "false")
-    monkeypatch.setattr("nomad_testkit.deployment.sweep.INTERVAL", 0.01)  # nothing there takes time
+    monkeypatch.setattr("nomad_testkit.sweep.destroy.INTERVAL", 0.01)  # nothing there takes time
     # An embedded EC2 of an earlier test has put its own in their place, for good.
     for module, name in (("elb", "ELBResponse"), ("elbv2", "ELBV2Response")):
         if dispatcher := sys.modules.get("moto.elb.urls"):

@@ -18,8 +18,8 @@ from nomad_testkit.agents.clients.dns import DnsAnswer
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.modules.bundle import fixtures_dir
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.ssh import CommandResult
+from nomad_testkit.targets.network import Instance
 
 
 def answer_of(instance_id: str, by_host: dict[str, Any]) -> Any:

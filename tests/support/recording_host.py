@@ -7,8 +7,8 @@ from typing import Any
 from nomad_testkit.agents.agent import AGENTS, Agent, AgentName
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import CommandFailed
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.ssh import CommandResult
+from nomad_testkit.targets.network import Instance
 
 
 class RecordingHost(Host):

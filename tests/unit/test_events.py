@@ -25,7 +25,7 @@ from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.faults.leader_watch import LeadershipClaim, LeaderWatch, _tell
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from nomad_testkit.amis.packer.guard import ACCESS, AMI_BUILDERS, AS_IT_IS, WITHHELD, is_outside
-from nomad_testkit.amis.packer.leftovers import BUILDER_TAG, ami_name, key_pair_name
 from nomad_testkit.amis.packer.outline import Build, Outline
 from nomad_testkit.amis.packer.syntax import Block
 from nomad_testkit.errors import PackerError
+from nomad_testkit.sweep.packer_leftovers import BUILDER_TAG, ami_name, key_pair_name
 
 
 @dataclass(frozen=True)

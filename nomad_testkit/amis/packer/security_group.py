@@ -10,11 +10,11 @@ from typing import Any
 from nomad_testkit.amis.packer.guard import Refusal
 from nomad_testkit.amis.packer.outline import Build, Values
 from nomad_testkit.amis.packer.syntax import UNKNOWN
-from nomad_testkit.deployment.inventory import unless_missing
-from nomad_testkit.deployment.patience import patiently
 from nomad_testkit.errors import DeployError
 from nomad_testkit.runs.tags import tag_list
+from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, default_network
 
 FIRST_THAT_TAGS = (1, 8)

@@ -6,9 +6,9 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 
 from nomad_testkit.events import Progress
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.network import Instance
 
 
 @dataclass(frozen=True)

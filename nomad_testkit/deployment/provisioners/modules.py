@@ -6,13 +6,10 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from nomad_testkit.deployment.apply import Applied, Context, apply
-from nomad_testkit.deployment.other_regions import destroy_copies
 from nomad_testkit.deployment.plan import plan
 from nomad_testkit.deployment.provisioners.base import Provisioner
 from nomad_testkit.deployment.survey import survey
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.deployment.tag_in_use import claim_tags, refuse_tags_in_use
-from nomad_testkit.deployment.tag_search import Scope, home_clients
 from nomad_testkit.deployment.terraform.deploy import KIND
 from nomad_testkit.deployment.terraform.workspace import Workspace
 from nomad_testkit.errors import TestkitError
@@ -20,6 +17,9 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
+from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.sweep.other_regions import destroy_copies
+from nomad_testkit.sweep.tag_search import Scope, home_clients
 from nomad_testkit.targets.base import LaunchRequest
 from nomad_testkit.wait import Deadline
 

@@ -15,7 +15,7 @@ from nomad_testkit.deployment.terraform.adoption import adopt
 from nomad_testkit.deployment.terraform.groups import Group
 from nomad_testkit.errors import BrokenError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 
 ROLES_FOUND = "agents started"
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.examples import inputs
 from nomad_testkit.examples.origins import ANY, Path
-from nomad_testkit.modules.network import REGION, address_blocks
 from nomad_testkit.targets.base import Target, find_image
+from nomad_testkit.targets.network import REGION, address_blocks
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.module_tree import Module

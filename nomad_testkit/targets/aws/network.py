@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from nomad_testkit.errors import UsageError
-from nomad_testkit.modules.network import Network
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found
 from nomad_testkit.targets.base import default_network, one_subnet_per_zone
+from nomad_testkit.targets.network import Network
 
 SOURCE_OPTION = "--nomad-aws-source-cidr"
 CHECK_IP = "https://checkip.amazonaws.com"
@@ -117,7 +117,7 @@ def _ask() -> str:
 def describe_network(network: Network) -> str:
     """Describe a network in one line.
 
-    >>> from nomad_testkit.modules.network import Subnet
+    >>> from nomad_testkit.targets.network import Subnet
     >>> describe_network(Network("vpc-1", (Subnet("subnet-1", "us-east-1a", "10.0.0.0/24"),)))
     'VPC vpc-1, subnet-1 in us-east-1a'
     """

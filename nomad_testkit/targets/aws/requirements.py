@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import PreflightError, Requirement, TestkitError
-from nomad_testkit.modules.network import Subnet
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.aws.target import AwsTarget
 from nomad_testkit.targets.base import LaunchRequest, find_zones
+from nomad_testkit.targets.network import Subnet
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress

@@ -8,19 +8,19 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from nomad_testkit.errors import DeployError, PreflightError, Requirement, UsageError
-from nomad_testkit.modules.network import Network
 from nomad_testkit.targets.aws import cost, permissions, quotas
 from nomad_testkit.targets.aws.account import AwsSession, Identity
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.aws.network import chosen_network, describe_network, source_blocks
 from nomad_testkit.targets.base import OnEc2, console_output, find_image
+from nomad_testkit.targets.network import Network
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.modules.network import Instance
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets.base import LaunchRequest
+    from nomad_testkit.targets.network import Instance
 
 ACCOUNT_OPTION = "--nomad-aws-account"
 

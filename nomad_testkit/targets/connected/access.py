@@ -20,9 +20,9 @@ from nomad_testkit.ssh import NoSsh
 from nomad_testkit.targets.connected.shell import OpenSsh
 
 if TYPE_CHECKING:
-    from nomad_testkit.modules.network import Instance
     from nomad_testkit.targets.connected.members import Member
     from nomad_testkit.targets.connected.source import ConnectedSource
+    from nomad_testkit.targets.network import Instance
 
 ClientT = TypeVar("ClientT", NomadClient, ConsulClient)
 

@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from nomad_testkit.agents.agent import RPC_PORTS, AgentName, node_name, serf_status
 from nomad_testkit.agents.inventory import with_port
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 
 Row = Mapping[str, Any]
 Role = Literal["consul_servers", "nomad_servers", "nomad_clients"]

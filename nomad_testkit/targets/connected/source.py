@@ -17,13 +17,13 @@ from nomad_testkit.agents.clients.session import READ_TIMEOUT, AgentSession, in_
 from nomad_testkit.agents.clients.transport import UNIX, Dial, SharedTransport
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import AgentApiError, Lacking, WrongCluster
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.targets.connected.access import MemberAccess
 from nomad_testkit.targets.connected.connection import Connection, store_identity, with_identity
 from nomad_testkit.targets.connected.credentials import Gate
 from nomad_testkit.targets.connected.environment import ApiOptions, options_of, proxy_of
 from nomad_testkit.targets.connected.members import Member, hidden_servers, members
 from nomad_testkit.targets.connected.writes import WritePolicy
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.targets.source import CONNECTED
 
 if TYPE_CHECKING:

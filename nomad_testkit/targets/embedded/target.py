@@ -27,9 +27,9 @@ from nomad_testkit.targets.embedded.built_amis import home_of
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.modules.network import Instance, Network
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets.base import Capacity, LaunchRequest
+    from nomad_testkit.targets.network import Instance, Network
 
 log = logging.getLogger(__name__)
 

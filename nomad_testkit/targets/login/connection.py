@@ -22,8 +22,8 @@ from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 if TYPE_CHECKING:
     import paramiko
 
-    from nomad_testkit.modules.network import Instance
     from nomad_testkit.targets.login.description import Login
+    from nomad_testkit.targets.network import Instance
 
 USUAL_USERS = ("admin", "ubuntu", "ec2-user", "rocky", "centos", "fedora", "core")
 """The default users of AMIs (EC2 User Guide, "Default usernames")."""

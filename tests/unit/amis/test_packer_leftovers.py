@@ -11,12 +11,12 @@ from moto_account import RUN, RUN_TAG, launch, make_client, of_run, snapshots
 
 from nomad_testkit.amis.build import built
 from nomad_testkit.amis.packer import program as packer
-from nomad_testkit.amis.packer.leftovers import BUILDER_TAG, tag_untagged, untagged
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.errors import PackerError, UsageError
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import IMAGE, KEY_PAIR, SNAPSHOT, tag_value
 from nomad_testkit.settings import Settings
+from nomad_testkit.sweep.packer_leftovers import BUILDER_TAG, tag_untagged, untagged
 from nomad_testkit.targets.aws import account as aws_account
 from nomad_testkit.targets.aws.target import AwsTarget
 

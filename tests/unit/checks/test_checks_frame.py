@@ -29,7 +29,7 @@ from nomad_testkit.checks.healing import LeaderReelected, RefusesWrites, RunsEls
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import UsageError
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline, Ok, Pending
 
 SPEC = {"ID": "web-1", "Name": "web-1", "Datacenters": ["dc1"], "TaskGroups": [{"Name": "web", "Count": 1}]}

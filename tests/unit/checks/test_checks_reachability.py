@@ -10,8 +10,8 @@ from nomad_testkit.checks import Answer, ServiceHealthy, ServiceReachable
 from nomad_testkit.checks.registration import ServiceInstance, ServiceView
 from nomad_testkit.cluster.check import HostRef, NotLookedAt
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.ssh import CommandResult
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Ok, Pending
 
 CHECK = ServiceReachable("web")

@@ -10,9 +10,9 @@ from command_line import call, json_answer
 from moto_account import RunInAccount, make_client
 
 from nomad_testkit.cli import up
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import Ec2Error, TeardownError
 from nomad_testkit.runs.run import Run
+from nomad_testkit.sweep.destroy import sweep
 
 
 def left_of(*runs: Run) -> list[int]:
@@ -100,7 +100,7 @@ def test_sweep_names_a_run_that_stays_in_use(options: list[str], status: int, sa
 @pytest.mark.parametrize("how", [[], ["--older-than", "1s", "--region", "us-east-1"]])
 def test_sweep_waits_for_a_run_and_destroys_what_it_leaves(how: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     later = datetime.now(UTC) + timedelta(hours=1)
-    monkeypatch.setattr("nomad_testkit.deployment.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: later))
+    monkeypatch.setattr("nomad_testkit.sweep.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: later))
     run = left_up()
     lock = run.lock
     assert lock.try_acquire()

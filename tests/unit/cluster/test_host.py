@@ -13,8 +13,8 @@ from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.errors import CommandFailed, HostError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import Security
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.ssh import CommandResult
+from nomad_testkit.targets.network import Instance
 
 INSTANCE = Instance("i-1", "servers", "running", "172.31.16.5", "127.31.16.5", "us-east-1a", "ami-1")
 

@@ -13,8 +13,8 @@ from nomad_testkit.cluster.secrets import RunSecrets, Secret, archive, new_gossi
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import Security
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.redaction import hide_known
+from nomad_testkit.targets.network import Instance
 
 ALL = Security(tls=True, gossip_encryption=True, acl=True)
 COLOCATED = Roles(("servers",), ("servers",), ("clients",))

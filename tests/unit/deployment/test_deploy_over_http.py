@@ -52,11 +52,11 @@ from scripted_aws import (
 from nomad_testkit.cli import main
 from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.plan import instance_plan
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import DeployError, TeardownError
-from nomad_testkit.modules.network import Network, Subnet
 from nomad_testkit.runs.journal import Journal
+from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.targets.aws.account import clients
+from nomad_testkit.targets.network import Network, Subnet
 from nomad_testkit.wait import Deadline
 
 NOT_YET = ec2_error("InvalidInstanceID.NotFound", "The instance ID does not exist", 400)

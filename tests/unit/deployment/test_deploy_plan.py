@@ -8,8 +8,8 @@ from nomad_testkit.deployment.apply import DiscoveryTag, Plan, key_pair_step
 from nomad_testkit.deployment.plan import plan
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.auto_scaling_group import Placement
-from nomad_testkit.modules.network import Network, Subnet
 from nomad_testkit.modules.steps import Ref
+from nomad_testkit.targets.network import Network, Subnet
 
 RUN = "nt-20260314-ab12cd"
 

@@ -19,7 +19,7 @@ from nomad_testkit.agents.agent import AGENTS, Agent
 from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.evidence import LOG_BYTES, collect, log_end
 from nomad_testkit.errors import AgentApiError, HostError
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
 

@@ -26,9 +26,9 @@ from nomad_testkit.errors import DeployError, Ec2Error, PreflightError, Requirem
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.interrupts import Expired, Terminated, deferred, termination_raises
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets.network import Instance
 
 INSTANCE = Instance("i-1", "servers", "running", "172.31.0.4", "127.31.0.4", "us-east-1a", "ami-1")
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

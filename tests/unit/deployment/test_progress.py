@@ -17,7 +17,7 @@ from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import HEARTBEAT_SECONDS, Boot
 from nomad_testkit.deployment.progress import LiveProgress, duplicate, live_progress, render, show_boot
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.modules.network import Instance
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
 ROLES = Roles(("servers",), ("servers",), ("clients",))
@@ -247,7 +247,7 @@ def nomad_example():
     replace()
     from nomad_testkit.deployment import lifecycle
     from nomad_testkit.deployment.boot import Boot
-    from nomad_testkit.modules.network import Instance
+    from nomad_testkit.targets.network import Instance
     from nomad_testkit.deployment.progress import show_boot
     from nomad_testkit.wait import Deadline
 

@@ -21,8 +21,8 @@ from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import AgentApiError, BrokenError, HostError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.ssh import CommandResult
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline, wait_until
 
 RUN, FULL = "nt-1", "We currently do not have sufficient t2.micro capacity"

@@ -20,9 +20,9 @@ from nomad_testkit.errors import ExampleError, SettingsError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.examples.terraform import TerraformExample
 from nomad_testkit.examples.terraform_tool import Tool
-from nomad_testkit.modules.network import Network, Subnet
 from nomad_testkit.redaction import redact
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets.network import Network, Subnet
 
 OWN, IMPORTED, CHOSEN, FOREIGN = (f"ami-0000000{number}" for number in range(4))
 RUN = "nt-20260314-abcdef"

@@ -11,9 +11,10 @@ from click.testing import CliRunner
 
 from nomad_testkit import targets
 from nomad_testkit.cli import main
-from nomad_testkit.deployment import lifecycle, lost_runs
+from nomad_testkit.deployment import lifecycle
 from nomad_testkit.errors import Ec2Error, TeardownError
 from nomad_testkit.runs.run import Run
+from nomad_testkit.sweep import lost_runs
 from nomad_testkit.targets.aws import account
 
 ENDPOINT = "http://127.31.255.254"

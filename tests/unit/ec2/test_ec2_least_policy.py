@@ -17,13 +17,13 @@ from nomad_testkit.cluster.missing_rules import missing_rules
 from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.plan import instance_plan, plan
 from nomad_testkit.deployment.survey import survey
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.ec2.api import authorization
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
+from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.policy import policy_file
 from nomad_testkit.targets.base import Target

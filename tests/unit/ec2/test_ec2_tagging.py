@@ -11,9 +11,9 @@ from api_lab import AMI, PUBLIC_KEY, Lab
 from moto_account import RUN, RUN_TAG
 from terraform_leftovers import Leftovers, contents
 
-from nomad_testkit.deployment.sweep import sweep
-from nomad_testkit.deployment.tag_search import Scope
 from nomad_testkit.errors import TeardownError
+from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.sweep.tag_search import Scope
 from nomad_testkit.targets.aws.policy import policy_file
 from nomad_testkit.wait import Deadline
 
@@ -24,7 +24,7 @@ def left(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Leftovers:
         threading.Thread(target=lab.api.terminated, args=(instance_id, None)).start()
 
     monkeypatch.setattr(lab.machines, "terminate", terminate)
-    monkeypatch.setattr("nomad_testkit.deployment.sweep.INTERVAL", 0.01)
+    monkeypatch.setattr("nomad_testkit.sweep.destroy.INTERVAL", 0.01)
     return Leftovers(cache(lab.client), RUN, AMI)
 
 
@@ -86,7 +86,7 @@ def test_the_index_shows_kinds_that_a_sweep_only_lists(left: Leftovers) -> None:
 def test_a_sweep_does_not_wait_for_a_network_that_a_foreign_host_uses(
     lab: Lab, left: Leftovers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("nomad_testkit.deployment.sweep.PATIENCE", 0.0)
+    monkeypatch.setattr("nomad_testkit.sweep.destroy.PATIENCE", 0.0)
     vpc, subnets, group = left.network()
     host = lab.running(SubnetId=subnets[0], SecurityGroupIds=[group])
     with pytest.raises(TeardownError) as caught:

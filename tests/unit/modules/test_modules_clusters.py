@@ -17,12 +17,12 @@ from nomad_testkit.modules.cluster_tables import EbsBlockDevice, LifecycleHook, 
 from nomad_testkit.modules.cluster_variables import ClusterModule
 from nomad_testkit.modules.consul_cluster import ConsulCluster
 from nomad_testkit.modules.extra_modules import ConsulClientRules, NomadRules
-from nomad_testkit.modules.network import Network, Subnet
 from nomad_testkit.modules.nomad_cluster import NomadCluster
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.modules.security_group_rules import ConsulClientPorts, NomadPorts, fit_rule_quota, inbound_rules
 from nomad_testkit.modules.steps import Ref, Step
 from nomad_testkit.runs.tags import RUN_TAG
+from nomad_testkit.targets.network import Network, Subnet
 
 NETWORK = Network(
     "vpc-1", (Subnet("subnet-a", "us-east-1a", "10.0.0.0/20"), Subnet("subnet-b", "us-east-1b", "10.0.16.0/20"))

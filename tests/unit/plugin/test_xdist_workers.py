@@ -15,11 +15,11 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment import lifecycle
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.plugin import xdist_cluster
 from nomad_testkit.plugin.xdist_workers import WorkerGroup, expect_worker
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Pending
 
 WORKER = """

@@ -13,9 +13,9 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.runs import record
 from nomad_testkit.runs.run import Run
+from nomad_testkit.targets.network import Instance
 
 
 @pytest.fixture(autouse=True)

@@ -16,12 +16,12 @@ from nomad_testkit.deployment.plan import plan
 from nomad_testkit.deployment.survey import survey
 from nomad_testkit.errors import ExampleError, PreflightError, SettingsError, UsageError
 from nomad_testkit.examples.example import Example
-from nomad_testkit.modules.network import Instance
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import attach_target, open_target
 from nomad_testkit.targets.aws.account import AwsSession, identity_error
 from nomad_testkit.targets.aws.network import source_blocks
 from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.network import Instance
 
 COLOCATED = "nomad-consul-colocated-cluster"
 

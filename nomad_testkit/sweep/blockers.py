@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
-from nomad_testkit.deployment.deletion import ORDER
-from nomad_testkit.deployment.ec2_kinds import ADDRESS, INTERFACE, SUBNET, Facts, described, state_of
-from nomad_testkit.deployment.inventory import KINDS, Resource, unless_missing
 from nomad_testkit.runs.tags import INSTANCE, SECURITY_GROUP, VOLUME
+from nomad_testkit.sweep.deletion import ORDER
+from nomad_testkit.sweep.ec2_kinds import ADDRESS, INTERFACE, SUBNET, Facts, described, state_of
+from nomad_testkit.sweep.resources import KINDS, Resource, unless_missing
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 
 _FILTERS = {SECURITY_GROUP: "group-id", SUBNET: "subnet-id", INTERFACE: "network-interface-id"}

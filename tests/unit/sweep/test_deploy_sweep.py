@@ -22,9 +22,9 @@ from moto_account import (
 
 from nomad_testkit.cluster.groups import instances
 from nomad_testkit.deployment.apply import Plan, apply
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
 from nomad_testkit.runs.journal import Journal
+from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.targets.aws.errors import retry_transient
 from nomad_testkit.wait import Deadline
 
@@ -239,7 +239,7 @@ def test_a_template_that_no_wait_helps_is_refused_at_once(run: RunInAccount) -> 
 
 
 def test_a_creation_without_an_answer_is_not_made_twice(run: RunInAccount, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("nomad_testkit.deployment.sweep.SHOWN_SECONDS", 1.0)
+    monkeypatch.setattr("nomad_testkit.sweep.destroy.SHOWN_SECONDS", 1.0)
     lost = Failing(LOST, only="CreateLaunchTemplate", carried_out=True)
     with (
         faults(run.client, lost),

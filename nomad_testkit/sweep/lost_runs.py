@@ -8,12 +8,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
-from nomad_testkit.deployment.inventory import Inventory, Resource
-from nomad_testkit.deployment.sweep import sweep
-from nomad_testkit.deployment.tag_search import Clients, Scope, TagSearch, is_account_wide
 from nomad_testkit.errors import TeardownError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.journal import Entry, Journal
+from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.sweep.resources import Inventory, Resource
+from nomad_testkit.sweep.tag_search import Clients, Scope, TagSearch, is_account_wide
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
 from nomad_testkit.wait import Deadline
 

@@ -15,10 +15,11 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, TypeVar
 
-from nomad_testkit.deployment import ec2_kinds
-from nomad_testkit.deployment.ec2_kinds import EC2_KINDS, INTERFACE, RULE, Ec2Kind
-from nomad_testkit.deployment.inventory import DEFAULT, KINDS, RUN_NAME, Resource, tagged_resource
-from nomad_testkit.deployment.service_kinds import (
+from nomad_testkit.runs.tags import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_value
+from nomad_testkit.sweep import ec2_kinds
+from nomad_testkit.sweep.ec2_kinds import EC2_KINDS, INTERFACE, RULE, Ec2Kind
+from nomad_testkit.sweep.resources import DEFAULT, KINDS, RUN_NAME, Resource, tagged_resource
+from nomad_testkit.sweep.service_kinds import (
     BUCKET,
     SERVICE_KINDS,
     ServiceKind,
@@ -27,7 +28,6 @@ from nomad_testkit.deployment.service_kinds import (
     is_missing,
     kind_of,
 )
-from nomad_testkit.runs.tags import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_value
 from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
 from nomad_testkit.wait import Deadline

@@ -15,11 +15,11 @@ from moto_account import OTHER, REGION, RUN, RunInAccount, an_image, launch, mak
 from terraform_leftovers import Leftovers, contents
 
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.lost_runs import find_lost
 from nomad_testkit.deployment.provisioners import Modules
 from nomad_testkit.deployment.terraform.deploy import KIND
 from nomad_testkit.errors import TeardownError
 from nomad_testkit.runs.run import Run
+from nomad_testkit.sweep.lost_runs import find_lost
 from nomad_testkit.targets.aws import account
 
 ARN = "arn:aws:{}:us-east-1:123456789012:{}".format
@@ -30,7 +30,7 @@ DENIED = refusal("AccessDeniedException", "no policy allows it")
 def left(run: RunInAccount, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Leftovers:
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path))
     monkeypatch.setattr(account, "clients", lambda region, *, endpoint_url: make_client)
-    monkeypatch.setattr("nomad_testkit.deployment.lost_runs.SWEEP_SECONDS", 30.0)
+    monkeypatch.setattr("nomad_testkit.sweep.lost_runs.SWEEP_SECONDS", 30.0)
     return Leftovers(make_client, RUN, an_image(make_client))
 
 

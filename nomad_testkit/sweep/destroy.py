@@ -8,12 +8,6 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.amis.packer.leftovers import tag_untagged
-from nomad_testkit.deployment.blockers import blocked
-from nomad_testkit.deployment.deletion import AFTER_SECURITY_GROUPS, BEFORE_SECURITY_GROUPS, Deletions
-from nomad_testkit.deployment.inventory import Inventory, Resource
-from nomad_testkit.deployment.service_kinds import is_missing
-from nomad_testkit.deployment.tag_search import Clients, Scope, TagSearch
 from nomad_testkit.errors import TeardownError, TestkitError, WaitTimeout
 from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
@@ -27,6 +21,12 @@ from nomad_testkit.runs.tags import (
     SNAPSHOT,
     VOLUME,
 )
+from nomad_testkit.sweep.blockers import blocked
+from nomad_testkit.sweep.deletion import AFTER_SECURITY_GROUPS, BEFORE_SECURITY_GROUPS, Deletions
+from nomad_testkit.sweep.packer_leftovers import tag_untagged
+from nomad_testkit.sweep.resources import Inventory, Resource
+from nomad_testkit.sweep.service_kinds import is_missing
+from nomad_testkit.sweep.tag_search import Clients, Scope, TagSearch
 from nomad_testkit.targets.aws.errors import (
     AWS_ERRORS,
     RETRY_SECONDS,

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any
 
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import TeardownError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
+from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.base import Target
 from nomad_testkit.wait import Deadline

@@ -7,9 +7,6 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.deployment import ec2_kinds
-from nomad_testkit.deployment.inventory import KINDS, Resource, unless_missing
-from nomad_testkit.deployment.service_kinds import SERVICE_KINDS, kind_of
 from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
     IMAGE,
@@ -20,6 +17,9 @@ from nomad_testkit.runs.tags import (
     SNAPSHOT,
     tag_value,
 )
+from nomad_testkit.sweep import ec2_kinds
+from nomad_testkit.sweep.resources import KINDS, Resource, unless_missing
+from nomad_testkit.sweep.service_kinds import SERVICE_KINDS, kind_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import snapshots_of
 

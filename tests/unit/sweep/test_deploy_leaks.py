@@ -16,12 +16,12 @@ from moto_account import security_group as make_security_group
 
 from nomad_testkit.amis.build import keep_image
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.lost_runs import LostRun, destroy_lost, find_lost
-from nomad_testkit.deployment.sweep import sweep
 from nomad_testkit.errors import TeardownError
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, expiry_tags
+from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.sweep.lost_runs import LostRun, destroy_lost, find_lost
 from nomad_testkit.targets.aws import account
 from nomad_testkit.wait import Deadline
 
@@ -244,7 +244,7 @@ def test_the_command_lists_and_destroys(monkeypatch: pytest.MonkeyPatch) -> None
     assert lock.try_acquire()
     try:
         assert "there is nothing to destroy" in call("--older-than", "6h").output
-        monkeypatch.setattr("nomad_testkit.deployment.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: LATER))
+        monkeypatch.setattr("nomad_testkit.sweep.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: LATER))
         listed = call("--older-than", "6h", "--dry-run").output
         assert f"us-east-1: instance {left}\n" in listed
         assert "would be destroyed" in listed

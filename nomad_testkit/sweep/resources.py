@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, TypeVar
 
-from nomad_testkit.amis.packer.leftovers import untagged
 from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
     EXPIRES_TAG,
@@ -27,6 +26,7 @@ from nomad_testkit.runs.tags import (
     expiry_of,
     tag_value,
 )
+from nomad_testkit.sweep.packer_leftovers import untagged
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found
 
 T = TypeVar("T")
