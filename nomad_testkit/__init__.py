@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.deployment.lifecycle import deployed
-    from nomad_testkit.deployment.terraform.reapply import reapply
-    from nomad_testkit.deployment.terraform.second_plan import pending_changes
     from nomad_testkit.examples.example import Example
     from nomad_testkit.jobs.job import Job
+    from nomad_testkit.provision.terraform.changes.reapply import reapply
+    from nomad_testkit.provision.terraform.changes.second_plan import pending_changes
     from nomad_testkit.settings import Settings
     from nomad_testkit.wait import Deadline, wait_until
 
@@ -49,8 +49,8 @@ _HOMES = {
     "Settings": "nomad_testkit.settings",
     "deployed": "nomad_testkit.deployment.lifecycle",
     "diff_amis": "nomad_testkit.amis.diff",
-    "pending_changes": "nomad_testkit.deployment.terraform.second_plan",
-    "reapply": "nomad_testkit.deployment.terraform.reapply",
+    "pending_changes": "nomad_testkit.provision.terraform.changes.second_plan",
+    "reapply": "nomad_testkit.provision.terraform.changes.reapply",
     "wait_until": "nomad_testkit.wait",
 }
 

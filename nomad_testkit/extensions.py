@@ -7,16 +7,16 @@ from pkgutil import resolve_name
 from typing import Any
 
 PROVISIONERS = (
-    "nomad_testkit.deployment.provisioners.existing:Existing",
-    "nomad_testkit.deployment.provisioners.terraform:Terraform",
-    "nomad_testkit.deployment.provisioners.modules:Modules",
+    "nomad_testkit.provision.existing.provisioner:Existing",
+    "nomad_testkit.provision.terraform.provisioner:Terraform",
+    "nomad_testkit.provision.modules.provisioner:Modules",
 )
 """Subclasses of `Provisioner`; the first that accepts an example or a run gets it."""
 
-EXAMPLES = ("nomad_testkit.examples.terraform:TerraformExample",)
+EXAMPLES = ("nomad_testkit.provision.terraform.example:TerraformExample",)
 """Subclasses of `Example` for folders without an example.toml; each has the class methods `files_in` and `of`."""
 
-SECRETS = ("nomad_testkit.runs.terraform_secrets:remember_secrets",)
+SECRETS = ("nomad_testkit.provision.terraform.secrets:remember_secrets",)
 """Functions that mask the secrets that a provisioner keeps in a run's folder, in every process that opens the run."""
 
 

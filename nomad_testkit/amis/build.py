@@ -18,11 +18,8 @@ from nomad_testkit.amis.packer.inputs import INSTANCE_TYPES, TemplateInputs
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import Made, Template
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.deployment.apply import apply
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.lifecycle import new_run
-from nomad_testkit.deployment.plan import instance_plan
-from nomad_testkit.deployment.provisioners import Modules
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.downloads.agents import Agent, get_agents
 from nomad_testkit.downloads.agents.mirror import pack
@@ -31,6 +28,9 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.bundle import examples_dir, host_scripts
+from nomad_testkit.provision import Modules
+from nomad_testkit.provision.apply import apply
+from nomad_testkit.provision.modules.plan import instance_plan
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, expiry_tags, tag_list
 from nomad_testkit.settings import Settings

@@ -130,8 +130,8 @@ def _look(
     """Run the checks, and return the text to show and whether one failed that counts."""
     from nomad_testkit.checks.diagnosis import in_order
     from nomad_testkit.checks.results import described
-    from nomad_testkit.cluster.left_jobs import left_jobs
     from nomad_testkit.faults.recovery import recover
+    from nomad_testkit.provision.existing.left_jobs import left_jobs
 
     faults, jobs = recover(cluster), left_jobs(cluster)
     judged = in_order(wait_for_checks(cluster, names, within, earlier))

@@ -95,7 +95,7 @@ def mend(settings: Settings, found: Sequence[Requirement], *, optional: bool) ->
 
 def _terraform(named: Path | None) -> Requirement:
     """Look for OpenTofu or Terraform; a program that the user names is not optional."""
-    from nomad_testkit.examples.terraform_tool import find_tool
+    from nomad_testkit.provision.terraform.tool import find_tool
 
     what = "tofu or terraform (examples in Terraform)"
     try:

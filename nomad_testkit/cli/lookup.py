@@ -131,7 +131,7 @@ def opened_cluster(run: Run) -> Iterator[Cluster]:
             raise TestkitError(f"{run} has no cluster")
         with closing(Cluster.from_description(description, target=target)) as cluster:
             if "" in cluster.other_groups:  # its last apply has not ended, perhaps because it was killed
-                from nomad_testkit.deployment.terraform.regrouping import regroup_after_kill
+                from nomad_testkit.provision.terraform.changes.regrouping import regroup_after_kill
 
                 regroup_after_kill(run, cluster)
             yield cluster

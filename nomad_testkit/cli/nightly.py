@@ -110,9 +110,9 @@ def _as_options(given: Mapping[str, Any]) -> list[str]:
 
 def _marks(settings: Settings, *, has_cluster: bool) -> list[str]:
     """Choose the suites that fit the example, and refuse one that cannot be deployed before an AMI is built."""
-    from nomad_testkit.deployment.terraform.preflight import preflight
     from nomad_testkit.examples.settings import chosen_example
     from nomad_testkit.plugin.topologies import DEFAULT, TOPOLOGIES, mark_for
+    from nomad_testkit.provision.terraform.guards.preflight import preflight
 
     if not has_cluster:
         say("only the AMI is tested: the bundled cluster may not fit it, and nomad_example names no other")

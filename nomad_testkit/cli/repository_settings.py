@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from nomad_testkit.cli.repository import FoundTemplate, find_clusters, find_templates
 from nomad_testkit.errors import TestkitError, UsageError
-from nomad_testkit.examples.repository import FoundTemplate, find_clusters, find_templates
 from nomad_testkit.settings import Settings
 
 _OTHERS = 5
@@ -53,9 +53,9 @@ class RepositorySettings:
         return "\n".join(["[pytest]", *self.lines, ""])
 
     def _add_cluster(self, clusters: Sequence[Path]) -> None:
-        from nomad_testkit.deployment.terraform.preflight import preflight
         from nomad_testkit.examples.settings import chosen_example
-        from nomad_testkit.examples.terraform_settings import with_region
+        from nomad_testkit.provision.terraform.guards.preflight import preflight
+        from nomad_testkit.provision.terraform.settings import with_region
 
         self.example = self._path(clusters[0])
         self.lines += ["# The cluster.", f"nomad_example = {self.example}"]

@@ -11,9 +11,9 @@ import click
 from nomad_testkit.cli.group import FAILED, fit_columns, json_option, main
 from nomad_testkit.cli.lookup import every_host, fate, host_facts, named_run, opened_cluster, opened_target, runs
 from nomad_testkit.cli.watching import show, watch_option
-from nomad_testkit.cluster.left_jobs import left_jobs
 from nomad_testkit.cluster.state import ClusterState, HostState, roles_of, state_of
 from nomad_testkit.errors import Ec2Error, TestkitError
+from nomad_testkit.provision.existing.left_jobs import left_jobs
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 
@@ -67,7 +67,7 @@ def describe_run(run: Run) -> dict[str, Any]:
         return _found(run, {}, UNREADABLE) | {"meaning": str(error), "down": [str(error)]}
     facts = _found(run, description, _state(run, description))
     if facts["target"] == "embedded":
-        from nomad_testkit.deployment.terraform.recorded import recorded_in
+        from nomad_testkit.provision.terraform.recorded import recorded_in
 
         facts["only_recorded"] = recorded_in(run.folder)
     try:
@@ -152,8 +152,8 @@ def _text(run: dict[str, Any]) -> str:
         head += f", until {run['expires']}"
     if not run["hosts"]:
         return head
-    from nomad_testkit.deployment.terraform.recorded import summary
     from nomad_testkit.faults.recovery import FoundFault
+    from nomad_testkit.provision.terraform.recorded import summary
 
     rows = [["HOST", "STATE", "AGENTS", "ADDRESS", "PRIVATE IP", "INSTANCE", "ZONE"]]
     for host in run["hosts"]:

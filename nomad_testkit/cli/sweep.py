@@ -238,8 +238,8 @@ def _destroy_lost(
 
     Raises TestkitError if something is left.
     """
-    from nomad_testkit.deployment.terraform.deploy import made_by_terraform
-    from nomad_testkit.deployment.terraform.state_bucket import restored
+    from nomad_testkit.provision.terraform.deploy import made_by_terraform
+    from nomad_testkit.provision.terraform.state_bucket import restored
     from nomad_testkit.sweep.lost_runs import destroy_lost
 
     if local is None and Run.by_id(run.run_id) is None:

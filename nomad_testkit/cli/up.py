@@ -55,9 +55,9 @@ def up(example: str, name: str | None, as_json: bool, **given: Any) -> None:
     """
     from nomad_testkit.cli.status import describe_run
     from nomad_testkit.deployment.lifecycle import deployed
-    from nomad_testkit.deployment.terraform.preflight import preflight
     from nomad_testkit.examples.settings import chosen_example
-    from nomad_testkit.examples.terraform_settings import with_region
+    from nomad_testkit.provision.terraform.guards.preflight import preflight
+    from nomad_testkit.provision.terraform.settings import with_region
     from nomad_testkit.targets import open_target
 
     settings = with_region(settings_of(given, example=example))

@@ -1,1 +1,1 @@
-"""Deploy an example: plan it as pure data, apply the plan with boto3, and destroy it by a sweep of its tag."""
+"""The one lifecycle of a cluster: create, wait until ready, collect evidence, destroy."""

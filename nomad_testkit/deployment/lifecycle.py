@@ -17,23 +17,23 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import LOGIN, RunSecrets
 from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.deployment import evidence
-from nomad_testkit.deployment.apply import Context
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.evidence import evidence_note, note_api_failures
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events
 from nomad_testkit.deployment.progress import show_boot
-from nomad_testkit.deployment.provisioners import provisioner_for, provisioner_of, seconds_for
 from nomad_testkit.deployment.readiness import Readiness
-from nomad_testkit.deployment.tag_in_use import AUTO_JOIN
-from nomad_testkit.deployment.terraform.credentials import await_credentials
-from nomad_testkit.deployment.terraform.deploy import applied_elsewhere, made_by_terraform, save_log
-from nomad_testkit.deployment.terraform.login import with_login
-from nomad_testkit.deployment.terraform.roles import await_roles
 from nomad_testkit.ec2.cut_off import living_warden
 from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, TestkitError, UsageError
 from nomad_testkit.events import ClusterEvent, Progress, emit
 from nomad_testkit.examples.example import Example
 from nomad_testkit.interrupts import deferred, interrupts_kept, termination_raises, time_limit
+from nomad_testkit.provision import provisioner_for, provisioner_of, seconds_for
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.tag_in_use import AUTO_JOIN
+from nomad_testkit.provision.terraform.deploy import applied_elsewhere, made_by_terraform, save_log
+from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
+from nomad_testkit.provision.terraform.hosts.login import with_login
+from nomad_testkit.provision.terraform.hosts.roles import await_roles
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, expiry_tags
 from nomad_testkit.settings import Settings

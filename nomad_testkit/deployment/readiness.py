@@ -22,11 +22,11 @@ from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_noma
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
-from nomad_testkit.deployment.provisioners import Provisioner
 from nomad_testkit.deployment.strangers import strangers, withdraw
 from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
+from nomad_testkit.provision import Provisioner
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.base import Target
 from nomad_testkit.targets.network import Instance

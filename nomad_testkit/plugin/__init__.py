@@ -256,7 +256,7 @@ def _check_examples(settings: Settings, items: list[pytest.Item]) -> None:
             topologies.refuse_another(example, asked, topology)
             example.preflight(settings.terraform)
             if settings.var_file or not example.knows_roles:  # fixtures of earlier releases' users may set TF_VAR_…
-                from nomad_testkit.deployment.terraform.preflight import preflight
+                from nomad_testkit.provision.terraform.guards.preflight import preflight
 
                 preflight(example, settings)
         if settings.example and not uses:

@@ -116,10 +116,10 @@ def attached_cluster(settings: Settings, target: Target) -> Iterator[Cluster]:
     Undo the faults that killed processes left behind first. Raise SettingsError if that fails.
     """
     from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.left_jobs import left_jobs
     from nomad_testkit.deployment.lifecycle_events import attachment_events
-    from nomad_testkit.deployment.terraform.regrouping import regroup_after_kill
     from nomad_testkit.faults.recovery import require_recovered
+    from nomad_testkit.provision.existing.left_jobs import left_jobs
+    from nomad_testkit.provision.terraform.changes.regrouping import regroup_after_kill
 
     example = None if finds_connected(settings) else attached_example(settings)
     run = attached_run(settings)

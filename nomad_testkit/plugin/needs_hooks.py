@@ -70,7 +70,7 @@ def _has_no_terraform(item: pytest.Item) -> bool:
         return False
     if settings.attach:
         from nomad_testkit.plugin.attaching import attached_run
-        from nomad_testkit.runs.terraform_secrets import FOLDER
+        from nomad_testkit.provision.terraform.secrets import FOLDER
 
         try:
             return not (attached_run(settings).folder / FOLDER).exists()

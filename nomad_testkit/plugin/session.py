@@ -44,7 +44,7 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
         environ=environ,
     )
     if settings.example and Path(settings.example).is_dir():
-        from nomad_testkit.examples.terraform_settings import with_region, with_sensitive
+        from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 
         return with_region(with_sensitive(settings))
     return settings

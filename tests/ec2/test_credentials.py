@@ -19,16 +19,16 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.shell_environment import shell_environment
-from nomad_testkit.deployment.apply import Applied, Context
-from nomad_testkit.deployment.terraform import tokens
-from nomad_testkit.deployment.terraform.credentials import await_credentials
-from nomad_testkit.deployment.terraform.state import Resource, State
 from nomad_testkit.downloads.agents import get_agents
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import AgentApiError, BrokenError, SettingsError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.roles import Roles
+from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.terraform.hosts import tokens
+from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
+from nomad_testkit.provision.terraform.state import Resource, State
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings

@@ -18,13 +18,13 @@ from nomad_testkit.cli.ssh import ssh_arguments
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
 from nomad_testkit.cluster.secrets import RunSecrets
-from nomad_testkit.deployment.apply import Applied, Context
-from nomad_testkit.deployment.terraform.login import with_login
-from nomad_testkit.deployment.terraform.state import Resource, State
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.login_key import public_line
+from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.terraform.hosts.login import with_login
+from nomad_testkit.provision.terraform.state import Resource, State
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.settings import Settings

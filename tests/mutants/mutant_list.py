@@ -78,7 +78,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("observed_or_not", "is_shared(cluster) and (", "("),
         ("Check.verdict", "isinstance(verdict, Broken | NotLookedAt)", "isinstance(verdict, Broken)"),
     ],
-    ("cluster/left_jobs.py", "left_jobs"): [("_described", ".alive:", ".alive is None:")],
+    ("provision/existing/left_jobs.py", "left_jobs"): [("_described", ".alive:", ".alive is None:")],
     ("faults/fault.py", "faults_connected"): [("checked_hosts", "cluster.require_faults_allowed()", "pass")],
     ("targets/connected/credentials.py", "connected_credentials"): [
         ("Gate.admit", ' or request.method != "GET"', ""),
@@ -104,7 +104,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("nodes/clients/session.py", "clients_agents"): [("AgentClient._read", '"true") != "true"', '"true") == "0"')],
     # Refused before anything is made
-    ("deployment/tag_in_use.py", "tag_in_use"): [
+    ("provision/tag_in_use.py", "tag_in_use"): [
         ("", '"stopping", "stopped")', ")"),
         ("others_bearing", " != run_id:", ":"),
     ],
@@ -123,25 +123,25 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("fit_rule_quota", 'last["ToPort"] + 1', 'last["ToPort"] + 2'),
         ("ConsulClientPorts.ports", ', Port("udp", self.serf_lan_port, "Consul Serf LAN")', ","),
     ],
-    ("modules/auto_scaling_group.py", "modules_clusters"): [
+    ("provision/modules/auto_scaling_group.py", "modules_clusters"): [
         ("_Maker.__init__", "for tag in module.tags}, **own}", "for tag in module.tags}}"),
         ("_Maker.metadata_options", "self.module.metadata_http_tokens", '""'),
         ("_Maker.inbound", "(*module.allowed_inbound_security_group_ids, group)", "(group,)"),
     ],
-    ("deployment/plan.py", "deploy_plan"): [
+    ("provision/modules/plan.py", "deploy_plan"): [
         ("key_pair_step", "RUN_TAG: run_id, ", ""),
         ("plan", "*inbound_cidrs", ""),
     ],
-    ("deployment/apply.py", "deploy_sweep::test_every_throttled_call_is_made_again"): [
+    ("provision/apply.py", "deploy_sweep::test_every_throttled_call_is_made_again"): [
         ("_apply", "if not_yet or is_throttled(error):", "if not_yet:")
     ],
-    ("deployment/apply.py", "deploy_sweep::test_a_template_that_no_wait_helps_is_refused_at_once"): [
+    ("provision/apply.py", "deploy_sweep::test_a_template_that_no_wait_helps_is_refused_at_once"): [
         ("_apply", "and part in said", "")
     ],
-    ("deployment/apply.py", "deploy_sweep::test_a_refused_step_is_named_and_journaled"): [
+    ("provision/apply.py", "deploy_sweep::test_a_refused_step_is_named_and_journaled"): [
         ("", "journal.record(creates.kind, creates.name, step=step.name, at=begun)", "pass")
     ],
-    ("deployment/survey.py", "deploy_survey"): [
+    ("provision/modules/survey.py", "deploy_survey"): [
         ("_Survey.check_root_volume", "group.module.root_volume_size < least", "group.module.root_volume_size > least"),
         ("_Survey.security_groups", "!= network.vpc_id", "is None"),
     ],

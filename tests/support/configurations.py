@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.deployment.terraform.environment import environment
-from nomad_testkit.deployment.terraform.process import Runner
-from nomad_testkit.deployment.terraform.workspace import Workspace
-from nomad_testkit.examples.configuration import Configuration
-from nomad_testkit.examples.terraform_tool import Tool
+from nomad_testkit.provision.terraform.config.configuration import Configuration
+from nomad_testkit.provision.terraform.environment import environment
+from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.tool import Tool
+from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.wait import Deadline
 
 OUTPUTS = """

@@ -14,10 +14,10 @@ from moto.moto_api._internal.models import moto_api_backend
 from moto.server import ThreadedMotoServer
 from resources import resources, tags
 
-from nomad_testkit.deployment.apply import Plan, apply
-from nomad_testkit.deployment.plan import plan
 from nomad_testkit.examples.example import Example
-from nomad_testkit.modules.auto_scaling_group import Placement
+from nomad_testkit.provision.apply import Plan, apply
+from nomad_testkit.provision.modules.auto_scaling_group import Placement
+from nomad_testkit.provision.modules.plan import plan
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.resources import Inventory

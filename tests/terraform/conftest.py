@@ -8,7 +8,7 @@ import pytest
 from opentofu import cli_configuration, get_opentofu, get_provider_mirror, get_utility_mirrors
 
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.examples.terraform_tool import Tool, checked
+from nomad_testkit.provision.terraform.tool import Tool, checked
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.policy import Besides
 

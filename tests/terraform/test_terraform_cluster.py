@@ -15,10 +15,10 @@ from pytest_runs import Project, PytestRun
 
 from nomad_testkit import Example
 from nomad_testkit.deployment.lifecycle import deployed
-from nomad_testkit.deployment.terraform.account_guard import guard_account
-from nomad_testkit.deployment.terraform.environment import environment
 from nomad_testkit.errors import TerraformError
-from nomad_testkit.examples.terraform_tool import Tool
+from nomad_testkit.provision.terraform.environment import environment
+from nomad_testkit.provision.terraform.guards.account import guard_account
+from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target

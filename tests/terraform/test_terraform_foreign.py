@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from pytest_runs import Project
 
-from nomad_testkit.examples.terraform_tool import Tool
+from nomad_testkit.provision.terraform.tool import Tool
 
 CONFIGURATION = Path(__file__).parent / "foreign"
 SECONDS = 1200.0

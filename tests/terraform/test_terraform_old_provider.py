@@ -22,12 +22,12 @@ from opentofu import OLD_PROVIDER, cli_configuration, get_provider_mirror
 from user_proxy import UserProxy, user_proxy
 
 from nomad_testkit import Example
-from nomad_testkit.deployment.apply import Context
-from nomad_testkit.deployment.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-from nomad_testkit.examples.terraform import TerraformExample
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
+from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.target import EmbeddedTarget

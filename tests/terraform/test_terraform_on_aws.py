@@ -18,11 +18,11 @@ from opentofu import OLD_PROVIDER, cli_configuration, get_provider_mirror
 
 from nomad_testkit import Example
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.apply import Context
-from nomad_testkit.deployment.terraform.deploy import apply_terraform
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.examples.terraform import TerraformExample
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.deploy import apply_terraform
+from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import expiry_tags
 from nomad_testkit.targets import open_target

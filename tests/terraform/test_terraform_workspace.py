@@ -11,10 +11,10 @@ from uuid import uuid4
 import pytest
 from configurations import OUTPUTS, applying, write
 
-from nomad_testkit.deployment.terraform.second_plan import plan
 from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
-from nomad_testkit.examples.configuration import Configuration
-from nomad_testkit.examples.terraform_tool import Tool
+from nomad_testkit.provision.terraform.changes.second_plan import plan
+from nomad_testkit.provision.terraform.config.configuration import Configuration
+from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.wait import Deadline
 
 SECRET = "kept-from-everybody"

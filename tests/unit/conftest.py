@@ -108,7 +108,7 @@ def run(monkeypatch: pytest.MonkeyPatch, journal: Journal) -> Iterator[RunInAcco
     """A run in moto's account, where nothing has to be given time."""
     from moto_account import RunInAccount, moto_account
 
-    for module in ("nomad_testkit.deployment.apply", "nomad_testkit.targets.aws.errors"):
+    for module in ("nomad_testkit.provision.apply", "nomad_testkit.targets.aws.errors"):
         monkeypatch.setattr(f"{module}.INTERVAL", 0.0)
     with moto_account(monkeypatch) as client:
         yield RunInAccount(client, journal)

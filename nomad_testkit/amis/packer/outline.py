@@ -13,7 +13,7 @@ from typing import Any
 
 from nomad_testkit.amis.packer.program import HCL, USER, Declarations, Template, is_hcl
 from nomad_testkit.amis.packer.syntax import UNKNOWN, Block, File, read_file
-from nomad_testkit.examples.tfvars import in_file
+from nomad_testkit.provision.terraform.variables.tfvars import in_file
 
 _PASSIVE = {"packer", "variable", "variables", "local", "locals", "source", "data", "build"}
 _PASSIVE_LEGACY = {"description", "min_packer_version", "variables", "sensitive-variables", "builders"}

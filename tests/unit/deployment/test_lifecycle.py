@@ -19,13 +19,13 @@ from nomad_testkit import targets
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment import evidence, lifecycle
-from nomad_testkit.deployment.apply import Applied, Context
 from nomad_testkit.deployment.evidence import collect
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import DeployError, Ec2Error, PreflightError, Requirement, TeardownError, UsageError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.interrupts import Expired, Terminated, deferred, termination_raises
+from nomad_testkit.provision.apply import Applied, Context
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.network import Instance
@@ -88,8 +88,8 @@ class Stage:
 def stage(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Stage:
     stage = Stage()
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
-    monkeypatch.setattr("nomad_testkit.deployment.provisioners.Modules.prepare", lambda self, *how: stage.prepare(*how))
-    monkeypatch.setattr("nomad_testkit.deployment.provisioners.modules.sweep", stage.sweep)
+    monkeypatch.setattr("nomad_testkit.provision.Modules.prepare", lambda self, *how: stage.prepare(*how))
+    monkeypatch.setattr("nomad_testkit.provision.modules.provisioner.sweep", stage.sweep)
     monkeypatch.setattr(evidence, "collect", stage.collect)
     monkeypatch.setattr(Readiness, "await_hosts", lambda self, *how: stage.await_hosts(*how))
     monkeypatch.setattr(Readiness, "await_agents", lambda self, cluster: stage.act("agents"))

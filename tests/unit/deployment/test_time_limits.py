@@ -1,6 +1,6 @@
 import pytest
 
-from nomad_testkit.deployment.provisioners.modules import capacity_seconds
+from nomad_testkit.provision.modules.provisioner import capacity_seconds
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import LaunchRequest
 

@@ -14,13 +14,13 @@ from seen_calls import busy_example
 
 from nomad_testkit.cluster.groups import group_activities, instances
 from nomad_testkit.cluster.missing_rules import missing_rules
-from nomad_testkit.deployment.apply import apply
-from nomad_testkit.deployment.plan import instance_plan, plan
-from nomad_testkit.deployment.survey import survey
 from nomad_testkit.ec2.api import authorization
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.roles import Roles
+from nomad_testkit.provision.apply import apply
+from nomad_testkit.provision.modules.plan import instance_plan, plan
+from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.sweep.destroy import sweep

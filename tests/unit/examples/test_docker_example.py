@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from nomad_testkit import Example
-from nomad_testkit.deployment.survey import survey
 from nomad_testkit.errors import ExampleError, UsageError
 from nomad_testkit.modules.bundle import examples_dir
+from nomad_testkit.provision.modules.survey import survey
 
 DOCKER = "nomad-consul-docker-cluster"
 BUNDLED = sorted(path.parent.name for path in examples_dir().glob("*/example.toml"))

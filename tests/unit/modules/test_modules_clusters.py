@@ -11,7 +11,6 @@ import pytest
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.modules import bundle
-from nomad_testkit.modules.auto_scaling_group import Placement, cluster_outputs, cluster_steps
 from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.modules.cluster_tables import EbsBlockDevice, LifecycleHook, Tag
 from nomad_testkit.modules.cluster_variables import ClusterModule
@@ -21,6 +20,7 @@ from nomad_testkit.modules.nomad_cluster import NomadCluster
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.modules.security_group_rules import ConsulClientPorts, NomadPorts, fit_rule_quota, inbound_rules
 from nomad_testkit.modules.steps import Ref, Step
+from nomad_testkit.provision.modules.auto_scaling_group import Placement, cluster_outputs, cluster_steps
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.network import Network, Subnet
 

@@ -21,8 +21,8 @@ from moto_account import (
 )
 
 from nomad_testkit.cluster.groups import instances
-from nomad_testkit.deployment.apply import Plan, apply
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
+from nomad_testkit.provision.apply import Plan, apply
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.targets.aws.errors import retry_transient

@@ -15,9 +15,9 @@ from moto_account import OTHER, REGION, RUN, RunInAccount, an_image, launch, mak
 from terraform_leftovers import Leftovers, contents
 
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.provisioners import Modules
-from nomad_testkit.deployment.terraform.deploy import KIND
 from nomad_testkit.errors import TeardownError
+from nomad_testkit.provision import Modules
+from nomad_testkit.provision.terraform.deploy import KIND
 from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.lost_runs import find_lost
 from nomad_testkit.targets.aws import account
@@ -242,7 +242,7 @@ def test_a_teardown_without_the_index(
     run = Run.new()
     run.note({"hosts": []} if terraform == "applied" else {})
     if terraform:
-        monkeypatch.setattr("nomad_testkit.deployment.provisioners.modules.Workspace.load", lambda folder: object())
+        monkeypatch.setattr("nomad_testkit.provision.modules.provisioner.Workspace.load", lambda folder: object())
         run.journal.record(KIND, "source")
         run.journal.destroyed(KIND, "source")
     launch(make_client, of_run(run.run_id))

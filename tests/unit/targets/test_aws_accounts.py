@@ -21,10 +21,10 @@ from scripted_aws import CLOSE, REFUSE, Answer, Call, ec2_answer, ec2_error, rep
 
 from nomad_testkit.amis.build import _support_tokens
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.plan import plan
-from nomad_testkit.deployment.survey import survey
 from nomad_testkit.errors import ExampleError, PreflightError, UsageError
 from nomad_testkit.examples.example import Example
+from nomad_testkit.provision.modules.plan import plan
+from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.account import AwsSession

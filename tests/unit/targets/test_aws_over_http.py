@@ -13,10 +13,10 @@ from aws_user import ACCOUNT, REGION, settings_for
 from mfa_terminal import PROFILE, ROLE, create_role, with_mfa_code
 from scripted_aws import Answer, Call, ec2_error, scripted_aws
 
-from nomad_testkit.deployment.plan import plan
-from nomad_testkit.deployment.survey import survey
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.examples.example import Example
+from nomad_testkit.provision.modules.plan import plan
+from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.account import AwsSession
 

@@ -12,10 +12,10 @@ from click.testing import CliRunner
 from faulty_api import refusal
 
 from nomad_testkit.cli import main
-from nomad_testkit.deployment.plan import plan
-from nomad_testkit.deployment.survey import survey
 from nomad_testkit.errors import ExampleError, PreflightError, SettingsError, UsageError
 from nomad_testkit.examples.example import Example
+from nomad_testkit.provision.modules.plan import plan
+from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import attach_target, open_target
 from nomad_testkit.targets.aws.account import AwsSession, identity_error

@@ -1,0 +1,118 @@
+"""Find the cluster and the Packer template in a repository. Files are only read, and nothing is evaluated."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from nomad_testkit.examples.folders import FILE
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+
+_DEEPEST = 6
+_FOREIGN = ("node_modules", "site-packages", "vendor", "nomad-artifacts")
+_HCL = (".pkr.hcl", ".pkr.json")
+_LARGEST = 1_000_000
+"""The size in bytes of the largest JSON file that may be a template."""
+_HOSTS = re.compile(r"""\b(resource\s+|")"?aws_(instance|autoscaling_group|spot_instance_request)\b""")
+_AWS = re.compile(r"""\baws_\w|"aws"|[/-]aws\b""")
+_SOURCE = re.compile(r"""(?m)^source\s+"(amazon-[\w-]+)"\s+"([\w-]+)\"""")
+_UPLOAD = re.compile(r"""\b(?:scripts?|source|playbook_file|user_data_file)"?\s*[=:]\s*\[?\s*"([^"${}\n]+)\"""")
+"""A literal path in a template, which Packer resolves against its working directory."""
+
+
+@dataclass(frozen=True, slots=True)
+class FoundTemplate:
+    """A Packer template that builds AMIs."""
+
+    path: Path
+    builds: tuple[str, ...]
+    """The globs that select its builds of AMIs."""
+    text: str
+
+    @property
+    def folder(self) -> Path:
+        """The folder of its files."""
+        return self.path if self.path.is_dir() else self.path.parent
+
+    def runs_in_folder(self, root: Path) -> bool:
+        """Return whether it has paths that are relative to its own folder, rather than to the repository."""
+        paths = _UPLOAD.findall(self.text)
+        exists = os.path.exists  # it never raises
+        return any(exists(self.folder / path) and not exists(root / path) for path in paths)
+
+
+def find_clusters(root: Path) -> list[Path]:
+    """List the examples and Terraform's root modules for AWS, the likeliest first."""
+    ranks: dict[Path, tuple[bool, bool]] = {}
+    called: set[Path] = set()
+    for folder in _folders(root):
+        with suppress(OSError):
+            if source_files(folder):
+                modules = [module.folder for module in Module.read(folder).walk()]
+                called |= {module.resolve() for module in modules[1:]}
+                text = "\n".join(_text(file) for module in modules for file in source_files(module))
+                if _AWS.search(text):
+                    has_hosts = bool(_HOSTS.search(text) or re.search(r"(nomad|consul)-cluster|/nomad/aws", text))
+                    ranks[folder] = (has_hosts, "nomad" in text.lower())
+            elif "[groups." in _text(folder / FILE):
+                ranks[folder] = (True, True)
+    roots = [folder for folder in ranks if folder.resolve() not in called]
+    return sorted(
+        roots, key=lambda one: (-sum(ranks[one]), "modules" in one.relative_to(root).parts, len(one.parts), one)
+    )
+
+
+def find_templates(root: Path, near: Path) -> list[FoundTemplate]:
+    """List the templates that build AMIs: first those that mention Nomad, and of these the nearest to a folder."""
+    found: list[FoundTemplate] = []
+    for folder in _folders(root):
+        with suppress(OSError):
+            found += _templates(folder)
+
+    def rank(one: FoundTemplate) -> tuple[bool, int, int, Path]:
+        steps = Path(os.path.relpath(one.folder, near)).parts
+        return "nomad" not in one.text.lower(), len(steps), len(one.path.name), one.path
+
+    return sorted(found, key=rank)
+
+
+def _templates(folder: Path) -> Iterator[FoundTemplate]:
+    files = sorted(path for path in folder.iterdir() if path.is_file())
+    texts = {path: _text(path) for path in files if path.name.endswith(_HCL)}
+    building = [path for path, text in texts.items() if re.search(r'(?m)^build\s*\{|"build"\s*:', text)]
+    # Packer reads variables from other files only if it gets the folder.
+    whole = len(building) == 1 and (len(texts) > 1 or any(".auto.pkrvars." in path.name for path in files))
+    for path in building:
+        own = not whole and re.search(r"(?m)^source\s", texts[path])
+        text = texts[path] if own else "\n".join(texts.values())
+        if "amazon-" in text:
+            builds = tuple(f"*{kind}.{name}" for kind, name in _SOURCE.findall(text))
+            yield FoundTemplate(path if own or (len(texts) == 1 and not whole) else folder, builds, text)
+    for path in files:
+        if path.suffix == ".json" and path not in texts and path.stat().st_size <= _LARGEST:
+            text = _text(path)
+            with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):  # any other JSON
+                builders = [one for one in json.loads(text)["builders"] if one["type"].startswith("amazon-")]
+                if builders:
+                    yield FoundTemplate(path, tuple(str(one.get("name", one["type"])) for one in builders), text)
+
+
+def _folders(root: Path) -> Iterator[Path]:
+    """Yield the repository's own folders, without hidden ones, links and installed packages."""
+    for name, below, files in os.walk(root):
+        folder = Path(name)
+        if "pyvenv.cfg" in files and folder != root:
+            below.clear()
+            continue
+        deep = len(folder.relative_to(root).parts) >= _DEEPEST
+        below[:] = sorted(one for one in below if not (deep or one.startswith(".") or one in _FOREIGN))
+        yield folder
+
+
+def _text(file: Path) -> str:
+    return file.read_text(errors="replace") if file.is_file() else ""

@@ -1,0 +1,1 @@
+"""Plan and apply a deployed configuration again."""

@@ -1,0 +1,300 @@
+"""Apply a deployed configuration again, and let it replace its hosts in its own way.
+
+Each apply has its own copy of the configuration. The copy takes over the state only once its plan is accepted, so a
+refusal changes nothing, and `down` always finds a copy that has been planned.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import shutil
+import tempfile
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.steps import step
+from nomad_testkit.errors import DeployError, Lacking, QuorumAtRisk, TestkitError, UsageError
+from nomad_testkit.events import Progress
+from nomad_testkit.examples.login_key import public_line
+from nomad_testkit.files.private import replace_private
+from nomad_testkit.interrupts import deferred, termination_raises
+from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
+from nomad_testkit.provision.terraform.changes.quorum_guard import quorum_risks
+from nomad_testkit.provision.terraform.changes.regrouping import (
+    UNGROUPED,
+    apply_lock,
+    groups_by_address,
+    named,
+    regroup_after_kill,
+    reshape,
+    run_tags,
+    state_so_far,
+    unfinished,
+)
+from nomad_testkit.provision.terraform.changes.rollout_watch import RolloutWatch
+from nomad_testkit.provision.terraform.changes.second_plan import Change, changes_in
+from nomad_testkit.provision.terraform.changes.settling import settle
+from nomad_testkit.provision.terraform.deploy import guarded_copy, running_again
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
+from nomad_testkit.provision.terraform.guards.plan import guard_plan, inherit_adopted
+from nomad_testkit.provision.terraform.hosts.groups import Group
+from nomad_testkit.provision.terraform.messages import Output
+from nomad_testkit.provision.terraform.saved_plans import PLAN, apply_plan, saved_plan
+from nomad_testkit.provision.terraform.secrets import FOLDER
+from nomad_testkit.provision.terraform.stand_in import stand_in_of
+from nomad_testkit.provision.terraform.state import State
+from nomad_testkit.provision.terraform.state_bucket import state_kept
+from nomad_testkit.provision.terraform.tool import checked
+from nomad_testkit.provision.terraform.variables.choices import next_example, next_settings, with_new_image
+from nomad_testkit.provision.terraform.variables.values import key_pair_name
+from nomad_testkit.provision.terraform.workspace import STATE, Workspace
+from nomad_testkit.redaction import redact
+from nomad_testkit.runs.run import Run
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.wait import Deadline
+
+logger = logging.getLogger(__name__)
+
+_LOCK_FILE = ".terraform.lock.hcl"
+_TEMPLATES = ("aws_launch_template.", "aws_launch_configuration.")
+
+
+@dataclass(frozen=True)
+class Reapplied:
+    """What another apply has done to a cluster."""
+
+    changes: Sequence[Change]
+    """Its plan, without secrets."""
+    replaced: Sequence[Host]
+    """The earlier hosts that are gone."""
+    launched: Sequence[Host]
+    kept: Sequence[Host]
+    quorum_lost: Sequence[str] = ()
+    """The agents that were seen without a quorum; only `allow_quorum_loss` lets that pass."""
+
+    @property
+    def note(self) -> str:
+        """Why no host was replaced; empty if one was."""
+        if self.replaced:
+            return ""
+        if not self.changes:
+            return "the apply replaced no host: its plan was empty"
+        templates = [one.address for one in self.changes if any(kind in one.address for kind in _TEMPLATES)]
+        if not templates:
+            return "the apply replaced no host: it changed no instance, launch template or launch configuration"
+        return (
+            f"the apply replaced no host, although it changed {', '.join(templates)}. An auto scaling group replaces "
+            "its hosts only with an instance_refresh block, and only if the version of its launch template changes: "
+            'use latest_version instead of "$Latest". operations.roll replaces them without one'
+        )
+
+
+def reapply(
+    cluster: Cluster,
+    variables: Mapping[str, Any] | None = None,
+    *,
+    ami: str | None = None,
+    directory: str | Path | None = None,
+    var_files: Sequence[str | Path] = (),
+    allow_quorum_loss: bool = False,
+    allow_outside: Collection[str] = (),
+    provider_version: Mapping[str, str] | None = None,
+    within: float = 3600.0,
+    progress: Progress = logger.info,
+) -> Reapplied:
+    """Apply a cluster's Terraform configuration again, and watch until its groups have settled and it is healthy.
+
+    `variables`, `var_files`, `ami` and `directory`, such as the module's next version, change the inputs; all others
+    stay those of the last apply. `allow_outside` and `provider_version` add to the settings of these names.
+
+    Raise QuorumAtRisk, before anything changes, if the plan takes down a quorum of servers at once and
+    `allow_quorum_loss` is not set; Lacking if Terraform did not deploy the cluster; UsageError for other bad input;
+    TerraformError if the plan or the apply fails; and BrokenError, CheckFailed or, after `within` seconds, WaitTimeout.
+
+    >>> assert reapply(nomad_cluster, ami="ami-0123456789abcdef0").replaced  # doctest: +SKIP
+    """
+    run, target, deadline = Run.find(cluster.run_id), cluster.target, Deadline.after(within)
+    variables = dict(variables or {})
+    if ami and variables.get("ami_id", ami) != ami:
+        raise UsageError(f"found ami={ami!r} and ami_id={variables['ami_id']!r}; expected only one of them")
+    ami = variables.get("ami_id") or ami
+
+    def say(line: str) -> None:
+        progress(redact(line))
+
+    with termination_raises(), _next_folder(run, cluster) as (earlier, scratch):
+        settings = next_settings(
+            earlier, target, ami=ami, allow_outside=allow_outside, provider_version=provider_version or {}
+        )
+        folder = Path(directory or earlier.origin).absolute()
+        example = next_example(earlier, folder, variables, [Path(file).absolute() for file in var_files], scratch)
+        if ami:
+            example = with_new_image(example, settings, target, besides=variables)
+        context = Context(run, public_line(run.key_path), target, run_tags(cluster), settings, say)
+        if target.time_limit is None:
+            refuse_tags_in_use(terraform_tags(example), target, run.run_id)
+        cluster.refresh()
+        with step(cluster, f"plan {folder.name}"):
+            workspace, needs_key_pair = guarded_copy(
+                example,
+                checked(earlier.tool),
+                replace(context, run=Run(run.run_id, scratch)),
+                deadline=deadline,
+                progress=logger.debug,
+                stand_in=ami or stand_in_of(earlier),
+                before_init=lambda copy: _inherit(copy, earlier, lock=directory is None and not provider_version),
+            )
+            workspace = replace(workspace, secrets=[*workspace.secrets, *earlier.secrets])
+            with running_again(workspace, run.run_id, target, context.tags) as runner:
+                names = groups_by_address(cluster, state := workspace.state(runner))
+                plan = saved_plan(workspace, runner, workspace.folder / PLAN, deadline) or {}
+        changes = changes_in(plan, Output(workspace.secrets).hide)
+        say(f"the plan of {folder}: {', '.join(f'{one.action} {one.address}' for one in changes) or 'no changes'}")
+        if target.time_limit is not None:
+            guard_plan(plan, workspace, example, context)
+            inherit_adopted(workspace, earlier)
+        _guard_quorum(cluster, plan, state, names, say if allow_quorum_loss else None)
+        _claim(example, context, deadline, needs_key_pair=needs_key_pair)
+        moves = {one.get("previous_address"): one["address"] for one in plan.get("resource_changes", ())}
+        names |= {moves[address]: name for address, name in names.items() if address in moves}
+        with RolloutWatch(cluster, lambda: list(named(state, names)), say) as watch:
+            watch.groups = lambda: list(named(state_so_far(workspace), names))
+            with _taken_over(run, watch, workspace, earlier, example, names):
+                with running_again(workspace, run.run_id, target, context.tags) as runner:
+                    if plan:
+                        with (
+                            step(cluster, f"apply {folder.name}"),
+                            state_kept(workspace, context),
+                            watch.in_background(),
+                        ):
+                            apply_plan(workspace, runner, deadline, say)
+                    state = workspace.state(runner)
+                settle(watch, example, state, names, context, deadline, allow_quorum_loss=allow_quorum_loss)
+    now = {host.instance_id for host in cluster.hosts}
+    result = Reapplied(
+        changes,
+        replaced=[host for host in watch.before.values() if host.instance_id not in now],
+        launched=[host for host in cluster.hosts if host.instance_id not in watch.before],
+        kept=[host for host in cluster.hosts if host.instance_id in watch.before],
+        quorum_lost=tuple(watch.quorum_lost),
+    )
+    if result.note and progress == logger.info:  # nobody reads the progress
+        logger.warning("%s", result.note)
+    elif result.note:
+        say(result.note)
+    else:
+        say(f"{len(result.replaced)} hosts are gone, {len(result.launched)} are new and {len(result.kept)} were kept")
+    return result
+
+
+@contextmanager
+def _next_folder(run: Run, cluster: Cluster) -> Iterator[tuple[Workspace, Path]]:
+    """Yield a run's workspace and a folder for the next one, which is removed unless it has taken over."""
+    first = Workspace.load(run.folder)
+    if first is None:
+        raise Lacking(f"expected a cluster that Terraform or OpenTofu deployed, found {run}")
+    if not first.choices:
+        raise Lacking(f"expected a run of this release, found {run}, which has not kept the inputs of its apply")
+    regroup_after_kill(run, cluster)
+    lock = apply_lock(run)
+    if not lock.try_acquire():
+        raise UsageError(f"another process is applying the configuration of {run}; wait until it has ended")
+    try:
+        earlier = Workspace.load(run.folder) or first
+        if (earlier.directory / f".{STATE}.lock.info").exists():
+            raise UsageError(f"the state of {run} is locked, perhaps by the apply of a killed process; try again")
+        scratch = Path(tempfile.mkdtemp(prefix="apply-", dir=run.folder / FOLDER))
+        try:
+            yield earlier, scratch
+        except AWS_ERRORS as error:
+            raise DeployError(f"{run} could not be applied again: {describe_error(error)}") from error
+        finally:
+            if not (Workspace.load(run.folder) or earlier).folder.is_relative_to(scratch):
+                shutil.rmtree(scratch)
+    finally:
+        lock.release()
+
+
+def _inherit(copy: Workspace, earlier: Workspace, *, lock: bool) -> None:
+    """Give a copy what a team's checkout has after an apply: the state, the files that it wrote, and the log."""
+    for path in {Path(STATE), *earlier.files_written()}:
+        if (lock or path.name != _LOCK_FILE) and not (copy.directory / path).exists():
+            (copy.directory / path).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(earlier.directory / path, copy.directory / path)
+    shutil.copy(earlier.log, copy.log)
+
+
+def _guard_quorum(
+    cluster: Cluster, plan: Mapping[str, Any], state: State, names: Mapping[str, str], warn: Progress | None
+) -> None:
+    """Raise QuorumAtRisk for a plan that would lose a quorum; with `warn`, only report it."""
+    sizes = {address: _size(cluster, one) for address in names for one in named(state, {address: names[address]})}
+    servers = {}
+    for agent in cluster.agents:
+        groups = Counter(host.instance.group for host in servers_of(cluster, agent))
+        servers[agent.title()] = {address: size for address, size in sizes.items() if names[address] in groups}
+    risks = "\n".join(quorum_risks(plan, servers))
+    if risks and warn is None:
+        raise QuorumAtRisk(
+            redact(f"{risks}\nNothing has been applied. To apply it anyway, pass allow_quorum_loss=True")
+        )
+    if risks and warn:
+        warn(f"warning: {risks}")
+
+
+def _size(cluster: Cluster, group: Group) -> int:
+    """Count the running hosts of an instance or an auto scaling group."""
+    ids = set(group.instance_ids)
+    if group.asg_name:
+        answer = cluster.target.client("autoscaling").describe_auto_scaling_groups(
+            AutoScalingGroupNames=[group.asg_name]
+        )
+        ids = {member["InstanceId"] for one in answer["AutoScalingGroups"] for member in one["Instances"]}
+    return sum(host.instance_id in ids for host in cluster.hosts)
+
+
+def _claim(example: TerraformExample, context: Context, deadline: Deadline, *, needs_key_pair: bool) -> None:
+    """Claim the discovery tags and create the key pair that the earlier applies did not need."""
+    run = context.run
+    have = {entry.name for entry in run.journal.left()}
+    claim_tags([tag for tag in terraform_tags(example) if claim_name(tag) not in have], context, deadline)
+    if needs_key_pair and key_pair_name(run.run_id) not in have:
+        key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, context.tags),))
+        apply(key_pair, context.target.client, run.journal, deadline=deadline)
+
+
+@contextmanager
+def _taken_over(
+    run: Run,
+    watch: RolloutWatch,
+    workspace: Workspace,
+    earlier: Workspace,
+    example: TerraformExample,
+    names: Mapping[str, str],
+) -> Iterator[None]:
+    """Make a workspace the run's; however the block ends, the run's record then has the hosts that exist."""
+    cluster = watch.cluster
+    with deferred(logger.warning, "recording the apply first"):
+        replace_private(unfinished(run), json.dumps(names))
+        workspace.succeed(earlier, run.folder)
+        reshape(cluster, other_groups=(*cluster.other_groups, UNGROUPED))
+        run.amend({**cluster.describe(), "example": example.describe()})
+    try:
+        yield
+    finally:
+        with deferred(logger.warning, "tagging the new hosts first"), suppress(TestkitError, *AWS_ERRORS):
+            (workspace.folder / PLAN).unlink(missing_ok=True)
+            watch.tag(watch.groups())
+            cluster.refresh()
+            run.amend(cluster.describe())
+            unfinished(run).unlink()

@@ -1,0 +1,1 @@
+"""Read a configuration without running anything: its modules, providers and references."""

@@ -1,0 +1,58 @@
+"""The AWS region that a Terraform configuration asks for, by its provider or its availability zones."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.origins import UNKNOWN, parts
+from nomad_testkit.provision.terraform.variables.inputs import ZONE, Use, has_upstream_outputs, region_uses, uses
+from nomad_testkit.targets.network import REGION
+
+if TYPE_CHECKING:
+    from nomad_testkit.provision.terraform.example import TerraformExample
+
+_ZONE = re.compile(rf"({REGION.pattern})[a-z]")
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """The regions that one argument can name."""
+
+    regions: tuple[str, ...]
+    found: str
+    """The argument and its value, for a message."""
+    is_zone: bool
+
+
+def preferred(example: TerraformExample) -> Wish | None:
+    """Return what decides the region of an example if the user does not."""
+    values, upstream = dict(example.variables), has_upstream_outputs(example.configuration)
+    if upstream:  # a run replaces the defaults of these two
+        for name in {"region", "aws_region"} - {*example.assigned, *example.given}:
+            values.pop(name, None)
+    return next((wish for wish in wishes(Module.read(example.folder), values) if not (upstream and wish.is_zone)), None)
+
+
+def wishes(root: Module, values: Mapping[str, Any]) -> list[Wish]:
+    """List the regions of providers, then those of zones, as far as these values of variables determine them."""
+    aliased = any("alias" in block.body for module in root.walk() for block in module.of_kind("provider"))
+    found = [_wish(use, values, REGION) for use in region_uses(root)]
+    found += [] if aliased else [_wish(use, values, _ZONE) for use in uses(root, ZONE)]
+    return [wish for wish in found if wish is not None]
+
+
+def _wish(use: Use, values: Mapping[str, Any], pattern: re.Pattern[str]) -> Wish | None:
+    variables = [origin for origin in use.origins if origin.variable]
+    if UNKNOWN in use.origins or any(origin.variable not in values for origin in variables):
+        return None
+    texts = [part for origin in variables for part in parts(values[origin.variable], origin.path)]
+    texts = [text for text in (*texts, *(origin.literal for origin in use.origins)) if pattern.fullmatch(str(text))]
+    if not texts:
+        return None
+    by = "".join(f" (variable {origin.variable})" for origin in variables[:1])
+    regions = (text if pattern is REGION else text[:-1] for text in texts)
+    return Wish(tuple(dict.fromkeys(regions)), f"{use.argument} = {texts[0]!r}{by} in {use.address}", pattern is _ZONE)

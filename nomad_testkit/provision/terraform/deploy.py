@@ -1,0 +1,258 @@
+"""Deploy with Terraform or OpenTofu: apply the configuration, tag its hosts, and destroy them from its state.
+
+The testkit finds a cluster's hosts by the run's tags. A user's configuration does not set them, so the hosts in its
+state are tagged once they exist.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.errors import DeployError, SettingsError, TerraformError, TestkitError
+from nomad_testkit.events import Progress
+from nomad_testkit.examples.roles import Roles
+from nomad_testkit.files.private import private_folder, write_private
+from nomad_testkit.provision.apply import Applied, Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
+from nomad_testkit.provision.terraform.environment import environment, ignored_values
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards.account import guard_account
+from nomad_testkit.provision.terraform.guards.plan import guard_plan, lift_prevent_destroy
+from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
+from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
+from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
+from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
+from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.recorded import report_recorded
+from nomad_testkit.provision.terraform.saved_plans import PLAN, apply_plan, saved_plan
+from nomad_testkit.provision.terraform.stand_in import choose_stand_in, reporting_stand_in, stand_in_variables
+from nomad_testkit.provision.terraform.state_bucket import delete_state, state_kept
+from nomad_testkit.provision.terraform.strays import terminate_strays
+from nomad_testkit.provision.terraform.tool import Tool, checked, find_tool
+from nomad_testkit.provision.terraform.workspace import STATE, Workspace
+from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import RUN_TAG
+from nomad_testkit.targets.base import Target, instances
+from nomad_testkit.wait import Deadline
+
+DESTROY_SECONDS = 1800.0
+"""For a destroy: an auto scaling group alone may take ten minutes on AWS."""
+KIND = "Terraform state"
+"""The kind of Terraform's entry in a run's journal."""
+_EVIDENCE = "terraform.log"
+
+
+def apply_terraform(example: TerraformExample, context: Context, *, deadline: Deadline, progress: Progress) -> Applied:
+    """Apply a copy of a configuration in the run's folder, and tag its groups with the run's tags.
+
+    The setting `terraform` names the program, by default one in PATH; `progress` gets its output.
+
+    Raise PreflightError if no suitable program is found, ExampleError if it rejects the configuration or if the plan
+    is not safe in an AWS account, TerraformError if the apply fails, and DeployError if it has no hosts. What was
+    created so far is in the state: `destroy_terraform` destroys it.
+    """
+    run, target, tags = context.run, context.target, context.tags
+    started = datetime.now(UTC)
+    tool = find_tool(context.settings.terraform, example.folder)
+    context.progress(f"applying {example.folder} with {tool}" + (f", {tool.why}" if tool.why else ""))
+    for name in ignored_values(os.environ):
+        context.progress(f"{name} is ignored, with its -var and -var-file; use a *.auto.tfvars file or --nomad-var")
+
+    workspace, needs_key_pair = guarded_copy(example, tool, context, deadline=deadline, progress=progress)
+    with _running(workspace, tool, run.run_id, target, tags) as runner:
+        if needs_key_pair:
+            key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, tags),))
+            apply(key_pair, target.client, run.journal, deadline=deadline)
+        try:
+            if target.time_limit is None:
+                run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
+                with reporting_stand_in(workspace, target, run.run_id, context.progress):
+                    workspace.apply(runner, deadline=deadline, progress=progress)
+            else:  # an account of the user, which may hold what the configuration describes
+                guard_plan(
+                    saved_plan(workspace, runner, workspace.folder / PLAN, deadline) or {}, workspace, example, context
+                )
+                run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
+                with state_kept(workspace, context):
+                    apply_plan(workspace, runner, deadline, progress)
+        except TerraformError as error:
+            if deadline.passed:
+                error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
+            raise
+        state = workspace.state(runner)
+    report_recorded(state, target, context.progress)
+    outputs = state.public_outputs
+    refuse_region(example, outputs, target)
+    groups = find_groups(example, state)
+    refuse_older(groups, state, target, started)
+    others = _others([group.name for group in groups], context)
+    hosts = adopt(groups, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
+    await_tags(groups, run_id=run.run_id, target=target, deadline=deadline)
+    if others := tuple(dict.fromkeys([*others, *_unrelated(example, context)])):
+        context.progress(f"not part of the cluster: {', '.join(others)}")
+    port = str(example.variables.get("ssh_port", ""))
+    return Applied(
+        example,
+        outputs,
+        hosts={group: count for group, count in hosts.items() if group not in others},
+        ssh_ports=dict.fromkeys(hosts, int(port)) if port.isascii() and port.isdigit() else {},
+        hints=Roles(**{role: (hint.group,) for role, hint in example.group_outputs.items()}),
+        divisible=tuple(group.name for group in groups if group.instance_ids),
+        others=others,
+        state=state,
+    )
+
+
+def guarded_copy(
+    example: TerraformExample,
+    tool: Tool,
+    context: Context,
+    *,
+    deadline: Deadline,
+    progress: Progress,
+    stand_in: str = "",
+    before_init: Callable[[Workspace], None] = lambda workspace: None,
+) -> tuple[Workspace, bool]:
+    """Return a copy that is ready to apply, with all guards, and whether it needs the run's key pair.
+
+    Raise ExampleError or SettingsError for what the user has to set, and DeployError for an unknown AMI.
+    """
+    from nomad_testkit.provision.terraform.preparation import prepare
+
+    run_id, target = context.run.run_id, context.target
+
+    def init(workspace: Workspace) -> None:
+        before_init(workspace)
+        # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
+        workspace.prepare(_runner(workspace, tool, run_id, target, context.tags), deadline=deadline, progress=progress)
+
+    workspace, needs_key_pair = prepare(example, tool, context, init)
+    choose_stand_in(workspace, example, target, run_id, stand_in)
+    if target.time_limit is not None:  # an account of the user, and maybe one of several
+        guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
+        ignore_run_tags(workspace.directory, {RUN_TAG: run_id, **context.tags})
+    else:
+        guard_proxy(workspace.directory)
+        ignore_run_tags(workspace.directory)
+    return workspace, needs_key_pair
+
+
+def destroy_terraform(run: Run, *, target: Target, progress: Progress) -> list[str]:
+    """Destroy what was applied in a run's folder, prove that its state is empty, and return what was destroyed.
+
+    Raise TeardownError, with how to try again, if something is left, and PreflightError if the program is gone.
+    """
+    workspace = Workspace.load(run.folder)
+    if workspace is None:
+        return []
+    try:
+        tool = checked(workspace.tool)
+    except TestkitError:  # the program that wrote the state is gone, so another has to do
+        tool = find_tool(None, workspace.directory)
+    if target.time_limit is None and made_by_terraform(run.folder):  # earlier releases applied it without the guard
+        guard_proxy(workspace.directory)
+    with _running(workspace, tool, run.run_id, target, {}) as runner:
+        deadline = Deadline.after(DESTROY_SECONDS)
+        if (workspace.directory / STATE).exists() and run.description().get("restored"):
+            workspace.prepare(runner, deadline=deadline, progress=progress)
+        lift_prevent_destroy(workspace)
+        strays = terminate_strays(workspace, runner, target, run.run_id)
+        gone = workspace.destroy(
+            runner,
+            remedy=f"Run `python -m nomad_testkit down {run.run_id}` again once the cause is removed.",
+            deadline=deadline,
+            progress=progress,
+        )
+    if any(entry.kind == KIND for entry in run.journal.left()):
+        run.journal.destroyed(KIND, str(workspace.directory))
+    return [*strays, *(f"{address} of {tool.product}" for address in gone), *delete_state(run, target)]
+
+
+@contextmanager
+def running_again(workspace: Workspace, run_id: str, target: Target, tags: Mapping[str, str]) -> Iterator[Runner]:
+    """Yield a runner like that of the apply, in any process. Raise PreflightError if its program is gone."""
+    with _running(workspace, checked(workspace.tool), run_id, target, tags) as runner:
+        yield runner
+
+
+def made_by_terraform(folder: Path) -> bool:
+    """Return whether something was applied in a run's `folder`."""
+    return (workspace := Workspace.load(folder)) is not None and (workspace.directory / STATE).exists()
+
+
+def applied_elsewhere(folder: Path) -> list[str]:
+    """List the resources in a run's state that did not end with its embedded EC2."""
+    workspace = Workspace.load(folder)
+    return workspace.elsewhere() if workspace else []
+
+
+def save_log(folder: Path, evidence: Path) -> None:
+    """Copy the program's log from a run's `folder` into the evidence, without secrets; never raise."""
+    try:
+        workspace = Workspace.load(folder)
+        if workspace is not None and workspace.log.exists():
+            private_folder(evidence)
+            write_private(evidence / _EVIDENCE, workspace.log_text(), errors="replace")
+    except (OSError, ValueError, KeyError):  # must never hide the failure that it explains
+        return
+
+
+@contextmanager
+def _running(
+    workspace: Workspace, tool: Tool, run_id: str, target: Target, tags: Mapping[str, str]
+) -> Iterator[Runner]:
+    """Yield the runner of a workspace; meanwhile, requests for AWS's own endpoints go to the target."""
+    with target.in_place_of_aws() as routing:
+        yield _runner(workspace, tool, run_id, target, tags, **routing)
+
+
+def _runner(
+    workspace: Workspace, tool: Tool, run_id: str, target: Target, tags: Mapping[str, str], /, **routing: str
+) -> Runner:
+    variables = environment(
+        os.environ,
+        variables=workspace.variables,
+        tags={RUN_TAG: run_id, **tags},
+        plugins=Cache().root / "terraform-plugins",
+        region=target.region,
+        endpoint_url=target.endpoint_url,
+        credentials=target.credentials,
+    )
+    variables |= stand_in_variables(workspace, run_id, os.environ)
+    return Runner(tool, workspace.directory, {**variables, **routing}, workspace.log, workspace.secrets)
+
+
+def _others(groups: Sequence[str], context: Context) -> tuple[str, ...]:
+    """List the groups that nobody needs to look at. Raise SettingsError if the setting names an unknown one."""
+    given = context.settings.other_hosts or ()
+    for name in (name for name in given if name not in groups):
+        source = context.settings.source("other_hosts")
+        raise SettingsError(f"{source}: found {name!r}, expected one of the groups {', '.join(groups)}")
+    return tuple(group for group in groups if group in given or is_bastion(group))
+
+
+def _unrelated(example: TerraformExample, context: Context) -> list[str]:
+    """List the groups of another image beside those that outputs name for every role, such as a NAT instance."""
+    if len(example.group_outputs) < len(ROLES):
+        return []
+    named = {hint.group for hint in example.group_outputs.values()}
+    hosts = instances(context.target.client, context.run.run_id)
+    images = {host.image_id for host in hosts if host.group in named}
+    related = {host.group for host in hosts if host.image_id in images or re.search("nomad|consul|client", host.group)}
+    return [host.group for host in hosts if images and host.group and host.group not in related]
+
+
+def refuse_region(example: TerraformExample, outputs: Mapping[str, Any], target: Target) -> None:
+    """Raise DeployError if the outputs name another region than the target's."""
+    if outputs.get("aws_region", target.region) != target.region:
+        raise DeployError(
+            f"{example.folder}: the output aws_region is {outputs['aws_region']!r}; expected {target.region!r}, the "
+            "region of the target; choose it with --nomad-region"
+        )

@@ -1,0 +1,1 @@
+"""Keep a configuration away from everything that is not its own run."""

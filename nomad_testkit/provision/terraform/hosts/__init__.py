@@ -1,0 +1,1 @@
+"""The hosts that a configuration has created: their groups, roles, login and credentials."""

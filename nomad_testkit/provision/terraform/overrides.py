@@ -1,0 +1,33 @@
+"""Make the run's override files win over the user's, and check that the state is the run's own."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from nomad_testkit.errors import ExampleError
+from nomad_testkit.provision.terraform.config.module_tree import GENERATED, is_override, source_files
+
+_BEFORE = f"{GENERATED.removesuffix('_')}-"
+"""Sorts just before the names of the run's files."""
+
+
+def yield_to_overrides(folder: Path) -> None:
+    """Rename the user's override files in a copy if Terraform would merge them last; their order stays."""
+    for file in filter(is_override, source_files(folder)):
+        if file.name > GENERATED:
+            file.rename(file.with_name(_BEFORE + file.name))
+
+
+def require_own_backend(directory: Path, origin: Path) -> None:
+    """Raise ExampleError unless `init` has chosen the state file in the run's copy."""
+    try:
+        backend = json.loads((directory / ".terraform/terraform.tfstate").read_text())["backend"]
+        kind, is_default = backend["type"], not any(backend["config"].values())
+    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+        kind, is_default = "that cannot be read", False
+    if kind != "local" or not is_default:
+        raise ExampleError(
+            f"{origin}: found a backend ({kind}) that the run could not replace by its own state; nothing has been "
+            "planned. Move the backend block into a file such as backend.tf"
+        )

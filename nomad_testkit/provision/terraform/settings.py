@@ -1,0 +1,49 @@
+"""What a folder of ``*.tf`` adds to the settings: its region, and which variables are sensitive."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.examples.settings import chosen_example
+from nomad_testkit.settings import Settings
+
+
+def with_region(settings: Settings) -> Settings:
+    """Put an embedded EC2 into the region that a folder of ``*.tf`` asks for, unless one is set. Never raise."""
+    if settings.target != "embedded" or settings.source("region") != "default" or not settings.example:
+        return settings
+    from nomad_testkit.provision.terraform.config.configuration import files
+
+    try:
+        if not (Path(settings.example).is_dir() and files(Path(settings.example))):
+            return settings
+        from nomad_testkit.provision.terraform.config.regions import preferred
+        from nomad_testkit.provision.terraform.example import TerraformExample
+
+        example = chosen_example(settings, "")
+        wish = preferred(example) if isinstance(example, TerraformExample) else None
+    except (ExampleError, SettingsError, OSError):  # loading the example reports it
+        return settings
+    if wish is None or settings.region in wish.regions:
+        return settings
+    return replace(settings, region=wish.regions[0], sources={**settings.sources, "region": wish.found})
+
+
+def with_sensitive(settings: Settings) -> Settings:
+    """Mark the settings' variables that a folder of ``*.tf`` declares as sensitive, or may declare so. Never raise."""
+    from nomad_testkit.provision.terraform.config.configuration import Configuration, files
+
+    try:
+        folder = Path(settings.example or "")
+        if not (settings.var and settings.example and folder.is_dir() and files(folder)):
+            return settings
+        configuration = Configuration.read(folder)
+    except (ExampleError, OSError):  # loading the example reports it
+        return replace(settings, sensitive=frozenset(settings.var))
+    declared = configuration.variables
+    sensitive = {name for name, variable in declared.items() if variable.sensitive}
+    if configuration.unread:
+        sensitive |= settings.var.keys() - declared.keys()
+    return replace(settings, sensitive=frozenset(sensitive))

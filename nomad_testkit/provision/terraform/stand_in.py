@@ -1,0 +1,128 @@
+"""On the embedded target, let the image under test stand in for the AMIs of a configuration that only AWS has."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, StandIn
+from nomad_testkit.errors import DeployError
+from nomad_testkit.files.hcl import parse, unquoted
+from nomad_testkit.files.private import write_private
+from nomad_testkit.provision.terraform.config.configuration import files
+from nomad_testkit.provision.terraform.config.providers import PREFIX, aws_providers
+
+if TYPE_CHECKING:
+    from nomad_testkit.events import Progress
+    from nomad_testkit.examples.example import Example
+    from nomad_testkit.provision.terraform.workspace import Workspace
+    from nomad_testkit.targets.base import Target
+
+OVERRIDE = f"{PREFIX}ami_override.tf"
+_IMAGE = "stand-in"
+"""The file with the image's id, in the workspace's folder: later commands need the same answers as the apply."""
+_VARIABLE = "TF_APPEND_USER_AGENT"
+"""Only the AWS provider reads it, so the commands of `local-exec` see the cloud as it is."""
+_LOOKUPS = ("aws_ami", "aws_ami_ids")
+
+
+def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_id: str, image: str = "") -> None:
+    """Make the image under test, or `image`, the stand-in of a workspace whose modules are installed; not on AWS."""
+    modules = [folder for folder, _, _ in aws_providers(workspace.directory)] if target.own_image else []
+    if not modules or _replaced(target, run_id) is None:
+        return
+    try:
+        image_id = image or target.image(example)
+    except DeployError:  # the configuration's own choice
+        image_id = str(target.own_image)
+    write_private(workspace.folder / _IMAGE, image_id)
+    for folder in modules:
+        # A module with an absolute source is a link to the user's own folder.
+        if folder.resolve().is_relative_to(workspace.folder.resolve()) and (text := regex_override(folder)):
+            write_private(folder / OVERRIDE, text)
+
+
+def stand_in_of(workspace: Workspace) -> str:
+    """Return the id of a workspace's stand-in; empty if it has none."""
+    try:
+        return (workspace.folder / _IMAGE).read_text()
+    except FileNotFoundError:
+        return ""
+
+
+def stand_in_variables(workspace: Workspace, run_id: str, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment variables by which the AWS provider asks for the workspace's stand-in, if it has one."""
+    if not (image_id := stand_in_of(workspace)):
+        return {}
+    return {_VARIABLE: f"{environ.get(_VARIABLE, '')} {StandIn(image_id, run_id).product}".strip()}
+
+
+@contextmanager
+def reporting_stand_in(workspace: Workspace, target: Target, run_id: str, progress: Progress) -> Iterator[None]:
+    """After the block, also if it fails, report what the image under test has stood in for."""
+    try:
+        yield
+    finally:
+        for image in ((workspace.folder / _IMAGE).exists() and _replaced(target, run_id)) or ():
+            what, image_id = image["Description"], image["ImageId"]
+            progress(f"the image under test, {image_id}, stands in for {what}, which is not in the embedded EC2")
+
+
+def _replaced(target: Target, run_id: str) -> list[dict[str, str]] | None:
+    """List what a run's stand-in has replaced; None if the cloud has ended, or is of a release without stand-ins."""
+    from botocore.exceptions import BotoCoreError, ClientError
+
+    with suppress(BotoCoreError, ClientError):
+        return list(target.client("ec2").describe_images(Filters=[{"Name": REPLACED, "Values": [run_id]}])["Images"])
+    return None
+
+
+def regex_override(folder: Path) -> str:
+    """Return an override file that sends each `name_regex` of a module to the cloud; empty if it has none.
+
+    The provider would apply the pattern itself: the cloud could not tell that a lookup finds nothing, and the provider
+    would drop the stand-in.
+    """
+    lookups: dict[tuple[str, str], dict[str, str]] = {}
+    for file in files(folder):
+        text = file.read_text(encoding="utf-8-sig", errors="replace")
+        if "name_regex" in text and not file.name.startswith(PREFIX):
+            with suppress(ValueError):  # Terraform decides whether it is valid
+                for kind, name, arguments in _data_sources(text, native=file.suffix == ".tf"):
+                    lookups.setdefault((kind, name), {}).update(arguments)
+    return "".join(
+        f'data "{kind}" "{name}" {{\n'
+        "  name_regex = null\n"
+        f"  executable_users = concat([for user in flatten([{arguments.get('executable_users', '')}]) : user"
+        f' if user != null], [for regex in [{arguments["name_regex"]}] : "{NAME_REGEX}${{regex}}" if regex != null])\n'
+        "}\n"
+        for (kind, name), arguments in lookups.items()
+        if kind in _LOOKUPS and "name_regex" in arguments
+    )
+
+
+def _data_sources(text: str, *, native: bool) -> Iterator[tuple[str, str, dict[str, str]]]:
+    """Yield the type and name of each data source, and the arguments to override as expressions."""
+    for kinds in _listed((parse(text) if native else json.loads(text)).get("data", [])):
+        for kind, blocks in kinds.items():
+            for name, bodies in (pair for block in _listed(blocks) for pair in block.items()):
+                for body in _listed(bodies):
+                    given = {key: body[key] for key in ("name_regex", "executable_users") if body.get(key)}
+                    yield unquoted(kind), unquoted(name), {key: _source(one, native) for key, one in given.items()}
+
+
+def _listed(blocks: Any) -> list[dict[str, Any]]:
+    return [block for block in (blocks if isinstance(blocks, list) else [blocks]) if isinstance(block, dict)]
+
+
+def _source(value: Any, native: bool) -> str:
+    """Write a value of a parsed file in the native syntax; python-hcl2 keeps quotes, and wraps other expressions."""
+    if isinstance(value, list):
+        return f"[{', '.join(_source(item, native) for item in value)}]"
+    text = str(value)
+    if text.startswith("${") and text.endswith("}") and (native or text.count("${") == 1):
+        return text[2:-1]
+    return text if native else json.dumps(text)

@@ -1,0 +1,1 @@
+"""A configuration's variables: find those that a run sets, and choose their values."""

@@ -1,0 +1,91 @@
+"""What the user chose for an apply, kept so that a later one, in any process, changes only what it is told to."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.errors import UsageError
+from nomad_testkit.files.private import write_private
+from nomad_testkit.provision.terraform.config.configuration import Configuration, files
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE, in_environment, in_file
+from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.provision.terraform.workspace import Workspace
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets.base import Target, find_image
+
+
+def choices_of(example: TerraformExample, settings: Settings) -> dict[str, Any]:
+    """Return the choices in JSON types; they may contain secrets."""
+    return {
+        "given": dict(example.given),
+        "environment": [name for name in in_environment(os.environ) if name in example.configuration.variables],
+        "ami": settings.ami,
+        "provider_version": dict(settings.provider_version),
+        "allow_outside": list(settings.allow_outside or ()),
+        "region_is_set": settings.source("region") != "default",
+        "ssh_user": settings.var.get("ssh_user"),
+        "aws_jump_host": settings.aws_jump_host,
+    }
+
+
+def next_settings(
+    earlier: Workspace,
+    target: Target,
+    *,
+    ami: str | None,
+    allow_outside: Collection[str],
+    provider_version: Mapping[str, str],
+) -> Settings:
+    """Return the settings of the earlier apply with these changes. Raise UsageError for an unknown AMI."""
+    if ami is not None and not (str(ami).startswith("ami-") and find_image(target.client("ec2"), ami)):
+        raise UsageError(f"ami: found {ami!r}, expected an AMI of the target; `nomad-testkit ami list` shows them")
+    chosen = earlier.choices
+    names = allow_outside.split(",") if isinstance(allow_outside, str) else allow_outside
+    return Settings(
+        target=target.name,
+        region=target.region,
+        ami=ami or chosen["ami"],
+        provider_version={**chosen["provider_version"], **provider_version},
+        allow_outside=(*chosen["allow_outside"], *names),
+        var={"ssh_user": chosen["ssh_user"]} if chosen["ssh_user"] else {},
+        aws_jump_host=chosen["aws_jump_host"],
+        sources={"region": "the first apply"} if chosen["region_is_set"] else {},
+    )
+
+
+def next_example(
+    earlier: Workspace, folder: Path, variables: Mapping[str, Any], var_files: Sequence[Path], scratch: Path
+) -> TerraformExample:
+    """Read a configuration, with the values of the earlier apply and then these. Raise UsageError."""
+    if not (folder.is_dir() and files(folder)):
+        raise UsageError(f"{folder}: found no *.tf there; expected the folder of a Terraform configuration")
+    kept = [*earlier.users_var_files(), *var_files]
+    configuration = Configuration.read(folder).with_var_files(kept)
+    # This process may lack the TF_VAR_… of the one that deployed.
+    lost = set(earlier.choices["environment"]) - configuration.mentioned() - set(in_environment(os.environ))
+    texts = {f"{VARIABLE}{name}": earlier.variables[name] for name in lost}
+    if values := {name: value for name, value in configuration.assigned(texts).items() if name in lost}:
+        kept.insert(0, scratch / "environment.tfvars.json")
+        write_private(kept[0], json.dumps(values))
+    example = TerraformExample.of(folder, kept)
+    renewed = {one.name for file in var_files for one in in_file(file, configuration.variables)}
+    given = earlier.choices["given"]
+    still = {name: given[name] for name in given if name in example.declarations and name not in renewed}
+    return example.replace(**{**still, **variables})
+
+
+def with_new_image(
+    example: TerraformExample, settings: Settings, target: Target, *, besides: Collection[str]
+) -> TerraformExample:
+    """Put the AMI of the settings also into the variables that were given by name, which a run would leave alone."""
+    values = Values(replace(example, given={}), Module.read(example.folder), settings, bool(target.own_image))
+    images = values.images(target)
+    named = {*example.given, "ami_id"} - {*besides}  # as with the setting `ami`, upstream's variable counts as given
+    return example.replace(**{name: image for name, image in images.items() if name in named})

@@ -1,0 +1,339 @@
+"""A run's copy of a configuration: applied in the run's folder, and destroyed from the state kept there."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
+from nomad_testkit.events import Progress
+from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.locks import FileLock
+from nomad_testkit.files.private import replace_private, write_private
+from nomad_testkit.provision.terraform.config.configuration import Configuration, reach, root
+from nomad_testkit.provision.terraform.environment import variable_text
+from nomad_testkit.provision.terraform.messages import Output, plain
+from nomad_testkit.provision.terraform.overrides import require_own_backend, yield_to_overrides
+from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
+from nomad_testkit.provision.terraform.state import State
+from nomad_testkit.provision.terraform.tool import Tool
+from nomad_testkit.provision.terraform.variables.tfvars import in_environment, in_file, is_json, read_text
+from nomad_testkit.redaction import remember
+from nomad_testkit.wait import Deadline
+
+STATE = "terraform.tfstate"
+_LOG, _GIVEN, _SOURCE = "terraform.log", "given.tfvars.json", "source"
+_VAR_FILES = "var-files"
+_OVERRIDE = "zzz_nomad_testkit_override.tf"
+"""Terraform merges override files in the order of their names."""
+_LEFT_OUT = (".terraform", "terraform.tfstate*", ".terraform.tfstate.lock.info", "*.tfplan", ".git", "__pycache__")
+_CACHES = (".tox", ".mypy_cache", ".terragrunt-cache", "nomad-artifacts")
+_OTHER_VERSION = re.compile(r"Error: (Unsupported (argument|block type|attribute)|Invalid (data source|resource type))")
+_MOST_BYTES = 256 * 2**20
+_LOCK_TIMEOUT = "-lock-timeout=120s"
+"""For the program of a killed run to end."""
+_OF_THE_CLOUD = ("aws_", "terraform_data", "null_resource", "random_", "time_", "tls_", "template_", "cloudinit_")
+"""Providers whose resources end with an embedded cloud, or exist only in the state."""
+
+
+@dataclass(frozen=True)
+class Workspace:
+    """The copy of one configuration, with everything needed to destroy its resources.
+
+    `folder` is in a run's folder and readable by its owner only: a state contains secrets.
+    """
+
+    folder: Path
+    directory: Path
+    """The configuration in the copy."""
+    origin: Path
+    """The user's configuration."""
+    tool: Path
+    variables: Mapping[str, str] = field(repr=False)
+    """Passed as TF_VAR_…; the configuration's own tfvars files win."""
+    secrets: Sequence[str] = field(default=(), repr=False)
+    choices: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """What the user has chosen, which a later apply starts from; empty in a run of an earlier release."""
+
+    def __post_init__(self) -> None:
+        remember(*self.secrets)
+
+    @classmethod
+    def create(
+        cls,
+        run_folder: Path,
+        configuration: Configuration,
+        tool: Tool,
+        *,
+        suggested: Mapping[str, Any],
+        given: Mapping[str, Any],
+        environ: Mapping[str, str],
+        choices: Mapping[str, Any] | None = None,
+    ) -> Workspace:
+        """Copy a configuration with the modules beside it.
+
+        `given` beats the user's var files, then come the configuration's tfvars files, the user's TF_VAR_… and
+        `suggested`; only declared variables are passed on. Raise ExampleError if the copy would be too large, or fails.
+        """
+        folder = run_folder / FOLDER
+        top = root(configuration.folder)
+        _refuse_large(configuration.folder, top)
+        folder.mkdir(mode=0o700)
+        # As deep as the configuration's relative paths lead up, so that what it writes stays in the run's folder.
+        copy = folder / _SOURCE / top.relative_to(reach(configuration.folder))
+        try:
+            shutil.copytree(top, copy, ignore=_left_out)
+        except (shutil.Error, OSError) as error:
+            raise ExampleError(f"{top} cannot be copied to {copy}: {error}") from error
+        copy.chmod(0o700)
+        directory = copy / configuration.folder.resolve().relative_to(top)
+        declared = configuration.variables
+        texts = {name: variable_text(value) for name, value in suggested.items()} | in_environment(environ)
+        variables = {name: value for name, value in texts.items() if name in declared}
+        # Keep the state in this run, whatever the configuration's backend.
+        yield_to_overrides(directory)
+        write_private(directory / _OVERRIDE, 'terraform {\n  backend "local" {}\n}\n')
+        values = {name: value for name, value in given.items() if name in declared}
+        write_private(folder / _GIVEN, json.dumps(values, indent=1))
+        _copy_var_files(configuration.var_files, folder / _VAR_FILES)
+        # Later processes read the values of the configuration's own tfvars files from the copy.
+        named = [one for file in configuration.var_files for one in in_file(file, declared)]
+        without_tfvars = replace(configuration, tfvars=tuple(named))
+        stored = list(dict.fromkeys([*without_tfvars.secrets(variables), *without_tfvars.secrets(values)]))
+        secrets = [*stored, *configuration.secrets({})]
+        made = cls(folder, directory, configuration.folder, tool.path, variables, secrets, choices or {})
+        note = {
+            "directory": str(directory.relative_to(folder)),
+            "origin": str(configuration.folder),
+            "tool": str(tool.path),
+            "variables": variables,
+            "secrets": stored,
+            "choices": made.choices,
+        }
+        write_private(folder / NOTE, json.dumps(numbered(note), indent=1))
+        return made
+
+    @classmethod
+    def load(cls, run_folder: Path) -> Workspace | None:
+        """Return the workspace of a run, or None if nothing can have been applied yet.
+
+        Raise TestkitError if a later release wrote it.
+        """
+        folder = run_folder / FOLDER
+        try:
+            note = json.loads((folder / NOTE).read_text())
+        except FileNotFoundError:
+            return None
+        require_format(folder / NOTE, note)
+        directory, origin = folder / note["directory"], Path(note["origin"])
+        own, variables, choices = folder / note.get("folder", ""), note.get("variables", {}), note.get("choices", {})
+        return cls(own, directory, origin, Path(note["tool"]), variables, remember_secrets(run_folder), choices)
+
+    def succeed(self, earlier: Workspace, run_folder: Path) -> None:
+        """Become the run's workspace, in one step; this one is inside the run's first, and has a copy of the state."""
+        top, note = run_folder / FOLDER, json.loads((self.folder / NOTE).read_text())
+        note |= {
+            "folder": str(self.folder.relative_to(top)),
+            "directory": str(self.directory.relative_to(top)),
+            "secrets": list(dict.fromkeys([*note["secrets"], *earlier.secrets])),  # old hosts still have them
+        }
+        replace_private(top / NOTE, json.dumps(note, indent=1))
+        for stale in earlier.directory.glob(f"{STATE}*"):
+            stale.unlink()
+
+    def files_written(self) -> list[Path]:
+        """List what was written into the configuration since it was copied, such as the state, relative to it."""
+        copied, found = (self.directory / _OVERRIDE).stat().st_mtime, []
+        for place, folders, names in os.walk(self.directory):
+            folders[:] = [name for name in folders if name != ".terraform"]
+            paths = (Path(place, name) for name in names if not name.endswith((".tf", ".tfvars", ".tf.json")))
+            found += [path for path in paths if path.is_file() and path.stat().st_mtime >= copied]
+        return [path.relative_to(self.directory) for path in found]
+
+    @property
+    def log(self) -> Path:
+        """The program's output; that of a killed run is not masked."""
+        return self.folder / _LOG
+
+    def log_text(self) -> str:
+        """Return the program's output as text, without secrets."""
+        said = Output(self.secrets)
+        for line in self.log.read_text(errors="replace").splitlines() if self.log.exists() else ():
+            said.hear(line)
+        return plain("\n".join(said.lines)) + "\n"
+
+    def give(self, values: Mapping[str, Any]) -> None:
+        """Replace the values that beat all others."""
+        write_private(self.folder / _GIVEN, json.dumps(values, indent=1))
+
+    def prepare(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
+        """Download modules and providers; this starts no provider.
+
+        Raise ExampleError, with the program's output, if that fails, and TerraformError if the program does not end.
+        """
+        plugins = Path(runner.environment["TF_PLUGIN_CACHE_DIR"])
+        plugins.mkdir(parents=True, exist_ok=True)
+        lock = FileLock(plugins / ".nomad-testkit.lock")
+        # Concurrent downloads corrupt the provider cache.
+        lock.acquire("another run to download its providers")
+        # OpenTofu allows variables in the sources of modules.
+        arguments = ["init", "-input=false", "-no-color", *(self.var_files() * (runner.tool.product == "OpenTofu"))]
+        try:
+            status, said = runner.work(arguments, deadline=deadline, progress=progress)
+        finally:
+            lock.release()
+        if status:
+            raise self._refused("init", runner.tool, said)
+        require_own_backend(self.directory, self.origin)
+
+    def apply(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
+        """Apply the configuration.
+
+        Raise ExampleError if it is invalid, and TerraformError if the apply fails; both have the program's output.
+        """
+        status, said = runner.work(["apply", "-auto-approve", *self.options()], deadline=deadline, progress=progress)
+        if status:
+            self.refuse_invalid(runner, deadline=deadline, progress=progress)
+            raise TerraformError(
+                f"{runner.tool.product} could not apply {self.origin}; its output:\n{said.own_words()}"
+            )
+
+    def refuse_invalid(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
+        """After a failed plan or apply that has created nothing, raise ExampleError if the configuration is invalid."""
+        if not self.in_state(runner):
+            # Both validate too, so this takes its seconds only to tell the two errors apart.
+            invalid, why = runner.work(["validate", "-no-color"], deadline=deadline, progress=progress)
+            if invalid:
+                raise self._refused("validate", runner.tool, why)
+
+    def state(self, runner: Runner) -> State:
+        """Read the state. Raise TerraformError if that fails."""
+        try:
+            return State.parse((self.directory / STATE).read_text())
+        except FileNotFoundError:
+            return State()
+        except (ValueError, KeyError):  # encrypted: only the program can read it
+            return State.parse(runner.ask("state", "pull"))
+
+    def outputs(self, runner: Runner) -> dict[str, Any]:
+        """Return the outputs that are not sensitive. Raise TerraformError if they cannot be read."""
+        return self.state(runner).public_outputs
+
+    def in_state(self, runner: Runner) -> list[str]:
+        """List the addresses in the state. Raise TerraformError if it cannot be read."""
+        try:
+            return sorted(resource.address for resource in State.parse((self.directory / STATE).read_text()).resources)
+        except FileNotFoundError:
+            return []
+        except (ValueError, KeyError):  # encrypted, or being written
+            return runner.ask("state", "list").splitlines()
+
+    def destroy(self, runner: Runner, *, remedy: str, deadline: Deadline, progress: Progress) -> list[str]:
+        """Destroy everything in the state, prove that it is empty, and return what was destroyed.
+
+        Raise TeardownError, with how to try again, and keep the state, if something is left.
+        """
+        try:
+            # The apply of a killed process may not have written its state yet; only `destroy` waits for its lock.
+            locked = (self.directory / f".{STATE}.lock.info").exists()
+            before = self.in_state(runner)
+            if not before and not locked:
+                return []
+            arguments = ["destroy", "-auto-approve", *self.options()]
+            status, said = runner.work(arguments, deadline=deadline, progress=progress)
+            left = self.in_state(runner)
+        except TerraformError as error:
+            raise TeardownError(f"{error}\nThe state is kept in {self.directory}. {remedy}") from error
+        if status or left:
+            lines = "".join(f"\n  - {address}" for address in left)
+            raise TeardownError(
+                f"{runner.tool.product} could not destroy its resources; left in its state:{lines}\n"
+                f"Its own words:\n{said.own_words()}\nThe state is kept in {self.directory}. {remedy}"
+            )
+        return before
+
+    def elsewhere(self) -> list[str]:
+        """List the addresses in the state that did not end with an embedded cloud, such as files."""
+        try:
+            state = json.loads((self.directory / STATE).read_text())
+            resources = state["resources"]
+        except FileNotFoundError:
+            return []
+        except (ValueError, KeyError, OSError):
+            return [f"everything in {self.directory / STATE}, which cannot be read here"]
+        return [
+            ".".join(part for part in (resource.get("module"), resource["type"], resource["name"]) if part)
+            for resource in resources
+            if resource.get("mode") == "managed" and not resource["type"].startswith(_OF_THE_CLOUD)
+            if not self._is_a_file_here(resource)
+        ]
+
+    def options(self) -> list[str]:
+        """Return the options of `apply`, `plan` and `destroy`."""
+        return ["-input=false", "-json", "-no-color", _LOCK_TIMEOUT, *self.var_files()]
+
+    def var_files(self) -> list[str]:
+        """Return the options that name the files of variables; later ones win."""
+        return [f"-var-file={file}" for file in (*self.users_var_files(), self.folder / _GIVEN)]
+
+    def users_var_files(self) -> list[Path]:
+        """List the copies of the user's var files, in their order."""
+        return sorted(self.folder.glob(f"{_VAR_FILES}/*"))
+
+    def _is_a_file_here(self, resource: Mapping[str, Any]) -> bool:
+        names = [one.get("attributes", {}).get("filename") for one in resource.get("instances") or [{}]]
+        here = self.folder.resolve()
+        inside = all(name and (self.directory / name).resolve().is_relative_to(here) for name in names)
+        return inside and resource["type"] in ("local_file", "local_sensitive_file")
+
+    def _refused(self, command: str, tool: Tool, said: Output) -> ExampleError:
+        words = said.own_words()
+        error = ExampleError(f"{self.origin}: `{tool.path.name} {command}` refuses it; its output:\n{words}")
+        if command == "validate" and _OTHER_VERSION.search(words):
+            versions = self.directory.glob(".terraform/providers/*/*/*/*")
+            if installed := ", ".join(sorted(f"{path.parent.name} {path.name}" for path in versions)):
+                error.add_note(
+                    f"Its providers are {installed}. If it was written for other versions, choose them, for example "
+                    "with --nomad-provider-version 'aws=~> 4.0'."
+                )
+        return error
+
+
+def _copy_var_files(files: Sequence[Path], folder: Path) -> None:
+    """Keep the user's var files for `destroy`, in their order and in the encoding and suffix that Terraform needs."""
+    for number, file in enumerate(files, start=1):
+        folder.mkdir(mode=0o700, exist_ok=True)
+        text = read_text(file)
+        name = file.name.removesuffix(".json").removesuffix(".tfvars")
+        write_private(folder / f"{number:03}-{name}.tfvars{'.json' if is_json(file, text) else ''}", text)
+
+
+def _left_out(folder: str, names: list[str]) -> set[str]:
+    """Return the names not to copy: states, plugins, caches, dangling links, and links to a parent folder."""
+    here = Path(folder).resolve()
+    links = [here / name for name in names if (here / name).is_symlink()]
+    moot = [link.name for link in links if not link.exists() or here.is_relative_to(link.resolve())]
+    # The repository that has the configuration often has the virtual environment of its tests too.
+    environments = [name for name in names if os.path.exists(here / name / "pyvenv.cfg")]  # noqa: PTH110 - never raises
+    return {*shutil.ignore_patterns(*_LEFT_OUT, *_CACHES)(folder, names), *moot, *environments}
+
+
+def _refuse_large(folder: Path, top: Path) -> None:
+    total = 0
+    for place, folders, names in os.walk(top):
+        left_out = _left_out(place, folders)
+        folders[:] = [name for name in folders if name not in left_out]
+        total += sum((Path(place) / name).lstat().st_size for name in names)
+        if total > _MOST_BYTES:
+            why = "" if top == folder.resolve() else ", which holds its modules,"
+            raise ExampleError(
+                f"{folder}: found more than {_MOST_BYTES // 2**20} MiB in {top}{why} to copy for each run; "
+                "expected a folder with only the configuration and its modules"
+            )
