@@ -9,15 +9,15 @@ from __future__ import annotations
 from nomad_testkit.downloads.agents import Agent, get_agent
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.operations.backup import Backup, restore, save
-from nomad_testkit.operations.baseline import Baseline, take_baseline
 from nomad_testkit.operations.drain import drained, node_id
 from nomad_testkit.operations.health import require_healthy
 from nomad_testkit.operations.hosts import cut_power, replace_servers, scale
-from nomad_testkit.operations.rehearsals import rehearsal
-from nomad_testkit.operations.rollout import roll
-from nomad_testkit.operations.traffic_flow import Traffic, traffic
-from nomad_testkit.operations.traffic_results import Loss
-from nomad_testkit.operations.traffic_sample import sample_service
+from nomad_testkit.operations.http_traffic.flow import Traffic, traffic
+from nomad_testkit.operations.http_traffic.results import Loss
+from nomad_testkit.operations.http_traffic.sample import sample_service
+from nomad_testkit.operations.rollout.baseline import Baseline, take_baseline
+from nomad_testkit.operations.rollout.rehearsals import rehearsal
+from nomad_testkit.operations.rollout.rolling import roll
 from nomad_testkit.operations.upgrades import upgrade
 
 __all__ = [

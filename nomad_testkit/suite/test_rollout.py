@@ -18,7 +18,7 @@ import pytest
 from nomad_testkit import Cluster, Example, Settings, diff_amis, reapply
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.operations import rehearsal, roll
-from nomad_testkit.operations.rollout import require_image
+from nomad_testkit.operations.rollout.rolling import require_image
 from nomad_testkit.suite.own_clusters import need_spare_server, own_cluster
 from nomad_testkit.targets import Target, open_target
 

@@ -107,7 +107,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
         seen.append((host.instance.group, sum(voters), len(cluster.clients)))
         scale_in(cluster, instance_id)
 
-    monkeypatch.setattr("nomad_testkit.operations.replacement.scale_in", watched)
+    monkeypatch.setattr("nomad_testkit.operations.rollout.replacement.scale_in", watched)
     bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(nomad_cluster, nomad_settings, old, new, ())
     assert seen == [("servers", 4, 2)] * 3 + [("clients", 3, 3)] * 2, "each successor was there first"
     nomad_cluster.require(RunsVersion("nomad", NEW))
@@ -122,7 +122,9 @@ def test_an_interrupt_leaves_the_groups_as_they_were(
         raise KeyboardInterrupt
 
     before = state(nomad_cluster)
-    monkeypatch.setattr("nomad_testkit.operations.new_hosts.HostsJoined", interrupt)  # once the new host has booted
+    monkeypatch.setattr(
+        "nomad_testkit.operations.rollout.new_hosts.HostsJoined", interrupt
+    )  # once the new host has booted
     with pytest.raises(KeyboardInterrupt):
         roll(nomad_cluster, ami=old, groups=["clients"])
     assert state(nomad_cluster) == before

@@ -19,10 +19,11 @@ from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults.fault import Fault
-from nomad_testkit.operations import Traffic, traffic, traffic_flow
-from nomad_testkit.operations.traffic_discovery import Discovery, Endpoint
-from nomad_testkit.operations.traffic_routes import Routes
-from nomad_testkit.operations.traffic_senders import Outcome, Request
+from nomad_testkit.operations import Traffic, traffic
+from nomad_testkit.operations.http_traffic import flow as traffic_flow
+from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
+from nomad_testkit.operations.http_traffic.routes import Routes
+from nomad_testkit.operations.http_traffic.senders import Outcome, Request
 
 HOW: dict[str, Any] = {"rate": 100, "timeout": SECONDS, "within": SECONDS}
 

@@ -12,7 +12,7 @@ import pytest
 import requests
 from local_server import QuietHandler, serving
 
-from nomad_testkit.operations.traffic_senders import HostSender, Outcome, Request, send_directly
+from nomad_testkit.operations.http_traffic.senders import HostSender, Outcome, Request, send_directly
 from nomad_testkit.ssh import SshConnection
 
 PATIENT = 240.0

@@ -24,7 +24,7 @@ from nomad_testkit.faults.scaling import await_termination, members, restore_siz
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.operations.drain import drain_nodes, node_ids_of, running_on
 from nomad_testkit.operations.health import await_leader, once_started, server_checks
-from nomad_testkit.operations.new_hosts import await_new_hosts
+from nomad_testkit.operations.rollout.new_hosts import await_new_hosts
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 UNDO_DRAIN_SECONDS = 30.0

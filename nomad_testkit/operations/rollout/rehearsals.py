@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.faults.workload import writing
-from nomad_testkit.operations.baseline import take_baseline
 from nomad_testkit.operations.health import WITHIN, once_started
-from nomad_testkit.operations.traffic_flow import traffic
-from nomad_testkit.operations.traffic_sample import sample_service
+from nomad_testkit.operations.http_traffic.flow import traffic
+from nomad_testkit.operations.http_traffic.sample import sample_service
+from nomad_testkit.operations.rollout.baseline import take_baseline
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from requests.utils import requote_uri
 
 from nomad_testkit.errors import UsageError
-from nomad_testkit.operations.traffic_senders import Request
+from nomad_testkit.operations.http_traffic.senders import Request
 
 
 def parse_target(service: object, path: str, headers: Mapping[str, str]) -> tuple[str, Request]:

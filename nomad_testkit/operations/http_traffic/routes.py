@@ -17,8 +17,8 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.http import http_session
 from nomad_testkit.cluster.matching import HostIndex, Listed
-from nomad_testkit.operations.traffic_discovery import Endpoint
-from nomad_testkit.operations.traffic_senders import OK, UNMEASURED, HostSender, Outcome, Request, send_directly
+from nomad_testkit.operations.http_traffic.discovery import Endpoint
+from nomad_testkit.operations.http_traffic.senders import OK, UNMEASURED, HostSender, Outcome, Request, send_directly
 from nomad_testkit.wait import Ok, Pending
 
 HERE, OTHER_HOSTS, OWN_HOST = "this machine", "other hosts", "each instance's own host"

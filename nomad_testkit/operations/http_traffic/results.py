@@ -9,8 +9,8 @@ from itertools import groupby, pairwise
 from typing import Any
 
 from nomad_testkit.events import StepEvent
-from nomad_testkit.operations.traffic_discovery import Endpoint, Undrained
-from nomad_testkit.operations.traffic_senders import (
+from nomad_testkit.operations.http_traffic.discovery import Endpoint, Undrained
+from nomad_testkit.operations.http_traffic.senders import (
     NO_INSTANCE,
     OK,
     REFUSED,

@@ -17,9 +17,9 @@ from nomad_testkit.faults.instances import suspend
 from nomad_testkit.faults.repairs import Repairs, describe_failure
 from nomad_testkit.faults.scaling import Json, members
 from nomad_testkit.operations.health import WITHIN, server_checks
-from nomad_testkit.operations.launch_templates import launch_data, launching, with_image
-from nomad_testkit.operations.new_hosts import HostsJoined
-from nomad_testkit.operations.replacement import Replacer, in_order
+from nomad_testkit.operations.rollout.launch_templates import launch_data, launching, with_image
+from nomad_testkit.operations.rollout.new_hosts import HostsJoined
+from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error

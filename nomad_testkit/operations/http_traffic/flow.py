@@ -16,11 +16,11 @@ from nomad_testkit.errors import AgentApiError, CheckFailed, TestkitError, WaitT
 from nomad_testkit.events import CheckEvent, Event, StepEvent, TrafficEvent, WaitEvent, emit, listen, steps_under_way
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.operations.health import WITHIN
-from nomad_testkit.operations.traffic_arguments import parse_target
-from nomad_testkit.operations.traffic_discovery import AllocationWatch, Discovery, Endpoint
-from nomad_testkit.operations.traffic_results import Attempt, Loss, Results, unexcused
-from nomad_testkit.operations.traffic_routes import Routes
-from nomad_testkit.operations.traffic_senders import NO_INSTANCE, Outcome, Request
+from nomad_testkit.operations.http_traffic.arguments import parse_target
+from nomad_testkit.operations.http_traffic.discovery import AllocationWatch, Discovery, Endpoint
+from nomad_testkit.operations.http_traffic.results import Attempt, Loss, Results, unexcused
+from nomad_testkit.operations.http_traffic.routes import Routes
+from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, Outcome, Request
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 

@@ -14,10 +14,10 @@ from nomad_testkit.checks import Check, NodeGone, NoFailedMembers
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import CheckFailed, WaitTimeout
 from nomad_testkit.events import CheckEvent, emit
-from nomad_testkit.operations import losses
 from nomad_testkit.operations.health import WITHIN, once_started, server_checks
-from nomad_testkit.operations.new_hosts import HostsJoined
-from nomad_testkit.operations.replacement import running_jobs
+from nomad_testkit.operations.rollout import losses
+from nomad_testkit.operations.rollout.new_hosts import HostsJoined
+from nomad_testkit.operations.rollout.replacement import running_jobs
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:

@@ -1,0 +1,1 @@
+"""Replace the hosts of a cluster by hosts of another AMI, and judge the result."""
