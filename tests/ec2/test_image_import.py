@@ -239,10 +239,10 @@ def test_the_next_import_removes_what_a_killed_one_left(root: Path, tmp_path: Pa
     # Its unpacking never ends, so that it is always killed half-way.
     code = (
         "import time; from pathlib import Path; from nomad_testkit.ec2.machines import unpack_root\n"
-        "from nomad_testkit.deployment import ami_import\n"
+        "from nomad_testkit.amis import importing\n"
         "def unpack(source, root): (root / 'half').touch(); print('half', flush=True); time.sleep(600)\n"
         "unpack_root.unpack = unpack\n"
-        "ami_import.import_image(Path('/'), name='half', progress=lambda line: None)\n"
+        "importing.import_image(Path('/'), name='half', progress=lambda line: None)\n"
     )
     with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
