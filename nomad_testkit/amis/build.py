@@ -28,8 +28,8 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.bundle import examples_dir, host_scripts
-from nomad_testkit.provision import Modules
 from nomad_testkit.provision.apply import apply
+from nomad_testkit.provision.choice import Modules
 from nomad_testkit.provision.modules.plan import instance_plan
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, expiry_tags, tag_list

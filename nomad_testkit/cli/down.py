@@ -69,7 +69,7 @@ def _destroy(run: Run, *, force: bool) -> str:
     from nomad_testkit.cli.cloud import contents
     from nomad_testkit.deployment.lifecycle import destroy, forget_lost
     from nomad_testkit.ec2.cut_off import end_cut_off, is_cut_off, living_warden
-    from nomad_testkit.provision import provisioner_of
+    from nomad_testkit.provision.choice import provisioner_of
     from nomad_testkit.targets import attach_target
     from nomad_testkit.targets.aws.errors import AWS_ERRORS
     from nomad_testkit.targets.embedded.target import EmbeddedTarget

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from nomad_testkit.agents.agent import Agent, AgentName
-from nomad_testkit.cluster import groups as discovery
+from nomad_testkit.cluster.groups import group_names, largest_sizes
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.cluster.secrets import RunSecrets
@@ -224,9 +224,7 @@ class Cluster(OldCluster):
         if self.is_connected:
             self.names.update({instance.instance_id: instance.instance_id for instance in instances})
             return
-        self.names.update(
-            discovery.group_names([(instance.instance_id, instance.group) for instance in instances], self.names)
-        )
+        self.names.update(group_names([(instance.instance_id, instance.group) for instance in instances], self.names))
 
     def make_host(self, instance: Instance) -> Host:
         """Return a new host for an instance of this cluster that `hosts` lacks, such as a stopped one."""
@@ -283,7 +281,7 @@ class Cluster(OldCluster):
 
     def growth(self) -> str:
         """Say why more Nomad clients may come: some are missing, or a group has not its maximum size; else empty."""
-        sizes = discovery.largest_sizes(self.target.client, self.run_id) if has_ec2(self.target) else {}
+        sizes = largest_sizes(self.target.client, self.run_id) if has_ec2(self.target) else {}
         for group in self.roles.nomad_clients:
             running = len(self.in_groups(group))
             if running < (largest := max(sizes.get(group, 0), self.sizes.get(group, 0))):

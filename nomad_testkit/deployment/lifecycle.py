@@ -27,8 +27,8 @@ from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, Testki
 from nomad_testkit.events import ClusterEvent, Progress, emit
 from nomad_testkit.examples.example import Example
 from nomad_testkit.interrupts import deferred, interrupts_kept, termination_raises, time_limit
-from nomad_testkit.provision import provisioner_for, provisioner_of, seconds_for
 from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.choice import provisioner_for, provisioner_of, seconds_for
 from nomad_testkit.provision.tag_in_use import AUTO_JOIN
 from nomad_testkit.provision.terraform.deploy import applied_elsewhere, made_by_terraform, save_log
 from nomad_testkit.provision.terraform.hosts.credentials import await_credentials

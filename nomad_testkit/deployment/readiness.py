@@ -26,7 +26,7 @@ from nomad_testkit.deployment.strangers import strangers, withdraw
 from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
-from nomad_testkit.provision import Provisioner
+from nomad_testkit.provision.choice import Provisioner
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.base import Target
 from nomad_testkit.targets.network import Instance

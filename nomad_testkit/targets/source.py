@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 
+from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.targets.network import Instance
 
 if TYPE_CHECKING:
@@ -56,3 +57,6 @@ def is_connected(description: Mapping[str, Any]) -> bool:
 def has_ec2(source: Source) -> bool:
     """Return whether a source has an EC2 API, with instances to stop, consoles and security groups."""
     return hasattr(source, "client")
+
+
+provide_old_names(__name__)

@@ -15,21 +15,20 @@ PACKAGE = Path(nomad_testkit.__file__).parent
 # Each name may import only names above it, or to its left. A name stands for a module or for a folder of modules, and
 # those may import each other.
 LAYERS = """
-    errors programs downloads setup
+    errors extensions programs
     wait files events redaction
-    old_names
-    ssh_keys ssh_channels ssh settings
-    modules
-    images
-    examples
-    runs
+    old_names interrupts ssh settings
+    runs modules examples
+    downloads setup
     ec2
-    nodes
+    agents jobs
     targets
-    cluster
-    checks
-    faults inspection audit operations
+    sweep cluster
+    checks audit
+    faults operations
+    provision
     deployment
+    amis
     report
     plugin
     cli suite __main__
@@ -41,22 +40,22 @@ IMPORT_PYTEST = ("plugin", "suite")
 # What users may import, and so all that the bundled suite does, but for tests of the kit's own inside.
 PUBLIC = [
     f"nomad_testkit.{name}"
-    for name in (*nomad_testkit.__all__, "audit", "checks", "faults", "operations", "errors", "cluster.probe_jobs")
+    for name in (*nomad_testkit.__all__, "audit", "checks", "faults", "operations", "errors", "jobs.probes")
 ]
 INSIDE = {
-    "test_ami": "inspection audit.result plugin.audit_hooks",
+    "test_ami": "amis.inspection audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
-    "test_cluster": "cluster.discovery nodes.agents",
+    "test_cluster": "cluster.groups agents.agent",
     "own_clusters": "checks.per_agent faults.network",
-    "test_backups": "cluster.jobs suite.own_clusters",
+    "test_backups": "jobs.job suite.own_clusters",
     "test_encrypted": (
-        "nodes.inventory checks.per_agent cluster.secrets ec2.vpc.certificates faults.changes suite.own_clusters"
+        "agents.inventory checks.per_agent cluster.secrets ec2.vpc.certificates faults.changes suite.own_clusters"
     ),
     "test_faults": "checks.per_agent suite.own_clusters",
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
-    "test_rollout": "operations.rollout suite.own_clusters targets",
-    "test_upgrade": "images.agents.versions suite.own_clusters targets",
+    "test_rollout": "operations.rollout.rolling suite.own_clusters targets",
+    "test_upgrade": "downloads.agents.versions suite.own_clusters targets",
 }
 
 

@@ -18,6 +18,7 @@ from nomad_testkit.errors import ImageError, TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.locks import FileLock, locked_folder
 from nomad_testkit.files.private import replace_private
+from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.runs.run import Run, state_path
 
 if TYPE_CHECKING:
@@ -210,3 +211,6 @@ def describe_image(image: ImportedImage) -> dict[str, Any]:
     """Return the image's facts for `ami list`."""
     facts = {"name": image.name, "target": "embedded", "state": "available"}
     return {"ami": image.ami_id, "run_id": image.run_id, **facts}
+
+
+provide_old_names(__name__)

@@ -88,7 +88,7 @@ class Stage:
 def stage(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Stage:
     stage = Stage()
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
-    monkeypatch.setattr("nomad_testkit.provision.Modules.prepare", lambda self, *how: stage.prepare(*how))
+    monkeypatch.setattr("nomad_testkit.provision.choice.Modules.prepare", lambda self, *how: stage.prepare(*how))
     monkeypatch.setattr("nomad_testkit.provision.modules.provisioner.sweep", stage.sweep)
     monkeypatch.setattr(evidence, "collect", stage.collect)
     monkeypatch.setattr(Readiness, "await_hosts", lambda self, *how: stage.await_hosts(*how))

@@ -16,7 +16,7 @@ from terraform_leftovers import Leftovers, contents
 
 from nomad_testkit.cli import main
 from nomad_testkit.errors import TeardownError
-from nomad_testkit.provision import Modules
+from nomad_testkit.provision.choice import Modules
 from nomad_testkit.provision.terraform.deploy import KIND
 from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.lost_runs import find_lost

@@ -21,8 +21,8 @@ from seen_calls import noting
 from nomad_testkit import Example
 from nomad_testkit.cluster.groups import instances
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
-from nomad_testkit.provision import provisioner_for
 from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.choice import provisioner_for
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.workspace import Workspace
