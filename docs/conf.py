@@ -36,13 +36,34 @@ default_role = "py:obj"
 # Its heredocs and quotes within $( ) are more than Pygments' lexer knows.
 suppress_warnings = ["misc.highlighting_failure"]
 
+_INCLUDE = re.compile(r"^<!-- include -->\n\[[^]]+\]\(([^)#]+)(?:#([\w-]+))?\).*?\n$", re.MULTILINE | re.DOTALL)
+
 reference_pages.write(HERE / reference_pages.FOLDER)
 
 
 def setup(app: Any) -> None:
     """Let help texts be what they are: a pattern such as ``*.debian-12`` begins no emphasis."""
+    app.connect("source-read", _include_linked)
     app.connect("sphinx-click-process-options", _escape)
     app.connect("autodoc-process-signature", _without_internals)
+
+
+def _include_linked(app: Any, name: str, source: list[str]) -> None:
+    """Replace the paragraph after ``<!-- include -->`` with the file or section that its opening link leads to.
+
+    The site cannot link to Markdown outside docs/, and a repository browser would show MyST's own directive raw.
+    """
+
+    def linked(match: re.Match[str]) -> str:
+        path = (HERE / name).parent / match[1]
+        app.env.note_dependency(path)
+        text = path.read_text()
+        if not match[2]:
+            return text.partition("\n")[2]
+        sections = (section.split("\n", 1) for section in text.split("\n## ")[1:])
+        return {title.lower().replace(" ", "-"): body for title, body in sections}[match[2]]
+
+    source[0] = _INCLUDE.sub(linked, source[0])
 
 
 def _without_internals(

@@ -9,6 +9,7 @@ import json
 import logging
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -89,7 +90,6 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         f"{ENV_PREFIX}CACHE": str(Cache().root),
         f"{ENV_PREFIX}STATE": str(tmp_path / "state"),
-        "CHECKOUT": str(ROOT),
         # Go's, for what a test builds, are where they were; only nomad_testkit gets a home of its own.
         "GOPATH": go("GOPATH"),
         "GOCACHE": go("GOCACHE"),
@@ -111,6 +111,15 @@ def go(name: str) -> str:
         return subprocess.run(["go", "env", name], capture_output=True, text=True, check=True).stdout.strip()
     except (OSError, subprocess.CalledProcessError):
         return ""
+
+
+def copy_checkout(folder: Path) -> None:
+    """Copy the repository without what git ignores."""
+    command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    for name in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split("\0"):
+        if (ROOT / name).is_file():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, folder / name)
 
 
 def add_opentofu(shell: Shell) -> None:
@@ -135,6 +144,8 @@ def account(shell: Shell, images: tuple[LocalImage, LocalImage]) -> Iterator[Non
 
 @pytest.mark.parametrize("page", RUN, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_commands_of_a_page(page: Path, shell: Shell, images: tuple[LocalImage, LocalImage]) -> None:
+    if has_note(page, "checkout"):
+        copy_checkout(shell.folder)
     if has_note(page, "terraform"):
         add_opentofu(shell)
     if has_note(page, "account"):

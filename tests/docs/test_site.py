@@ -99,6 +99,16 @@ def test_signatures_are_a_readers_and_their_types_are_linked(site: Path) -> None
         assert f'title="nomad_testkit.{name}"' in objects, f"no signature links {name}"
 
 
+@pytest.mark.parametrize(
+    ("page", "included", "left_out"),
+    [("performance", "43 hosts are ready in", "Write a test"), ("how-to/nightly", "OldPackerTags", "Its README")],
+)
+def test_a_link_marked_include_becomes_its_text(site: Path, page: str, included: str, left_out: str) -> None:
+    text = Page(site / f"{page}.html").text
+    assert included in text
+    assert left_out not in text
+
+
 def test_blocks_have_a_button_that_copies_them(site: Path) -> None:
     assert any("copybutton" in url for url in Page(site / "tutorial.html").loaded)
 

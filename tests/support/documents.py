@@ -11,6 +11,9 @@ An HTML comment before a block tells tests what a reader learns from the text ar
 
 With ``<!-- account -->`` at its top, a page's commands use an embedded EC2 instead of an AWS account.
 With ``<!-- terraform -->``, they find OpenTofu and the AWS provider.
+With ``<!-- checkout -->``, they run in a copy of this repository instead of an empty folder.
+
+``<!-- include -->`` is for the site: docs/conf.py replaces the next paragraph with the text that its link leads to.
 """
 
 import re
@@ -27,7 +30,7 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 COMMANDS = "bash"
 LANGUAGES = (COMMANDS, "python", "toml", "hcl", "text", "json", "yaml", "ini")
-NOTES = ("file", "prints", "sample", "exit", "part", "not run", "account", "terraform")
+NOTES = ("file", "prints", "sample", "exit", "part", "not run", "account", "terraform", "checkout", "include")
 _NOTE = re.compile(r"<!--\s*([a-z ]+?)\s*(?::\s*(.*?))?\s*-->", re.DOTALL)
 _MARKDOWN = MarkdownIt("commonmark", {"html": True}).enable("table")
 

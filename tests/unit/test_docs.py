@@ -112,6 +112,12 @@ def test_commands_for_bundled_suites_collect_them_outside_a_checkout(page: Path)
     assert [line for line in lines if "--pyargs nomad_testkit.suite" not in line] == []
 
 
+def test_only_the_index_has_a_directive() -> None:
+    """A repository browser shows MyST's directives raw; the site needs those of the index for its navigation."""
+    raw = {page for page in pages() for token in tokens(page) if token.type == "fence" and token.info.startswith("{")}
+    assert raw == {DOCS / "index.md"}
+
+
 def test_few_blocks_are_not_run_and_each_says_why() -> None:
     reasons = [block.notes["not run"] for block in ALL if "not run" in block.notes]
     assert len(reasons) <= len(of(COMMANDS)) / 4, reasons
