@@ -1,6 +1,6 @@
 """Ctrl-C, SIGTERM, SIGHUP and the time limit end a deployment; none of them cuts a teardown short.
 
-The teardown itself is in `lifecycle.new_run`.
+The teardown itself is in `deployment.teardown`.
 """
 
 from __future__ import annotations

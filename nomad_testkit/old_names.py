@@ -14,7 +14,7 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from nomad_testkit import errors
 
@@ -48,6 +48,10 @@ MODULES = _table({
     ("", "ssh"): "ssh_channels=channels ssh_keys=keys",
     ("", "targets"): "model=network",
     ("checks", "cluster"): "base=check",
+    ("clients", "agents"): "access=credentials",
+    ("cluster.clients", "agents"): "access=credentials",
+    ("nodes.clients", "agents"): "access=credentials",
+    ("targets.connected", "targets.connected"): "access=listing",
     ("checks", "jobs"): "needs=demands",
     ("cluster", "agents"): "agents=agent clients",
     ("cluster", "agents.clients"): "references",
@@ -90,11 +94,18 @@ MODULES = _table({
 NAMES = _table({
     ("agents", "downloads.agents"): "Agent AgentName Source get_agent identify preflight",
     ("checks", "checks"): "Place=HostRef",
+    ("clients.access", "agents.credentials"): "ApiAccess=Credentials",
+    ("cluster.clients.access", "agents.credentials"): "ApiAccess=Credentials",
+    ("nodes.clients.access", "agents.credentials"): "ApiAccess=Credentials",
+    ("targets.connected.access", "agents.access"): "MemberAccess=Access",
+    ("targets.connected.source", "targets.connected.apis"): "ClientT Endpoint",
     ("checks.base", "cluster.check"): "Place=HostRef places=host_refs",
     ("checks.healing", "checks.deployments"): "DeploymentState=Deployment",
     ("cluster", "cluster.cluster"): "Cluster",
     ("cluster.left_jobs", "jobs.owner"): "OWNER",
-    ("deployment.provisioners", "provision.choice"): "provisioner_for provisioner_of seconds_for",
+    ("deployment.apply", f"{_TERRAFORM}.applied"): "Applied",
+    ("deployment.lifecycle", "deployment.teardown"): "destroy forget_dead forget_lost how_to_reach new_run",
+    ("lifecycle", "deployment.teardown"): "destroy forget_dead forget_lost how_to_reach new_run",
     ("deployment.provisioners", "provision"): "Existing=existing.provisioner.Existing Provisioner=base.Provisioner "
     "Modules=modules.provisioner.Modules Terraform=terraform.provisioner.Terraform",
     ("deployment.tag_in_use", f"{_TERRAFORM}.guards.auto_join"): "terraform_tags",
@@ -116,9 +127,12 @@ NAMES = _table({
     ("operations.whole", "operations"): "require_whole=require_healthy",
     ("run_secrets", "cluster.secrets"): "gossip_key=new_gossip_key",
     ("targets.embedded.imported", "amis.importing"): "import_image",
-    ("targets.source", "targets.base"): "OnEc2 group_of instances",
+    ("targets.source", "targets.base"): "OnEc2 group_of has_ec2 instances",
 })  # fmt: skip
 """Names that have changed, or moved without their module."""
+
+NEED_NAMES = {"terraform": "reapply"}
+"""Needs that were named after a provisioner. They do not warn, since they stand in markers."""
 
 
 def deprecated(old: str, new: str) -> None:
@@ -249,6 +263,16 @@ class OldCluster:
         deprecated("Cluster.obstacles()", "Cluster.missing_rules()")
         rules: Sequence[str] = self.missing_rules()
         return rules
+
+
+class OldConnectedSource:
+    """Releases typed a connected cluster's source as a `Target`, and raised Lacking for what it does not have."""
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, member):
+            lacks = {"console": "no console", "network": "no VPC"}.get(member, "no EC2 API")
+            raise errors.Lacking(f"expected a cluster that nomad_testkit deployed, found {self}: it has {lacks}")
 
 
 class OldConsulClient:

@@ -9,13 +9,13 @@ import time
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from nomad_testkit.agents.agent import Agent, AgentName
-from nomad_testkit.agents.clients.access import ApiAccess
+from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.agents.inventory import Inventory
 from nomad_testkit.errors import HostError
-from nomad_testkit.ssh import DIAL_PATIENCE, SshConnection
+from nomad_testkit.ssh import DIAL_PATIENCE, NoSsh, SshConnection
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
@@ -28,42 +28,69 @@ _LOCAL_SECONDS = 0.3
 """Seconds after which a listening port of a host on this machine counts as closed: the kernel alone accepts for it."""
 
 
+class Listing(Protocol):
+    """What an existing cluster lists of one host. Its clients carry the user's credentials, behind a guard."""
+
+    @property
+    def aliases(self) -> Iterable[str]: ...
+    def agents(self) -> dict[AgentName, dict[str, Any]]: ...
+    def rpc_address(self, agent: AgentName) -> str: ...
+    def nomad(self, access: Access) -> NomadClient: ...
+    def consul(self, access: Access, **how: Any) -> ConsulClient: ...
+
+
 class Access:
     """The way to one host. `api` has the credentials, which go to this host's agents and nowhere else.
 
     An API that this machine cannot connect to, since it listens on loopback or a security group closes it, is reached
     through the shell. Once it has answered directly, a failed connection is reported as it is. `is_local` says that
-    the host runs on this machine.
+    the host runs on this machine. A host of an existing cluster has a `listing` instead of `api`, and may lack a shell.
     """
 
     def __init__(
-        self, ssh: SshConnection, api: ApiAccess | None = None, agents: Iterable[Agent] = (), *, is_local: bool = False
+        self,
+        ssh: SshConnection,
+        api: Credentials | None = None,
+        agents: Iterable[Agent] = (),
+        *,
+        is_local: bool = False,
+        listing: Listing | None = None,
     ) -> None:
-        self._is_local = is_local
-        self.ssh, self.inventory, self._api = ssh, Inventory(agents), api or ApiAccess()
+        self._is_local, self.listing = is_local, listing
+        self.ssh, self.inventory, self._api = ssh, Inventory(agents), api or Credentials()
         self._surveying = threading.Lock()
         self._surveyed = -_SURVEY_INTERVAL
 
     def nomad(self, address: str) -> NomadClient:
         """Create a client of the host's Nomad agent."""
+        if self.listing:
+            return self.listing.nomad(self)
         return self._api.nomad(address, port=self._port("nomad"), dial=partial(self._dial, "nomad", address))
 
     def consul(self, address: str, **how: Any) -> ConsulClient:
         """Create a client of the host's Consul agent; `how` may contain its `timeout`."""
+        if self.listing:
+            return self.listing.consul(self, **how)
         return self._api.consul(address, port=self._port("consul"), dial=partial(self._dial, "consul", address), **how)
 
-    def use(self, api: ApiAccess) -> None:
+    def use(self, api: Credentials) -> None:
         """Create clients with other credentials from now on."""
         self._api = api
 
     def rpc_address(self, agent: AgentName) -> str:
         """Return the address and port by which Raft knows the server of an agent; empty if unknown."""
-        return self._known(agent).rpc_address
+        return self.listing.rpc_address(agent) if self.listing else self.known(agent).rpc_address
 
     def discover(self) -> None:
-        """Survey the host, and query its running agents. Raises HostError."""
-        self.inventory.survey(self.ssh)
-        self.inventory.query(self.through_shell)  # a closed port would cost a time-out
+        """Survey the host, and query its running agents, or else the listing. Raises HostError."""
+        if not isinstance(self.ssh, NoSsh):
+            self.inventory.survey(self.ssh)
+        if not self.listing:
+            self.inventory.query(self.through_shell)  # a closed port would cost a time-out
+            return
+        for agent, facts in self.listing.agents().items():
+            self.inventory.note(agent, **facts)
+        self.inventory.complete = True
 
     def through_shell(self, agent: AgentName) -> NomadClient | ConsulClient:
         """Create a client of an agent that connects from the host itself."""
@@ -82,11 +109,12 @@ class Access:
         address = next((one for one in listening if not ipaddress.ip_address(one).is_unspecified), "127.0.0.1")
         return self.ssh.dial(address, port, timeout=timeout)
 
-    def _known(self, agent: AgentName) -> Agent:
+    def known(self, agent: AgentName) -> Agent:
+        """Return what is known of an agent without asking the host."""
         return self.inventory.known.get(agent) or Agent(agent)
 
     def _port(self, agent: AgentName) -> int:
-        known = self._known(agent)
+        known = self.known(agent)
         port = known.https_port if agent == "consul" and self._api.tls(agent) else known.http_port
         return port or self._api.port(agent)
 
@@ -94,7 +122,7 @@ class Access:
         return list(self.inventory.listeners.get(self._port(agent), ()))
 
     def _dial(self, agent: AgentName, address: str, timeout: float) -> socket.socket:
-        route = self._known(agent).route
+        route = self.known(agent).route
         if route == SHELL or self.ssh.only_way:
             if not self._listening(agent):  # it was down at the last survey, or another process has stored the route
                 self._survey()

@@ -19,8 +19,8 @@ from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import Made, Template
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.boot import Boot
-from nomad_testkit.deployment.lifecycle import new_run
 from nomad_testkit.deployment.readiness import Readiness
+from nomad_testkit.deployment.teardown import new_run
 from nomad_testkit.downloads.agents import Agent, get_agents
 from nomad_testkit.downloads.agents.mirror import pack
 from nomad_testkit.errors import DeployError, PackerError, PreflightError, TestkitError
@@ -29,8 +29,8 @@ from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.bundle import examples_dir, host_scripts
 from nomad_testkit.provision.apply import apply
-from nomad_testkit.provision.choice import Modules
 from nomad_testkit.provision.modules.plan import instance_plan
+from nomad_testkit.provision.modules.provisioner import Modules
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, expiry_tags, tag_list
 from nomad_testkit.settings import Settings
@@ -246,8 +246,8 @@ def launched(settings: Settings, ami: str, *, ssh_user: str, target: Target, pro
             return hosts[-1]
 
         boot = Boot(f"{ami} as {run.run_id}", deadline, say=progress)
-        with Readiness(Modules(run, target), boot, Roles(())) as readiness:
-            (host,) = readiness.await_hosts({"image": 1}, make)
+        with Readiness(Modules(run, target), boot, Roles(()), make) as readiness:
+            (host,) = readiness.await_hosts({"image": 1})
         # Wait for cloud-init to set up users; its own failure is not this function's business.
         host.run("cloud-init status --wait", timeout=deadline.remaining(), check=False)
         yield host

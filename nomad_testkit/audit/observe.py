@@ -18,6 +18,7 @@ from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.script import Wanted, script, sections
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
+from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -40,7 +41,11 @@ _SCRIPT_SECONDS = 120.0
 
 def observe(cluster: Cluster) -> ClusterFacts:
     """Observe the hosts of a cluster, but not those of other teams that only share its Consul. Never raises."""
-    cloud = Cloud(cluster.target.client, cluster.run_id, cluster.target.region) if cluster.has("ec2") else Cloud()
+    cloud = (
+        Cloud(as_target(cluster.target).client, cluster.run_id, cluster.target.region)
+        if cluster.has("ec2")
+        else Cloud()
+    )
     own, groups = set(cluster.own_hosts), asdict(cluster.roles)
     hosts = []
     for host in (host for host in cluster.hosts if host in own or host in cluster.consul_servers):

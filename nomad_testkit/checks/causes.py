@@ -107,7 +107,7 @@ def _lacks_rights(event: str, job_id: str, *, is_complete: bool) -> bool:
 
 def remedy_for(cluster: Any, state: JobState) -> str:
     """Say how to deploy a cluster that has the job's datacenter and driver; empty unless it is from an example."""
-    if unmet(cluster, "example") or not unmet(cluster, "terraform") or not state.clients:
+    if unmet(cluster, "example") or not getattr(cluster.example, "uses_modules", True) or not state.clients:
         return ""
     remedies = []
     elsewhere = next((needs for needs in state.needs if not needs.in_datacenters(state.clients)), None)

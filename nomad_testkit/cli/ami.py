@@ -192,10 +192,16 @@ def delete(ami_id: str, as_json: bool) -> None:
 
 
 def _facts(ami_id: str, run: Run) -> dict[str, str]:
+    from nomad_testkit.targets import as_target
+
     target = str(run.description()["target"].get("name"))
     try:
         with opened_target(run) as opened:
-            images = opened.client("ec2").describe_images(Filters=[{"Name": "image-id", "Values": [ami_id]}])["Images"]
+            images = (
+                as_target(opened)
+                .client("ec2")
+                .describe_images(Filters=[{"Name": "image-id", "Values": [ami_id]}])["Images"]
+            )
     except Ec2Error:
         images = []  # its EC2 has ended
     except TestkitError as error:

@@ -24,7 +24,7 @@ from nomad_testkit.cli.lookup import (
 )
 from nomad_testkit.cluster.state import found_on
 from nomad_testkit.errors import AgentApiError, DeployError, HostError, NeedsAccess
-from nomad_testkit.targets.base import find_instances
+from nomad_testkit.targets.base import as_target, find_instances
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -73,7 +73,7 @@ def _facts(cluster: Cluster, host: Host) -> dict[str, Any]:
 def _of_instance(cluster: Cluster, host: Host) -> dict[str, Any]:
     if host.instance.state == GONE or not cluster.has("ec2"):
         return {"launched": None, "instance_type": None, "security_groups": []}
-    facts = find_instances(cluster.target.client("ec2"), ids=[host.instance_id])[host.instance_id]
+    facts = find_instances(as_target(cluster.target).client("ec2"), ids=[host.instance_id])[host.instance_id]
     return {
         "launched": facts["LaunchTime"].isoformat(),
         "instance_type": facts.get("InstanceType"),

@@ -67,10 +67,10 @@ def destroy_run(run: Run, *, force: bool = False) -> str:
 
 def _destroy(run: Run, *, force: bool) -> str:
     from nomad_testkit.cli.cloud import contents
-    from nomad_testkit.deployment.lifecycle import destroy, forget_lost
+    from nomad_testkit.deployment.teardown import destroy, forget_lost
     from nomad_testkit.ec2.cut_off import end_cut_off, is_cut_off, living_warden
-    from nomad_testkit.provision.choice import provisioner_of
-    from nomad_testkit.targets import attach_target
+    from nomad_testkit.provision.base import provisioner_of
+    from nomad_testkit.targets import as_target, attach_target
     from nomad_testkit.targets.aws.errors import AWS_ERRORS
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -82,13 +82,14 @@ def _destroy(run: Run, *, force: bool) -> str:
         return f"{run.run_id} had created nothing"
     if is_connected(description):
         called = str(run)
-        with suppress(*[TestkitError] * force), attach_target(description["target"]) as target:
-            provisioner_of(run, target).destroy(say)
+        with suppress(*[TestkitError] * force), attach_target(description["target"]) as source:
+            provisioner_of(run)(run, source).destroy(say)
         run.forget()
         return f"forgot {called}; the cluster itself runs on: nothing was destroyed"
     gone = None
     try:
-        with attach_target(description["target"]) as target:
+        with attach_target(description["target"]) as source:
+            target = as_target(source)
             gone = destroy(run, target=target, progress=say)
             if description.get("kept") and not _has_others(target, description["target"]):
                 with suppress(*AWS_ERRORS):  # else the cloud would stay up

@@ -16,7 +16,7 @@ from nomad_testkit.cli.options import Age
 from nomad_testkit.cli.watching import LOOK_SECONDS
 from nomad_testkit.cluster.groups import group_activities, with_names
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.targets.base import find_instances
+from nomad_testkit.targets.base import as_target, find_instances
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -86,7 +86,7 @@ def _logged_events(cluster: Cluster) -> list[LoggedEvent]:
 
 def _of_ec2(cluster: Cluster, hosts: list[Host]) -> Iterator[LoggedEvent]:
     known = [host.instance_id for host in hosts if host.instance.state != GONE]
-    instances = find_instances(cluster.target.client("ec2"), ids=known) if known else {}
+    instances = find_instances(as_target(cluster.target).client("ec2"), ids=known) if known else {}
     for instance_id, facts in instances.items():
         about = with_names(instance_id, cluster.names)
         yield LoggedEvent(facts["LaunchTime"].timestamp(), "ec2", about, "launched")
@@ -100,7 +100,7 @@ def _of_ec2(cluster: Cluster, hosts: list[Host]) -> Iterator[LoggedEvent]:
 
 
 def _of_groups(cluster: Cluster) -> Iterator[LoggedEvent]:
-    for group, activity in group_activities(cluster.target.client, cluster.run_id):
+    for group, activity in group_activities(as_target(cluster.target).client, cluster.run_id):
         what = with_names(activity.get("Description") or activity["StatusCode"], cluster.names)
         cause = f" ({activity['StatusMessage']})" if activity.get("StatusMessage") else ""
         yield LoggedEvent(activity["StartTime"].timestamp(), "ec2", f"group {group}", f"{what}{cause}")

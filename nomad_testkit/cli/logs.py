@@ -34,6 +34,7 @@ from nomad_testkit.cluster.groups import instances
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
 from nomad_testkit.errors import AgentApiError, NeedsAccess, TestkitError, UsageError
 from nomad_testkit.redaction import redact
+from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -207,7 +208,7 @@ def _console(run: Run, cluster: Cluster, one: Host, lines: int, *, follow: bool)
         if now.endswith("\n"):  # else its last line is still being written
             yield from redact(_added(text, now)).splitlines()
             text = now
-        states = {each.instance_id: each.state for each in instances(cluster.target.client, cluster.run_id)}
+        states = {each.instance_id: each.state for each in instances(as_target(cluster.target).client, cluster.run_id)}
         follow = states.get(one.instance_id) in ("pending", "running", "stopping")
 
 
@@ -215,7 +216,7 @@ def _console_text(cluster: Cluster, one: Host) -> str:
     from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
     try:
-        return cluster.target.console(one.instance)
+        return as_target(cluster.target, "no console").console(one.instance)
     except AWS_ERRORS as error:
         raise TestkitError(f"the console of {one.name} cannot be read: {describe_error(error)}") from error
 

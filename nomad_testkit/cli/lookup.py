@@ -14,12 +14,12 @@ import click
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.errors import DeployError, Ec2Error, TestkitError, UsageError, did_you_mean
 from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.base import find_instances
+from nomad_testkit.targets.base import as_target, find_instances
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
-    from nomad_testkit.targets import Target
+    from nomad_testkit.targets import Source
     from nomad_testkit.targets.network import Instance
 
 GONE = "gone"
@@ -89,7 +89,7 @@ def the_only(runs: Sequence[Run]) -> Run:
 
 
 @contextmanager
-def opened_target(run: Run) -> Iterator[Target]:
+def opened_target(run: Run) -> Iterator[Source]:
     """Open the target of a run. Raises Ec2Error if it is gone, and DeployError if its API refuses a call."""
     from nomad_testkit.ec2.cut_off import is_cut_off, living_warden
     from nomad_testkit.targets import attach_target
@@ -211,6 +211,6 @@ def fate(cluster: Cluster, instance: Instance) -> str:
         return "is gone: the API forgets an instance some time after its termination"
     if not cluster.has("ec2"):
         return f"is {instance.state}, according to the other agents"
-    facts = find_instances(cluster.target.client("ec2"), ids=[instance.instance_id])[instance.instance_id]
+    facts = find_instances(as_target(cluster.target).client("ec2"), ids=[instance.instance_id])[instance.instance_id]
     reason = facts.get("StateTransitionReason") or facts.get("StateReason", {}).get("Message")
     return f"is {instance.state}" + (f": {reason}" if reason else "")

@@ -22,7 +22,7 @@ from nomad_testkit.cli.lookup import (
     runs,
 )
 from nomad_testkit.errors import HostError, NeedsSsh, UsageError
-from nomad_testkit.targets.base import find_instances
+from nomad_testkit.targets.base import as_target, find_instances
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -132,7 +132,7 @@ def _rules(cluster: Cluster, sender: Host, receiver: Host | None, to: str, port:
     from nomad_testkit.modules.ports import Port
     from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
-    ec2 = cluster.target.client("ec2")
+    ec2 = as_target(cluster.target).client("ec2")
     hosts = [host for host in (sender, receiver) if host is not None]
     facts = find_instances(ec2, ids=[host.instance_id for host in hosts])
     parties = [Party.of(host.name, host.private_ip, facts.get(host.instance_id, {})) for host in hosts]

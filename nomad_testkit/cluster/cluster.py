@@ -18,8 +18,9 @@ from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import AgentApiError, DeployError, Lacking
 from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.old_names import OldCluster
+from nomad_testkit.targets.base import as_target, has_ec2
 from nomad_testkit.targets.network import Instance
-from nomad_testkit.targets.source import CONNECTED, has_ec2
+from nomad_testkit.targets.source import CONNECTED
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.check import Check
     from nomad_testkit.examples.example import Example
     from nomad_testkit.jobs.job import Job
-    from nomad_testkit.targets.base import Target
     from nomad_testkit.targets.connected.source import ConnectedSource
     from nomad_testkit.targets.source import Source
     from nomad_testkit.wait import Deadline
@@ -43,8 +43,8 @@ class Cluster(OldCluster):
     """
 
     run_id: str
-    target: Target
-    """Where its hosts are. For a cluster that `connect` found it has only what a `Source` has, and raises Lacking."""
+    target: Source
+    """Where its hosts are: a `Target`, unless `connect` found it. `targets.as_target` tells type checkers so."""
     hosts: Sequence[Host]
     roles: Roles
     ssh_user: str
@@ -243,7 +243,7 @@ class Cluster(OldCluster):
     def _login(self, image_id: str) -> str:
         """Return the user of the hosts with an AMI; groups may have different ones, and a rollout brings a new one."""
         known = next((host.ssh.user for host in self.hosts if host.instance.image_id == image_id), None)
-        return known or (image_id and self.target.login_user(image_id)) or self.ssh_user
+        return known or (image_id and as_target(self.target).login_user(image_id)) or self.ssh_user
 
     def resize(self, group: str, count: int) -> None:
         """Record a group's new number of hosts, for checks and for other processes."""
@@ -342,7 +342,7 @@ class Cluster(OldCluster):
 
     @classmethod
     def from_description(
-        cls, description: Mapping[str, Any], *, target: Target, example: Example | None = None
+        cls, description: Mapping[str, Any], *, target: Source, example: Example | None = None
     ) -> Cluster:
         """Create a cluster from the result of `describe`, on this process's own connection to the target."""
         ssh_user, key_path = description["ssh_user"], Path(description["key_path"])

@@ -167,7 +167,8 @@ class Host(OldHost):
     def aliases(self) -> frozenset[str]:
         """Its instance id, and the node names and ids of its agents, as far as they are known."""
         names = (name for agent in self.known_agents.values() for name in (agent.node_name, agent.node_id))
-        return frozenset(filter(None, (self.instance_id, *names, *getattr(self._access, "aliases", ()))))
+        listed = listing.aliases if (listing := getattr(self._access, "listing", None)) else ()
+        return frozenset(filter(None, (self.instance_id, *names, *listed)))
 
     @property
     def addresses(self) -> frozenset[str]:

@@ -8,7 +8,8 @@ from typing import Any
 from nomad_testkit.agents.agent import AGENTS, healthy_drivers
 from nomad_testkit.cluster.groups import group_of, scaling_groups
 from nomad_testkit.errors import UsageError, did_you_mean
-from nomad_testkit.targets.source import has_ec2
+from nomad_testkit.old_names import NEED_NAMES
+from nomad_testkit.targets.base import has_ec2
 
 DRIVER = "driver:"
 """Followed by a task driver's name, the need for a ready client on which that driver is healthy."""
@@ -38,8 +39,8 @@ def _has_scaling_group(cluster: Any) -> bool:
     )
 
 
-def _is_of_terraform(cluster: Any) -> bool:
-    return hasattr(getattr(cluster, "example", None), "configuration")
+def _can_reapply(cluster: Any) -> bool:
+    return bool(getattr(getattr(cluster, "example", None), "can_reapply", False))
 
 
 def _may_be_disrupted(cluster: Any) -> bool:
@@ -53,7 +54,7 @@ NEEDS: Mapping[str, tuple[str, Callable[[Any], bool]]] = {
     "ec2": ("an EC2 API", _has_ec2),
     "scaling-group": ("an auto scaling group for each group of hosts", _has_scaling_group),
     "example": ("a cluster deployed from an example", lambda cluster: getattr(cluster, "example", None) is not None),
-    "terraform": ("a cluster that Terraform or OpenTofu deployed", _is_of_terraform),
+    "reapply": ("a configuration that can be applied again, as Terraform's can", _can_reapply),
     "dedicated": ("a cluster that nomad_testkit deployed", lambda cluster: not _is_shared(cluster)),
     "embedded": ("the embedded target", _is_embedded),
     "disruption": ("permission to disrupt it (`nomad-testkit connect --allow-faults`)", _may_be_disrupted),
@@ -64,7 +65,9 @@ NEEDS: Mapping[str, tuple[str, Callable[[Any], bool]]] = {
 def check_needs(*needs: object) -> None:
     """Raise UsageError for an unknown need."""
     for need in needs:
-        if not isinstance(need, str) or not (need in NEEDS or (need.startswith(DRIVER) and need != DRIVER)):
+        if not isinstance(need, str) or not (
+            NEED_NAMES.get(need, need) in NEEDS or (need.startswith(DRIVER) and need != DRIVER)
+        ):
             expected = f"one of {', '.join(NEEDS)} or {DRIVER}NAME"
             raise UsageError(f"found the need {need!r}, expected {expected}{did_you_mean(str(need), NEEDS)}")
 
@@ -81,7 +84,7 @@ def unmet(cluster: object, *needs: str) -> str:
 
 
 def _need(need: str) -> tuple[str, Callable[[Any], bool]]:
-    if need in NEEDS:
+    if (need := NEED_NAMES.get(need, need)) in NEEDS:
         return NEEDS[need]
     driver = need.removeprefix(DRIVER)
 

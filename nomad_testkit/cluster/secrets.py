@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nomad_testkit.agents.clients.access import ApiAccess, Https
+from nomad_testkit.agents.credentials import Credentials, Https
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.private import create_private, write_private
 from nomad_testkit.redaction import HIDDEN, remember
@@ -136,11 +136,11 @@ class RunSecrets:
         return self.values[name]
 
     @property
-    def access(self) -> ApiAccess:
+    def access(self) -> Credentials:
         """How this machine reaches the agents' APIs; where hosts differ, those of the first server."""
         return self.access_to(None)
 
-    def access_to(self, instance: Instance | None) -> ApiAccess:
+    def access_to(self, instance: Instance | None) -> Credentials:
         """Return how this machine reaches the APIs of one host's agents."""
         tls, https = CA in self.values, {}
         for agent, names in json.loads(self.values.get(SERVER_NAMES, "{}")).items():
@@ -148,7 +148,7 @@ class RunSecrets:
             if name := next(filter(None, map(names.get, keys)), None):
                 ca, cert, key = (self.folder / file for file in tls_files(agent))
                 https[agent] = Https(ca, (cert, key) if key.name in self.values else None, name)
-        return ApiAccess(
+        return Credentials(
             ca_path=self.folder / CA if tls else None,
             cert_paths=(self.folder / KIT_CERT, self.folder / KIT_KEY) if tls else None,
             consul_token=self.values.get(CONSUL_MANAGEMENT),
@@ -185,6 +185,11 @@ class RunSecrets:
         return {"NOMAD_TOKEN": self.folder / NOMAD_MANAGEMENT} if NOMAD_MANAGEMENT in self.values else {}
 
     # -- for a host
+
+    @property
+    def for_hosts(self) -> bool:
+        """Whether the run has created secrets that its hosts wait for, and not only found those of the hosts."""
+        return any(name in self.values for name in (CA, CONSUL_GOSSIP, CONSUL_AGENT))
 
     @property
     def can_equip_hosts(self) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.agents.agent import AGENTS
-from nomad_testkit.agents.clients.access import ApiAccess
+from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.ec2.access_key import SECRET_KEY
 from nomad_testkit.ec2.aws_variables import ENFORCING, bypassing
@@ -85,7 +85,7 @@ def shell_environment(
         return _connected(target)
     folder = description.get("secrets_path")
     secrets = RunSecrets.load(Path(folder)) if folder else None
-    access = secrets.access if secrets else ApiAccess()
+    access = secrets.access if secrets else Credentials()
     values: dict[str, str] = {}
     for agent, variable, url in (
         ("nomad", "NOMAD_ADDR", access.nomad_url),

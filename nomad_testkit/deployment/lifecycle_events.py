@@ -13,6 +13,7 @@ from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import headline
 from nomad_testkit.events import ClusterEvent, emit, has_listeners
 from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.source import Source
 
 
 @contextmanager
@@ -54,7 +55,7 @@ def attachment_events(cluster: Cluster) -> Iterator[None]:
         emit(ClusterEvent(cluster.run_id, "kept"))
 
 
-def _emit_deploying(run_id: str, example: str, target: Target) -> None:
+def _emit_deploying(run_id: str, example: str, target: Source) -> None:
     facts = {"example": example, "target": target.name, "region": target.region}
     emit(ClusterEvent(run_id, "deploying", facts))
 

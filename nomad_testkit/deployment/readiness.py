@@ -26,9 +26,9 @@ from nomad_testkit.deployment.strangers import strangers, withdraw
 from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
-from nomad_testkit.provision.choice import Provisioner
+from nomad_testkit.provision.base import Provisioner
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import Target, as_target
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Broken, Ok, Pending, wait_until
 
@@ -53,8 +53,8 @@ _DISCOVERY_SECONDS = 30.0
 class Readiness:
     """Waits for one deployment; `timings` maps each phase to the seconds from the start of the boot to its end.
 
-    `prepare` is called for each host as soon as SSH works. The deadline is the boot's. A run that must be `alone`
-    fails as soon as an agent sees a member that is not the run's.
+    `make` creates the host of each running instance, and `prepare` is called for it as soon as SSH works. The deadline
+    is the boot's. A run that must be `alone` fails as soon as an agent sees a member that is not the run's.
     """
 
     def __init__(
@@ -62,14 +62,15 @@ class Readiness:
         provisioner: Provisioner,
         boot: Boot,
         roles: Roles,
+        make: Callable[[Instance], Host],
         prepare: Callable[[Host], None] | None = None,
         *,
         alone: bool = False,
     ) -> None:
-        target, run_id, self._machines = provisioner.target, provisioner.run.run_id, provisioner.machines
+        target, run_id, self._machines = as_target(provisioner.source), provisioner.run.run_id, provisioner.machines
         self.target, self.run_id, self.boot, self.deadline = target, run_id, boot, boot.deadline
         self.watch = HostWatch(boot.deadline, prepare, lambda host: target.console(host.instance))
-        self.roles = roles
+        self.roles, self._make = roles, make
         self.launches = LaunchFailures(target.client, run_id, boot.deadline.clock)
         self.timings: dict[str, float] = {}
         self._looked = 0.0
@@ -88,19 +89,16 @@ class Readiness:
         self.watch.stop()
         self._over.set()
 
-    def assign(self, roles: Roles, others: Collection[str]) -> None:
-        """Set the roles of the groups; those in `others` are not part of the cluster, and are no longer looked at."""
+    def assign(self, roles: Roles, others: Collection[str], sizes: Mapping[str, int] | None = None) -> None:
+        """Set the roles and sizes of the groups; `others` are not part of the cluster, and are no longer looked at."""
         self.roles, self._others = roles, others
         self._hosts = [host for host in self._hosts if host.instance.group not in others]
         self._found = [instance for instance in self._found if instance.group not in others]
         self.boot.assign(roles, others)
+        if sizes is not None:
+            self.boot.expect(sizes)
 
-    def await_hosts(
-        self,
-        expected: Mapping[str, int],
-        make: Callable[[Instance], Host],
-        limits: Mapping[str, float | None] | None = None,
-    ) -> list[Host]:
+    def await_hosts(self, expected: Mapping[str, int], limits: Mapping[str, float | None] | None = None) -> list[Host]:
         """Wait until SSH works on every host and return the hosts; `limits` are seconds by group.
 
         Raise BrokenError or WaitTimeout if a host does not come up.
@@ -115,7 +113,7 @@ class Readiness:
             found = self._found
             for instance in found:
                 if instance.state == "running" and instance.instance_id not in hosts:
-                    hosts[instance.instance_id] = make(instance)
+                    hosts[instance.instance_id] = self._make(instance)
                     self.watch.add(hosts[instance.instance_id])
             self._hosts = list(hosts.values())
             up = [host for host in hosts.values() if self.watch.is_up(host)]

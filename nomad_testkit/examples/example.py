@@ -261,6 +261,10 @@ class Example:
     """How an example makes a size a variable; ends an error message."""
     ami_variable: ClassVar[str | None] = None
     """The variable that the setting `ami` sets; None if the target applies the setting itself."""
+    can_reapply: ClassVar[bool] = False
+    """Whether `reapply` can change its deployed cluster."""
+    uses_modules: ClassVar[bool] = True
+    """Whether its hosts come from the bundled modules, so that advice on their variables applies."""
 
     @property
     def knows_roles(self) -> bool:

@@ -9,6 +9,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults.repairs import UndoOrder, is_terminated, undoes
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 WITHIN = 60.0
@@ -69,7 +70,7 @@ def unprotect(cluster: Cluster, hosts: Sequence[Host], *, group: str) -> None:
 
 def protect(cluster: Cluster, group: str, ids: Sequence[str], *, protected: bool) -> None:
     """Protect instances of a group from scale-in, or no longer (SetInstanceProtection)."""
-    autoscaling: Any = cluster.target.client("autoscaling")
+    autoscaling: Any = as_target(cluster.target).client("autoscaling")
     autoscaling.set_instance_protection(
         AutoScalingGroupName=group, InstanceIds=list(ids), ProtectedFromScaleIn=protected
     )

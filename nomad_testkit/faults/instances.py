@@ -16,6 +16,7 @@ from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_unsure
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -99,7 +100,7 @@ def interrupt_spot(cluster: Cluster, hosts: Sequence[Host], *, notice: float) ->
 
     def make(repairs: Repairs) -> None:
         _plan_replacement(cluster, chosen, repairs)
-        cluster.target.interrupt_spot(_ids(chosen), notice=notice)
+        as_target(cluster.target).interrupt_spot(_ids(chosen), notice=notice)
         ended = partial(_await_states, cluster, chosen, "terminated")
         repairs.add(f"wait for the end of {listed(chosen)}", ended)
 
@@ -110,7 +111,9 @@ def suspend(cluster: Cluster, group: str, processes: Sequence[str], repairs: Rep
     """Suspend processes of an auto scaling group until the repairs; those that are suspended already stay so."""
     if running := [name for name in processes if name not in _suspended(cluster, group)]:
         repairs.plan(f"resume {', '.join(running)} of {group}", _resume, cluster, [], group=group, processes=running)
-        cluster.target.client("autoscaling").suspend_processes(AutoScalingGroupName=group, ScalingProcesses=running)
+        as_target(cluster.target).client("autoscaling").suspend_processes(
+            AutoScalingGroupName=group, ScalingProcesses=running
+        )
 
 
 def require_replaceable(cluster: Cluster, hosts: Sequence[Host]) -> None:
@@ -139,7 +142,7 @@ def _await_replacement(cluster: Cluster, hosts: Sequence[Host], *, sizes: Mappin
     """Wait until the groups have as many running instances as before, and `cluster` their hosts."""
 
     def probe() -> Ok[None] | Pending:
-        known = instances(cluster.target.client, cluster.run_id)
+        known = instances(as_target(cluster.target).client, cluster.run_id)
         counts = Counter(instance.group for instance in known if instance.state == "running")
         if lacking := [f"{counts[group]} of {size} {group}" for group, size in sizes.items() if counts[group] < size]:
             return Pending(f"{', '.join(lacking)} run")
@@ -158,7 +161,7 @@ def _start(cluster: Cluster, hosts: Sequence[Host]) -> None:
     _await_states(cluster, left, "stopped", "running")  # a stopping instance cannot be started
     _ec2(cluster).start_instances(InstanceIds=_ids(left))
     _await_states(cluster, left, "running")
-    now = {instance.instance_id: instance for instance in instances(cluster.target.client, cluster.run_id)}
+    now = {instance.instance_id: instance for instance in instances(as_target(cluster.target).client, cluster.run_id)}
     for host in left:
         host.move(now[host.instance_id], cluster.target.address(now[host.instance_id]))
         _await_ssh(host)
@@ -166,21 +169,21 @@ def _start(cluster: Cluster, hosts: Sequence[Host]) -> None:
 
 def _groups(cluster: Cluster, hosts: Sequence[Host]) -> list[str]:
     """List the auto scaling groups of some instances (DescribeAutoScalingInstances)."""
-    autoscaling = cluster.target.client("autoscaling")
+    autoscaling = as_target(cluster.target).client("autoscaling")
     answer = autoscaling.describe_auto_scaling_instances(InstanceIds=_ids(hosts))
     return sorted({instance["AutoScalingGroupName"] for instance in answer["AutoScalingInstances"]})
 
 
 def _suspended(cluster: Cluster, group: str) -> set[str]:
     """Return the suspended processes of an auto scaling group (DescribeAutoScalingGroups)."""
-    answer = cluster.target.client("autoscaling").describe_auto_scaling_groups(AutoScalingGroupNames=[group])
+    answer = as_target(cluster.target).client("autoscaling").describe_auto_scaling_groups(AutoScalingGroupNames=[group])
     groups = answer["AutoScalingGroups"]
     return {process["ProcessName"] for facts in groups for process in facts.get("SuspendedProcesses", ())}
 
 
 @undoes("resume processes", UndoOrder.INSTANCE, ssh=False)
 def _resume(cluster: Cluster, hosts: Sequence[Host], *, group: str, processes: Sequence[str]) -> None:
-    autoscaling = cluster.target.client("autoscaling")
+    autoscaling = as_target(cluster.target).client("autoscaling")
     autoscaling.resume_processes(AutoScalingGroupName=group, ScalingProcesses=list(processes))
 
 
@@ -233,7 +236,7 @@ def _await_ssh(host: Host) -> None:
 
 
 def _deadline(cluster: Cluster) -> Deadline:
-    return Deadline.after(max(WITHIN, 2 * cluster.target.teardown_seconds))
+    return Deadline.after(max(WITHIN, 2 * as_target(cluster.target).teardown_seconds))
 
 
 def _ids(hosts: Sequence[Host]) -> list[str]:
@@ -241,5 +244,5 @@ def _ids(hosts: Sequence[Host]) -> list[str]:
 
 
 def _ec2(cluster: Cluster) -> EC2Client:
-    client: EC2Client = cluster.target.client("ec2")
+    client: EC2Client = as_target(cluster.target).client("ec2")
     return client

@@ -12,6 +12,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, TestkitError
 from nomad_testkit.faults.journal import FaultJournal
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.base import as_target
 
 UNDO: dict[str, Undo] = {}
 """Every way to undo a fault, by the name that journals have for it."""
@@ -152,5 +153,7 @@ def is_terminated(cluster: Cluster, host: Host) -> bool:
     if not cluster.has("ec2"):
         return False
     alive = ("pending", "running", "stopping", "stopped")
-    states = {instance.instance_id: instance.state for instance in instances(cluster.target.client, cluster.run_id)}
+    states = {
+        instance.instance_id: instance.state for instance in instances(as_target(cluster.target).client, cluster.run_id)
+    }
     return states.get(host.instance_id) not in alive

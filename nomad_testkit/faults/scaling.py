@@ -13,7 +13,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.faults.repairs import UndoOrder, undoes
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found, probe_aws, retry_transient
-from nomad_testkit.targets.base import find_instances
+from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -31,7 +31,9 @@ _INTERVAL = 0.5
 
 def scaling_group(cluster: Cluster, name: str) -> Json:
     """Return an auto scaling group as DescribeAutoScalingGroups reports it. Raises DeployError and AWS_ERRORS."""
-    describe = partial(cluster.target.client("autoscaling").describe_auto_scaling_groups, AutoScalingGroupNames=[name])
+    describe = partial(
+        as_target(cluster.target).client("autoscaling").describe_auto_scaling_groups, AutoScalingGroupNames=[name]
+    )
     answer = retry_transient(f"the description of {name}", describe, deadline=Deadline.after(LAUNCH_SECONDS))
     groups: Sequence[Json] = answer["AutoScalingGroups"]
     if not groups:
@@ -47,14 +49,14 @@ def members(group: Json) -> dict[str, str]:
 
 def update(cluster: Cluster, name: str, **settings: Any) -> None:
     """Change settings of a group (UpdateAutoScalingGroup). Raises AWS_ERRORS."""
-    call = cluster.target.client("autoscaling").update_auto_scaling_group
+    call = as_target(cluster.target).client("autoscaling").update_auto_scaling_group
     change = partial(call, AutoScalingGroupName=name, **settings)
     retry_transient(f"the update of {name}", change, deadline=Deadline.after(LAUNCH_SECONDS))
 
 
 def scale_in(cluster: Cluster, instance_id: str) -> None:
     """Terminate a member of a group without a replacement (TerminateInstanceInAutoScalingGroup)."""
-    cluster.target.client("autoscaling").terminate_instance_in_auto_scaling_group(
+    as_target(cluster.target).client("autoscaling").terminate_instance_in_auto_scaling_group(
         InstanceId=instance_id, ShouldDecrementDesiredCapacity=True
     )
 
@@ -64,7 +66,7 @@ def await_termination(cluster: Cluster, name: str, ids: Collection[str]) -> None
 
     An instance that a lifecycle hook holds for HOOK_SECONDS is terminated by EC2's API.
     """
-    ec2, held = cluster.target.client("ec2"), dict[str, Deadline]()
+    ec2, held = as_target(cluster.target).client("ec2"), dict[str, Deadline]()
 
     def probe() -> Ok[None] | Pending:
         found = find_instances(ec2, {"instance-id": list(ids)})
@@ -97,7 +99,7 @@ def restore_size(
         facts = scaling_group(cluster, group)
         if len(members(facts)) >= facts["DesiredCapacity"]:
             return Ok(None)
-        autoscaling = cluster.target.client("autoscaling")
+        autoscaling = as_target(cluster.target).client("autoscaling")
         last = autoscaling.describe_scaling_activities(AutoScalingGroupName=group, MaxRecords=1)["Activities"]
         return Ok(None) if last and last[0]["StatusCode"] in ("Failed", "Cancelled") else Pending("too few members")
 
@@ -120,7 +122,7 @@ def restore_source(cluster: Cluster, hosts: Sequence[Host], *, group: str, sourc
     """Let a group launch from its former launch template or configuration again, and delete the `copy` of that."""
     update(cluster, group, **source)
     try:
-        cluster.target.client("ec2").delete_launch_template(LaunchTemplateName=copy)
+        as_target(cluster.target).client("ec2").delete_launch_template(LaunchTemplateName=copy)
     except AWS_ERRORS as error:
         if not is_not_found(error):
             raise

@@ -19,6 +19,7 @@ from nomad_testkit.operations.health import WITHIN, await_leader, require_health
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 
@@ -55,7 +56,7 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
     servers = group in {*cluster.roles.nomad_servers, *cluster.roles.consul_servers}
     count = integer(f"hosts of {group}", count, least=1 if servers else 0)
     cluster.needs("ec2")
-    autoscaling: Any = cluster.target.client("autoscaling")
+    autoscaling: Any = as_target(cluster.target).client("autoscaling")
     filters = [{"Name": f"tag:{RUN_TAG}", "Values": [cluster.run_id]}]
     try:
         groups = autoscaling.describe_auto_scaling_groups(Filters=filters)["AutoScalingGroups"]

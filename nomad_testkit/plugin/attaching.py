@@ -16,7 +16,7 @@ from nomad_testkit.targets.source import is_connected
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.settings import Settings
-    from nomad_testkit.targets import Target
+    from nomad_testkit.targets import Source
 
 logger = logging.getLogger(__name__)
 
@@ -90,7 +90,7 @@ def refuse_topology(settings: Settings, asked: tuple[str, ...], topology: str) -
 
 
 @contextmanager
-def attached_target(settings: Settings) -> Iterator[Target]:
+def attached_target(settings: Settings) -> Iterator[Source]:
     """Use the run's target, and keep others from destroying the run meanwhile.
 
     Raise SettingsError if the run is being destroyed, or if its embedded EC2 is gone.
@@ -110,7 +110,7 @@ def attached_target(settings: Settings) -> Iterator[Target]:
 
 
 @contextmanager
-def attached_cluster(settings: Settings, target: Target) -> Iterator[Cluster]:
+def attached_cluster(settings: Settings, target: Source) -> Iterator[Cluster]:
     """Yield the run's cluster with its current instances.
 
     Undo the faults that killed processes left behind first. Raise SettingsError if that fails.

@@ -15,6 +15,7 @@ import pytest
 from nomad_testkit.errors import TestkitError, full_message, headline
 from nomad_testkit.plugin import failures
 from nomad_testkit.plugin.session import WORKERS, redacted, usable_settings
+from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -161,4 +162,4 @@ def _collect(item: pytest.Item, cluster: Cluster, error: BaseException) -> Path:
     if cluster.is_connected:
         return evidence.collect_connected(cluster, folder, full_message(error))
     journal = run.journal if (run := Run.by_id(cluster.run_id)) else None
-    return evidence.collect(cluster.hosts, folder, target=cluster.target, journal=journal)
+    return evidence.collect(cluster.hosts, folder, target=as_target(cluster.target), journal=journal)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from nomad_testkit.faults import Faults
     from nomad_testkit.operations.vault import Vault
     from nomad_testkit.settings import Settings
-    from nomad_testkit.targets import Target
+    from nomad_testkit.targets import Source, Target
     from nomad_testkit.targets.embedded.registry import Registry
 
 
@@ -55,8 +55,8 @@ def nomad_example(nomad_settings: Settings, nomad_topology: str) -> Example:
 
 
 @pytest.fixture(scope="session")
-def nomad_target(nomad_settings: Settings, pytestconfig: pytest.Config) -> Iterator[Target]:
-    """The EC2 that clusters are deployed to, opened at first use."""
+def nomad_target(nomad_settings: Settings, pytestconfig: pytest.Config) -> Iterator[Source]:
+    """The EC2 that clusters are deployed to, a `Target`, opened at first use."""
     from nomad_testkit.plugin import xdist_cluster
 
     ask_for_roles(pytestconfig)
@@ -163,7 +163,7 @@ def nomad_ami_host(
 ) -> Iterator[Host]:
     """An instance of nomad_ami without user data; it uses nomad_example's SSH user."""
     from nomad_testkit.amis.build import launched
-    from nomad_testkit.deployment.lifecycle import login_user
+    from nomad_testkit.provision.ec2 import login_user
 
     user = login_user(nomad_example, nomad_settings, nomad_target, nomad_ami)
     how: dict[str, Any] = {"target": nomad_target, "progress": progress_of(pytestconfig)}

@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     from nomad_testkit.plugin.template_hooks import Recipe
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
     from nomad_testkit.settings import Settings
-    from nomad_testkit.targets import Target
+    from nomad_testkit.targets import Source, Target
 
 
-def target(workers: WorkerGroup, settings: Settings, progress: Progress) -> AbstractContextManager[Target]:
+def target(workers: WorkerGroup, settings: Settings, progress: Progress) -> AbstractContextManager[Source]:
     """Open the run's target, or use another worker's, or that of the setting `attach`."""
     from nomad_testkit.targets import attach_target, open_target
 
@@ -113,7 +113,7 @@ def ami(workers: WorkerGroup, settings: Settings, recipe: Recipe, opened: Target
 
 def _inherit(description: Mapping[str, Any], *, settings: Settings, opened: Target, progress: Progress) -> None:
     """Destroy the run of a dead worker."""
-    from nomad_testkit.deployment.lifecycle import destroy, forget_lost
+    from nomad_testkit.deployment.teardown import destroy, forget_lost
     from nomad_testkit.runs.run import Run
 
     run = Run.by_id(description["run_id"])

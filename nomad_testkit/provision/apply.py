@@ -9,12 +9,9 @@ from typing import Any
 
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.events import Progress
-from nomad_testkit.examples.example import Example
-from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.steps import Creates, Ref, Step, resolve
 from nomad_testkit.provision.retried_calls import earlier_result
-from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import KEY_PAIR, RUN_TAG, tag_specification
@@ -36,30 +33,6 @@ class Context:
     """Tags of every resource, besides the run's."""
     settings: Settings
     progress: Progress
-
-
-@dataclass(frozen=True)
-class Applied:
-    """What a plan or Terraform created, as the readiness wait and the cluster need it."""
-
-    example: Example
-    """The example as deployed."""
-    outputs: Mapping[str, Any]
-    """By upstream's names: ``asg_name_servers``, ``security_group_id_clients``..."""
-    hosts: Mapping[str, int]
-    """The number of hosts in each group."""
-    ssh_ports: Mapping[str, int] = field(default_factory=dict)
-    """The SSH port of each group's hosts."""
-    capacity_seconds: Mapping[str, float | None] = field(default_factory=dict)
-    """Seconds until all hosts of a group must be up; None for the deployment's time-out alone."""
-    hints: Roles | None = None
-    """If the roles are still to be found: those that the outputs suggest."""
-    divisible: tuple[str, ...] = ()
-    """The groups of single instances, whose hosts may differ in their roles."""
-    others: tuple[str, ...] = ()
-    """The groups that are not part of the cluster, such as a bastion; `hosts` lacks them."""
-    state: State | None = field(default=None, repr=False)
-    """Terraform's; None for the bundled modules."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,27 +1,142 @@
-"""The contract of a provisioner."""
+"""The contract of a provisioner, and the choice of one. `extensions.py` lists them."""
+
+# ruff: noqa: B027 (the optional methods do nothing)
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from nomad_testkit.events import Progress
-from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.base import Target
-from nomad_testkit.targets.network import Instance
+from nomad_testkit.extensions import PROVISIONERS, load
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.cluster.host import Host
+    from nomad_testkit.cluster.secrets import RunSecrets
+    from nomad_testkit.events import Progress
+    from nomad_testkit.examples.example import Example
+    from nomad_testkit.examples.roles import Roles
+    from nomad_testkit.runs.run import Run
+    from nomad_testkit.settings import Settings
+    from nomad_testkit.targets.network import Instance
+    from nomad_testkit.targets.source import Source
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
+class Request:
+    """What the user asks a provisioner for."""
+
+    settings: Settings
+    deadline: Deadline
+    progress: Progress
+    step: Progress
+    """Gets each step of the creation, which only the live display shows."""
+    example: Example | None = None
+
+
+@dataclass(frozen=True)
+class Machines:
+    """What a provisioner has created or found, and so what is expected of the cluster."""
+
+    roles: Roles
+    sizes: Mapping[str, int]
+    """The number of hosts in each group."""
+    example: Example | None = None
+    """The example as deployed."""
+    outputs: Mapping[str, Any] = field(default_factory=dict)
+    others: tuple[str, ...] = ()
+    """The groups that are not part of the cluster, such as a bastion; `sizes` lacks them."""
+    capacity_seconds: Mapping[str, float | None] = field(default_factory=dict)
+    """Seconds until all hosts of a group must be up; None for the deployment's time-out alone."""
+    expires: str | None = None
+    ssh_user: str = ""
+    """This and the following are the run's own login; a source that gives the access to its hosts needs none."""
+    key_path: Path = field(default_factory=Path)
+    ssh_ports: Mapping[str, int] = field(default_factory=dict)
+    secrets: RunSecrets | None = None
+
+
+class Waiting(Protocol):
+    """The lifecycle's wait for a boot; see `Readiness`."""
+
+    deadline: Deadline
+
+    def assign(self, roles: Roles, others: Collection[str], sizes: Mapping[str, int] | None = None) -> None: ...
+    def await_hosts(
+        self, expected: Mapping[str, int], limits: Mapping[str, float | None] | None = None
+    ) -> list[Host]: ...
+    def phase(self, name: str, probe: Callable[[], Ok[T] | Pending | Broken]) -> T: ...
+
+
+@dataclass
 class Provisioner(ABC):
-    """The machines of one run."""
+    """Creates, lists and destroys the machines of one run."""
 
     run: Run
-    target: Target
+    source: Source
+
+    @classmethod
+    @abstractmethod
+    def accepts(cls, example: Example) -> bool:
+        """Return whether it deploys this example."""
+
+    @classmethod
+    @abstractmethod
+    def owns(cls, run: Run) -> bool:
+        """Return whether it has created a run, in any process and any release; never raise."""
+
+    @abstractmethod
+    def create(self, request: Request) -> Machines:
+        """Check the request, then create the machines; `destroy` removes what a failure leaves. Raise TestkitError."""
 
     def machines(self) -> list[Instance]:
-        """List them, with those that are stopped or terminated. Raise the errors of the target's API."""
-        return self.target.instances(self.run.run_id)
+        """List them, with those that are stopped or terminated. Raise the errors of the source's API."""
+        return self.source.instances(self.run.run_id)
 
     @abstractmethod
     def destroy(self, progress: Progress) -> list[str]:
         """Destroy what the run has created, prove it, and list it. Raise TestkitError if something is left."""
+
+    # -- optional
+
+    @classmethod
+    def seconds(cls, settings: Settings) -> float:
+        """Return the time limit of a deployment."""
+        return settings.timeout
+
+    def await_hosts(self, machines: Machines, wait: Waiting) -> tuple[Machines, list[Host]]:
+        """Wait until the cluster's hosts are up; return them, and the machines with what only the hosts could tell."""
+        return machines, wait.await_hosts(machines.sizes, machines.capacity_seconds)
+
+    def await_credentials(self, cluster: Cluster, wait: Waiting) -> None:
+        """Add the tokens and certificates that the hosts have created to the cluster's secrets."""
+
+    @classmethod
+    def save_evidence(cls, run: Run, folder: Path) -> None:
+        """Add its own log to the evidence of a failure; never raise."""
+
+    @classmethod
+    def announce_teardown(cls, run: Run, progress: Progress) -> None:
+        """Say that `destroy` will take long."""
+
+    @classmethod
+    def require_nothing_outside(cls, run: Run) -> None:
+        """Raise TeardownError if the run has resources that have not ended with its embedded EC2."""
+
+
+def provisioner_for(example: Example) -> type[Provisioner]:
+    """Return the provisioner that deploys an example."""
+    kind: type[Provisioner] = next(kind for kind in load(PROVISIONERS) if kind.accepts(example))
+    return kind
+
+
+def provisioner_of(run: Run) -> type[Provisioner]:
+    """Return the provisioner of a run."""
+    kind: type[Provisioner] = next(kind for kind in load(PROVISIONERS) if kind.owns(run))
+    return kind

@@ -36,6 +36,7 @@ from nomad_testkit.checks import (
 )
 from nomad_testkit.cluster.groups import group_of
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
+from nomad_testkit.targets import as_target
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -82,7 +83,7 @@ def test_it_forms(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
 def test_hosts_are_spread_over_zones(nomad_cluster: Cluster) -> None:
     """Each group is spread over the zones that offer its instance type."""
     filters = [{"Name": "tag:nomad-testkit-run", "Values": [nomad_cluster.run_id]}]
-    autoscaling = nomad_cluster.target.client("autoscaling")
+    autoscaling = as_target(nomad_cluster.target).client("autoscaling")
     groups = autoscaling.describe_auto_scaling_groups(Filters=filters)["AutoScalingGroups"]
     groups = [group for group in groups if group_of(group) in nomad_cluster.sizes]
     assert groups
@@ -176,7 +177,8 @@ def test_services_run_on_every_client(nomad_cluster: Cluster) -> None:
 def _opens_job_ports(cluster: Cluster) -> bool:
     """Whether the deployment opened the ports of jobs, on an image without a firewall; elsewhere the audit warns."""
     return all(
-        f"job_ports_{host.instance.group}" in cluster.outputs and host.instance.image_id == cluster.target.own_image
+        f"job_ports_{host.instance.group}" in cluster.outputs
+        and host.instance.image_id == as_target(cluster.target).own_image
         for host in cluster.nomad_clients
     )
 

@@ -20,7 +20,7 @@ from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.operations import rehearsal, roll
 from nomad_testkit.operations.rollout.rolling import require_image
 from nomad_testkit.suite.own_clusters import need_spare_server, own_cluster
-from nomad_testkit.targets import Target, open_target
+from nomad_testkit.targets import Target, as_target, open_target
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -86,7 +86,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     assert groups, f"no host runs {old_ami}; expected an example that takes its AMI from a variable"
     try:
         with rehearsal(nomad_cluster, ami=new_ami, groups=groups, waivers=_nomad_waivers):
-            if nomad_cluster.has("terraform"):  # its own way first; `roll` replaces the hosts that this leaves
+            if nomad_cluster.has("reapply"):  # its own way first; `roll` replaces the hosts that this leaves
                 reapply(nomad_cluster, ami=new_ami)
             roll(nomad_cluster, ami=new_ami, groups=groups)
     except TestkitError as error:
@@ -98,7 +98,9 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
 def _difference(cluster: Cluster, settings: Settings, old: str, new: str) -> str:
     """Return what `nomad-testkit ami diff` prints, or why it cannot."""
     try:
-        found = diff_amis(settings, old, new, target=cluster.target, progress=log.info, ssh_user=cluster.ssh_user)
+        found = diff_amis(
+            settings, old, new, target=as_target(cluster.target), progress=log.info, ssh_user=cluster.ssh_user
+        )
     except TestkitError as error:
         return f"\n`nomad-testkit ami diff {old} {new}` failed: {error}"
     return f"\n$ nomad-testkit ami diff {old} {new}\n{found}"

@@ -7,7 +7,7 @@ import pytest
 from nomad_testkit import Cluster
 from nomad_testkit.errors import Lacking
 
-pytestmark = [pytest.mark.nomad_topology("colocated", "separate"), pytest.mark.nomad_needs("terraform")]
+pytestmark = [pytest.mark.nomad_topology("colocated", "separate"), pytest.mark.nomad_needs("reapply")]
 
 
 def test_a_second_plan_is_empty(nomad_cluster: Cluster) -> None:

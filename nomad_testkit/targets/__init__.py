@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import Requirement, UsageError
-from nomad_testkit.targets.base import Target
-from nomad_testkit.targets.source import CONNECTED, Source, has_ec2
+from nomad_testkit.targets.base import Target, as_target, has_ec2
+from nomad_testkit.targets.source import CONNECTED, Source
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 __all__ = [
     "Source",
     "Target",
+    "as_target",
     "attach_target",
     "has_ec2",
     "open_target",
@@ -106,12 +107,10 @@ def without_stored_ami(target: Target, image_id: str) -> AbstractContextManager[
     return target.without_built(image_id) if isinstance(target, EmbeddedTarget) else nullcontext(False)
 
 
-def attach_target(description: Mapping[str, Any]) -> AbstractContextManager[Target]:
+def attach_target(description: Mapping[str, Any]) -> AbstractContextManager[Source]:
     """Attach to a target that another process opened, by its `describe`; leaving the context only detaches.
 
-    For a cluster that `connect` found this is only a `Source`: what else a target has raises Lacking.
-
-    Raise Ec2Error if the target has ended.
+    For a cluster that `connect` found, this is only a `Source`. Raise Ec2Error if the target has ended.
     """
     name = description.get("name")
     if name == "aws":
@@ -121,7 +120,7 @@ def attach_target(description: Mapping[str, Any]) -> AbstractContextManager[Targ
     if name == CONNECTED:
         from nomad_testkit.targets.connected.source import ConnectedSource
 
-        return cast("AbstractContextManager[Target]", ConnectedSource.attach(description))
+        return ConnectedSource.attach(description)
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     if name != EmbeddedTarget.name:

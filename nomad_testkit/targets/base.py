@@ -7,12 +7,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeGuard
 
-from nomad_testkit.errors import DeployError
+from nomad_testkit.errors import DeployError, Lacking
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, checked_run_id, tag_value
 from nomad_testkit.targets.network import Instance, Network, Subnet
 from nomad_testkit.targets.source import Source
+
+if TYPE_CHECKING:
+    from nomad_testkit.agents.access import Access
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.access import Access
@@ -301,3 +304,15 @@ def _instance(facts: Mapping[str, Any]) -> Instance:
 def group_of(resource: Mapping[str, Any]) -> str:
     """Return the example's name for an auto scaling group, or for that of an instance; empty without such a tag."""
     return tag_value(resource.get("Tags", ()), GROUP_TAG)
+
+
+def has_ec2(source: Source) -> TypeGuard[Target]:
+    """Return whether a source has an EC2 API, with instances to stop, consoles and security groups."""
+    return hasattr(source, "client")
+
+
+def as_target(source: Source, lacks: str = "no EC2 API") -> Target:
+    """Return a source that has an EC2 API. Raise Lacking for that of a connected cluster."""
+    if not has_ec2(source):
+        raise Lacking(f"expected a cluster that nomad_testkit deployed, found {source}: it has {lacks}")
+    return source

@@ -19,7 +19,7 @@ class Source(Protocol):
     """What a cluster needs of the place where its hosts are; a `Target` can also create and end them.
 
     There are three kinds: ``embedded`` and ``aws``, which are targets, and ``connected``, a cluster that was there
-    before. A member that only targets have is absent from a connected cluster, and asking for it raises Lacking.
+    before. `as_target` returns one of the first two, and raises Lacking for the third.
     """
 
     @property
@@ -52,11 +52,6 @@ class Source(Protocol):
 def is_connected(description: Mapping[str, Any]) -> bool:
     """Return whether a run is a cluster that `connect` found, and not one that nomad_testkit deployed."""
     return bool(description.get("target", {}).get("name") == CONNECTED)
-
-
-def has_ec2(source: Source) -> bool:
-    """Return whether a source has an EC2 API, with instances to stop, consoles and security groups."""
-    return hasattr(source, "client")
 
 
 provide_old_names(__name__)

@@ -18,6 +18,7 @@ from nomad_testkit.audit import Report, audit, rules
 from nomad_testkit.audit.observe import AUTOPILOT
 from nomad_testkit.checks import Leader, Ok, Pending
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.targets import as_target
 
 DEFECTS = Path(__file__).with_name("defects")
 TOKEN = "5c1a7e0d-93b2-4f68-a1d4-7be02c9f3a56"
@@ -116,7 +117,7 @@ def cluster(nomad_settings: Settings, nomad_target: Any, tmp_path_factory: pytes
 @pytest.fixture(scope="module")
 def before(cluster: Cluster) -> Report:
     for host in cluster.hosts:
-        cluster.target.client("ec2").modify_instance_metadata_options(
+        as_target(cluster.target).client("ec2").modify_instance_metadata_options(
             InstanceId=host.instance_id, HttpTokens="required"
         )
     return audit(cluster)
@@ -142,7 +143,11 @@ def after(cluster: Cluster, before: Report) -> Report:
     cluster.nomad.put(
         f"/v1/node/{hosts['clients-0'].agent('nomad').node_id}/eligibility", {"Eligibility": "ineligible"}
     )
-    ec2, autoscaling, outputs = cluster.target.client("ec2"), cluster.target.client("autoscaling"), cluster.outputs
+    ec2, autoscaling, outputs = (
+        as_target(cluster.target).client("ec2"),
+        as_target(cluster.target).client("autoscaling"),
+        cluster.outputs,
+    )
     autoscaling.suspend_processes(AutoScalingGroupName=outputs["asg_name_clients"], ScalingProcesses=["Launch"])
     autoscaling.update_auto_scaling_group(AutoScalingGroupName=outputs["asg_name_servers"], MinSize=1)
     world = {"IpProtocol": "tcp", "FromPort": 4646, "ToPort": 4647, "CidrIp": "0.0.0.0/0"}

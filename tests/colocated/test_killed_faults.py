@@ -17,6 +17,7 @@ from nomad_testkit.cli.lookup import opened_cluster
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.faults.journal import FOLDER
 from nomad_testkit.runs.run import Run
+from nomad_testkit.targets import as_target
 
 pytestmark = pytest.mark.destructive
 
@@ -180,7 +181,7 @@ class Attached:
 
 
 def suspended(cluster: Cluster) -> list[str]:
-    groups = cluster.target.client("autoscaling").describe_auto_scaling_groups()["AutoScalingGroups"]
+    groups = as_target(cluster.target).client("autoscaling").describe_auto_scaling_groups()["AutoScalingGroups"]
     return [one["ProcessName"] for group in groups for one in group.get("SuspendedProcesses", ())]
 
 

@@ -14,6 +14,7 @@ from nomad_testkit.checks import Check, Leader, NodesReady, RaftPeers, ServiceRe
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import CheckFailed, HostError
 from nomad_testkit.jobs.probes import probe_job
+from nomad_testkit.targets import as_target
 from nomad_testkit.wait import Deadline
 
 SERVERS, CLIENTS = 3, 2
@@ -54,7 +55,7 @@ NEEDED = [
 @contextmanager
 def without(cluster: Cluster, group: str, *ports: int) -> Iterator[str]:
     """Take the rules of some ports from a group, and give them back; gives the security group's id."""
-    ec2, group_id = cluster.target.client("ec2"), cluster.outputs[f"security_group_id_{group}"]
+    ec2, group_id = as_target(cluster.target).client("ec2"), cluster.outputs[f"security_group_id_{group}"]
     (found,) = ec2.describe_security_groups(GroupIds=[group_id])["SecurityGroups"]
     rules = [rule for rule in found["IpPermissions"] if rule.get("FromPort") in ports]
     assert rules

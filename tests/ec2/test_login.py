@@ -22,7 +22,8 @@ from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.login_key import public_line
-from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.hosts.login import with_login
 from nomad_testkit.provision.terraform.state import Resource, State
 from nomad_testkit.runs.run import Run
@@ -100,7 +101,7 @@ def hosts_by(closed: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
             applied = Applied(
                 Example.load("nomad-consul-colocated-cluster"), {}, {}, others=("bastion",), state=closed.state
             )
-            with_login(None, applied, context)
+            with_login(applied, context)
             how: Any = {"ssh_user": "admin", "key_path": run.key_path, "secrets": RunSecrets.load(run.secrets_path)}
             found = [Host(one, address=target.address(one), **how) for one in target.instances(RUN)]
             return {host.instance.group: stack.enter_context(closing(host)) for host in found}

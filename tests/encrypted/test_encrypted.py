@@ -15,6 +15,7 @@ from nomad_testkit.checks import AutopilotHealthy
 from nomad_testkit.cluster.secrets import CA, KIT_CERT, RunSecrets
 from nomad_testkit.deployment import evidence
 from nomad_testkit.runs.run import Run
+from nomad_testkit.targets import as_target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 pytestmark = pytest.mark.encrypted
@@ -134,7 +135,7 @@ def test_evidence_is_complete_and_shows_no_secret(
     nomad_cluster.require(AutopilotHealthy(), within=SECONDS)  # its endpoint has another status before
     run = Run.find(nomad_cluster.run_id)
     folder = evidence.collect(
-        nomad_cluster.hosts, tmp_path / "evidence", target=nomad_cluster.target, journal=run.journal
+        nomad_cluster.hosts, tmp_path / "evidence", target=as_target(nomad_cluster.target), journal=run.journal
     )
     texts = read_all(folder)
     assert "incomplete.txt" not in texts, texts["incomplete.txt"]

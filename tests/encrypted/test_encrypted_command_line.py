@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from nomad_testkit import Cluster
 from nomad_testkit.cli import main
 from nomad_testkit.cluster.secrets import CA, CONSUL_MANAGEMENT, KIT_CERT, KIT_KEY, NOMAD_MANAGEMENT
-from nomad_testkit.deployment.lifecycle import how_to_reach
+from nomad_testkit.deployment.teardown import how_to_reach
 from nomad_testkit.downloads.agents import get_agents
 from nomad_testkit.redaction import KnownSecrets
 from nomad_testkit.runs.run import Run

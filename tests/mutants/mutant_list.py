@@ -192,7 +192,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("Journal.left", "if not entry.destroyed", "if entry.id and not entry.destroyed"),
     ],
     (
-        "deployment/lifecycle.py",
+        "deployment/teardown.py",
         (
             "lifecycle::test_it_is_lent_and_then_destroyed "
             "lifecycle::test_what_fails_is_destroyed_though_it_was_to_be_left_up "

@@ -12,7 +12,7 @@ from nomad_testkit.errors import CheckFailed
 from nomad_testkit.faults import Faults
 from nomad_testkit.operations import drained, sample_service, traffic
 from nomad_testkit.suite.own_clusters import own_cluster
-from nomad_testkit.targets import Target
+from nomad_testkit.targets import Target, as_target
 
 pytestmark = [
     pytest.mark.operations,
@@ -37,7 +37,7 @@ def services(cluster: Cluster) -> Iterator[list[str]]:
 
 
 def test_requests_come_from_each_instances_host_if_no_other_is_admitted(cluster: Cluster, services: list[str]) -> None:
-    ec2, group = cluster.target.client("ec2"), cluster.outputs["security_group_id_clients"]
+    ec2, group = as_target(cluster.target).client("ec2"), cluster.outputs["security_group_id_clients"]
     rules = ec2.describe_security_groups(GroupIds=[group])["SecurityGroups"][0]["IpPermissions"]
     job_ports = {"GroupId": group, "IpPermissions": [rule for rule in rules if rule.get("FromPort") == 20000]}
     ec2.revoke_security_group_ingress(**job_ports)
@@ -82,7 +82,7 @@ def test_a_drain_loses_nothing_and_a_termination_without_one_is_red(cluster: Clu
     with ExitStack() as stack:
         flows = [stack.enter_context(traffic(cluster, name, within=WITHIN)) for name in services]
         # The traffic has to notice by itself: `cluster` is not refreshed.
-        cluster.target.client("ec2").terminate_instances(InstanceIds=[second.instance_id])
+        as_target(cluster.target).client("ec2").terminate_instances(InstanceIds=[second.instance_id])
     for requests in flows:
         with pytest.raises(CheckFailed, match=rf"{second.name} \({second.instance_id}\) was not drained: probe-http"):
             requests.require_no_loss()

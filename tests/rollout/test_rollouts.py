@@ -22,6 +22,7 @@ from nomad_testkit.operations import rehearsal, require_healthy, roll
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.suite.own_clusters import own_cluster
+from nomad_testkit.targets import as_target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 OLD, NEW = "1.9.7", "1.11.3"
@@ -58,9 +59,9 @@ def state(cluster: Cluster) -> dict[str, Any]:
     groups = {
         group["AutoScalingGroupName"]: {key: group[key] for key in keys}
         | {one["InstanceId"]: one["ProtectedFromScaleIn"] for one in group["Instances"]}
-        for group in scaling_groups(cluster.target.client("autoscaling"), cluster.run_id)
+        for group in scaling_groups(as_target(cluster.target).client("autoscaling"), cluster.run_id)
     }
-    templates = cluster.target.client("ec2").describe_launch_templates()["LaunchTemplates"]
+    templates = as_target(cluster.target).client("ec2").describe_launch_templates()["LaunchTemplates"]
     return groups | {
         "hosts": list(cluster.hosts),
         "templates": sorted(one["LaunchTemplateName"] for one in templates),
@@ -111,7 +112,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
     bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(nomad_cluster, nomad_settings, old, new, ())
     assert seen == [("servers", 4, 2)] * 3 + [("clients", 3, 3)] * 2, "each successor was there first"
     nomad_cluster.require(RunsVersion("nomad", NEW))
-    for group in scaling_groups(nomad_cluster.target.client("autoscaling"), nomad_cluster.run_id):
+    for group in scaling_groups(as_target(nomad_cluster.target).client("autoscaling"), nomad_cluster.run_id):
         assert (group["MaxSize"], group["SuspendedProcesses"]) == (len(group["Instances"]), [])
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from nomad_testkit import Cluster
 from nomad_testkit.checks import NodesReady, RaftPeers
+from nomad_testkit.targets import as_target
 
 pytestmark = pytest.mark.nomad_topology("colocated", "separate", "encrypted")
 
@@ -22,5 +23,7 @@ def test_the_environment_redirects_nothing(nomad_cluster: Cluster, monkeypatch: 
     finally:
         fresh.close()
     ids = {host.instance_id for host in nomad_cluster.hosts}
-    reservations = nomad_cluster.target.client("ec2").describe_instances(InstanceIds=sorted(ids))["Reservations"]
+    reservations = (
+        as_target(nomad_cluster.target).client("ec2").describe_instances(InstanceIds=sorted(ids))["Reservations"]
+    )
     assert {instance["InstanceId"] for reservation in reservations for instance in reservation["Instances"]} == ids

@@ -53,7 +53,7 @@ def encrypted(folder: Path) -> Example:
 def test_the_tests_that_init_writes_need_no_nomad(tmp_path: Path) -> None:
     scaffold(tmp_path / "mine", "consul-cluster", "none")
     done = subprocess.run([sys.executable, "-m", "pytest", "mine"], cwd=tmp_path, capture_output=True, text=True)
-    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout
+    assert (done.returncode, "3 passed" in done.stdout) == (0, True), done.stdout
 
 
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "encrypted"])

@@ -22,6 +22,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 FIRST_JOB = "first job running"
@@ -145,7 +146,7 @@ def measure(
 
 
 def _floor_hosts(cluster: Cluster) -> list[FloorHost]:
-    subnets = {subnet.availability_zone: subnet.cidr for subnet in cluster.target.network().subnets}
+    subnets = {subnet.availability_zone: subnet.cidr for subnet in as_target(cluster.target).network().subnets}
     return [
         FloorHost(
             name=f"host{number}",

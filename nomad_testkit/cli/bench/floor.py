@@ -18,7 +18,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.clients import NomadClient
-from nomad_testkit.agents.clients.access import ApiAccess
+from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.ec2.vpc.network import HostLink, route_hosts
 from nomad_testkit.errors import AgentApiError, TestkitError
 from nomad_testkit.jobs.demands import ready_clients
@@ -92,8 +92,8 @@ def _run(hosts: Sequence[FloorHost], consul: Path, nomad: Path, folder: Path) ->
         _start(host, servers, consul, nomad, folder / host.name)
     deadline = Deadline.after(_TIMEOUT)
     phases = {}
-    consuls, nomads = list(map(ApiAccess().consul, servers)), list(map(ApiAccess().nomad, servers))
-    clients = [ApiAccess().nomad(host.address) for host in hosts if not host.server]
+    consuls, nomads = list(map(Credentials().consul, servers)), list(map(Credentials().nomad, servers))
+    clients = [Credentials().nomad(host.address) for host in hosts if not host.server]
     for phase, look in (
         (CONSUL_LEADER, lambda: all(consul.leader() for consul in consuls)),
         (NOMAD_LEADER, lambda: all(nomad.leader() for nomad in nomads)),

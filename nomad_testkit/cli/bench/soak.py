@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from nomad_testkit.cli.bench.machine_state import MachineState
-from nomad_testkit.deployment.lifecycle import forget_dead
+from nomad_testkit.deployment.teardown import forget_dead
 from nomad_testkit.errors import TeardownError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.settings.setting import ENV_PREFIX

@@ -20,8 +20,8 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.events import Progress
-from nomad_testkit.faults import Faults
 from nomad_testkit.faults.changes import delete_data
+from nomad_testkit.faults.injector import Faults
 from nomad_testkit.faults.linearizability.checker import LIMIT, Judgement, check_history, get_checker
 from nomad_testkit.faults.linearizability.history import Operation, OperationHistory, write_json_lines
 from nomad_testkit.faults.linearizability.kv_clients import ANSWER_SECONDS, Reads, Server, read_everything, run_clients

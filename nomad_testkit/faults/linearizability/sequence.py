@@ -12,7 +12,8 @@ from nomad_testkit.checks.healing import leader_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, UsageError
-from nomad_testkit.faults import Fault, Faults
+from nomad_testkit.faults.fault import Fault
+from nomad_testkit.faults.injector import Faults
 from nomad_testkit.old_names import OldDone
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

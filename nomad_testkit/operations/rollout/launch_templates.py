@@ -19,6 +19,7 @@ from nomad_testkit.faults.scaling import LAUNCH_SECONDS, Json, restore_source, u
 from nomad_testkit.modules.steps import given
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, describe_error
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 _SAME = ("InstanceType", "KeyName", "UserData", "KernelId", "RamdiskId", "EbsOptimized", "MetadataOptions")
@@ -34,12 +35,18 @@ def launch_data(cluster: Cluster, group: Json) -> dict[str, Any]:
             "group, since a rollout has one AMI"
         )
     if template := group.get("LaunchTemplate") or mixed.get("LaunchTemplateSpecification"):
-        answer = cluster.target.client("ec2").describe_launch_template_versions(
-            LaunchTemplateId=template["LaunchTemplateId"], Versions=[template.get("Version") or "$Default"]
+        answer = (
+            as_target(cluster.target)
+            .client("ec2")
+            .describe_launch_template_versions(
+                LaunchTemplateId=template["LaunchTemplateId"], Versions=[template.get("Version") or "$Default"]
+            )
         )
         return dict(answer["LaunchTemplateVersions"][0]["LaunchTemplateData"])
-    answer = cluster.target.client("autoscaling").describe_launch_configurations(
-        LaunchConfigurationNames=[group["LaunchConfigurationName"]]
+    answer = (
+        as_target(cluster.target)
+        .client("autoscaling")
+        .describe_launch_configurations(LaunchConfigurationNames=[group["LaunchConfigurationName"]])
     )
     return as_template(answer["LaunchConfigurations"][0])
 
@@ -120,11 +127,15 @@ def launching(cluster: Cluster, group: Json, data: Mapping[str, Any]) -> Iterato
     with Repairs() as repairs:
         what = f"let {name} launch its former AMI"
         repairs.plan(what, restore_source, cluster, [], instead=unless_succeeded, group=name, source=source, copy=copy)
-        template = cluster.target.client("ec2").create_launch_template(
-            LaunchTemplateName=copy,
-            LaunchTemplateData=data,
-            TagSpecifications=[tag_specification("launch-template", tags)],
-        )["LaunchTemplate"]
+        template = (
+            as_target(cluster.target)
+            .client("ec2")
+            .create_launch_template(
+                LaunchTemplateName=copy,
+                LaunchTemplateData=data,
+                TagSpecifications=[tag_specification("launch-template", tags)],
+            )["LaunchTemplate"]
+        )
         _use_new_template(cluster, name, source_of(group, {**template, "Version": "1"}))
         yield
         succeeded = True

@@ -23,6 +23,7 @@ from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.targets.aws.errors import probe_aws
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 _INTERVAL = 0.5
@@ -100,11 +101,9 @@ def await_new_hosts(
     the cause.
     """
     deadline, secrets = Deadline.after(within), cluster.secrets
-    # Terraform's hosts get their secrets by themselves.
-    delivers = secrets is not None and secrets.values and not cluster.has("terraform")
-    prepare = partial(deliver, secrets, cluster.roles, deadline) if secrets and delivers else None
-    watch = HostWatch(deadline, prepare, lambda host: cluster.target.console(host.instance))
-    launches = LaunchFailures(cluster.target.client, cluster.run_id, deadline.clock)
+    prepare = partial(deliver, secrets, cluster.roles, deadline) if secrets and secrets.for_hosts else None
+    watch = HostWatch(deadline, prepare, lambda host: as_target(cluster.target).console(host.instance))
+    launches = LaunchFailures(as_target(cluster.target).client, cluster.run_id, deadline.clock)
     (name,) = {host.instance.group for host in cluster.hosts if host.instance_id in known}
     retries = Deadline.after(LAUNCH_SECONDS)  # AWS repeats a failed launch, such as in another zone
     new: list[Host] = []
@@ -122,7 +121,7 @@ def await_new_hosts(
                 watch.add(host)
                 note_hosts(cluster)
             if dead := [one for one in cluster.stopped if one.instance_id in states and one.state != "pending"]:
-                console = cluster.target.console(dead[0])[-1500:].strip()
+                console = as_target(cluster.target).console(dead[0])[-1500:].strip()
                 return Broken(f"{dead[0].instance_id} is {dead[0].state}; its console ends with:\n{console}")
             why = launches.why([name]) if len(states) < count else ""
             seen = f"{len(new)} of {count} new hosts run{why}"
@@ -141,7 +140,7 @@ def await_new_hosts(
     try:
         wait_until(f"healthy new {name}", lambda: probe_aws(probe), deadline=deadline, interval=_INTERVAL)
     except (BrokenError, WaitTimeout) as error:
-        logs = "" if watch.broken else stuck_hosts([(host.name, host) for host in new], cluster.target)
+        logs = "" if watch.broken else stuck_hosts([(host.name, host) for host in new], as_target(cluster.target))
         raise DeployError(f"{error.cause.partition(': ')[2]}{logs}{explained(cluster)}") from None
     finally:
         watch.stop()

@@ -23,7 +23,7 @@ from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
-from nomad_testkit.targets.base import find_image
+from nomad_testkit.targets.base import as_target, find_image
 
 _INTERFERING = ("AZRebalance", "AlarmNotification", "ScheduledActions")
 """The processes by which a group would terminate hosts that nobody has drained."""
@@ -121,7 +121,10 @@ def _outdated(cluster: Cluster, names: Collection[str], ami: str) -> list[Host]:
 
 def _scaling_groups(cluster: Cluster, names: Sequence[str]) -> dict[str, Json]:
     """Return the auto scaling groups of some groups of hosts. Raises UsageError if one cannot replace its hosts."""
-    found = {group_of(group): group for group in scaling_groups(cluster.target.client("autoscaling"), cluster.run_id)}
+    found = {
+        group_of(group): group
+        for group in scaling_groups(as_target(cluster.target).client("autoscaling"), cluster.run_id)
+    }
     for name in names:
         group, hosts = found.get(name, {"Instances": ()}), cluster.in_groups(name)
         if alone := [str(host) for host in hosts if host.instance_id not in members(group)]:
@@ -144,7 +147,7 @@ def _scaling_groups(cluster: Cluster, names: Sequence[str]) -> dict[str, Json]:
 def _new_data(cluster: Cluster, name: str, group: Json, image: Json) -> dict[str, Any]:
     """Return the launch template for a group's new hosts. Raises UsageError if they cannot run the AMI."""
     # The old AMI may have been deregistered.
-    old = find_image(cluster.target.client("ec2"), cluster.in_groups(name)[0].instance.image_id) or image
+    old = find_image(as_target(cluster.target).client("ec2"), cluster.in_groups(name)[0].instance.image_id) or image
     if old.get("Architecture") != image.get("Architecture"):
         raise UsageError(
             f"{image['ImageId']} is for {image.get('Architecture')}; expected {old.get('Architecture')}, the "
@@ -161,7 +164,7 @@ def _require_rollable(cluster: Cluster, names: Sequence[str]) -> None:
                 f"expected two or more {agent.title()} servers, found only {servers[0]}, whose successor would start a "
                 f"cluster of its own; deploy three, or leave out {servers[0].instance.group} with `groups`"
             )
-    if names and cluster.secrets is not None and not cluster.has("terraform") and not cluster.secrets.can_equip_hosts:
+    if names and cluster.secrets is not None and not cluster.secrets.can_equip_hosts:
         raise UsageError(
             f"new hosts of {cluster.run_id} need certificates, which only the process that deployed it can issue; "
             "deploy the cluster in the test instead of attaching to it"

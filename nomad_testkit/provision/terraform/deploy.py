@@ -18,8 +18,8 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import DeployError, SettingsError, TerraformError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.provision.apply import Applied, Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -46,7 +46,6 @@ DESTROY_SECONDS = 1800.0
 """For a destroy: an auto scaling group alone may take ten minutes on AWS."""
 KIND = "Terraform state"
 """The kind of Terraform's entry in a run's journal."""
-_EVIDENCE = "terraform.log"
 
 
 def apply_terraform(example: TerraformExample, context: Context, *, deadline: Deadline, progress: Progress) -> Applied:
@@ -185,23 +184,6 @@ def running_again(workspace: Workspace, run_id: str, target: Target, tags: Mappi
 def made_by_terraform(folder: Path) -> bool:
     """Return whether something was applied in a run's `folder`."""
     return (workspace := Workspace.load(folder)) is not None and (workspace.directory / STATE).exists()
-
-
-def applied_elsewhere(folder: Path) -> list[str]:
-    """List the resources in a run's state that did not end with its embedded EC2."""
-    workspace = Workspace.load(folder)
-    return workspace.elsewhere() if workspace else []
-
-
-def save_log(folder: Path, evidence: Path) -> None:
-    """Copy the program's log from a run's `folder` into the evidence, without secrets; never raise."""
-    try:
-        workspace = Workspace.load(folder)
-        if workspace is not None and workspace.log.exists():
-            private_folder(evidence)
-            write_private(evidence / _EVIDENCE, workspace.log_text(), errors="replace")
-    except (OSError, ValueError, KeyError):  # must never hide the failure that it explains
-        return
 
 
 @contextmanager

@@ -44,6 +44,8 @@ class TerraformExample(Example):
     variables: Mapping[str, Any] = field(repr=False, kw_only=False)
     """Not in its repr, which a failing test shows: values may be sensitive."""
 
+    can_reapply: ClassVar[bool] = True
+    uses_modules: ClassVar[bool] = False
     ami_variable: ClassVar[str | None] = "ami_id"
     sizing: ClassVar[str] = 'a variable with upstream\'s name, such as variable "num_clients" {}, or --nomad-var'
 

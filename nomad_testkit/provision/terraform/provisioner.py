@@ -3,49 +3,133 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
 
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import TeardownError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
-from nomad_testkit.provision.apply import Applied, Context
-from nomad_testkit.provision.modules.provisioner import Create, Modules
+from nomad_testkit.files.private import private_folder, write_private
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.base import Machines, Waiting
+from nomad_testkit.provision.ec2 import Ec2Provisioner
 from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
-from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
+from nomad_testkit.provision.terraform.applied import Applied
+from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
+from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
+from nomad_testkit.provision.terraform.hosts.login import with_login
+from nomad_testkit.provision.terraform.hosts.roles import await_roles
+from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE
+from nomad_testkit.provision.terraform.workspace import Workspace
+from nomad_testkit.runs.run import Run
+from nomad_testkit.settings import Settings
+from nomad_testkit.sweep.tag_search import Scope, home_clients
 from nomad_testkit.wait import Deadline
 
+_SECONDS = 900.0
+"""The AWS provider alone waits a minute for a load balancer."""
 
-class Terraform(Modules):
-    """Terraform or OpenTofu creates and destroys them; the run's key pair comes from the bundled modules."""
 
-    def prepare(self, example: Example, context: Context) -> Create:
-        """Check a configuration, and return the function that applies it."""
+class Terraform(Ec2Provisioner):
+    """Terraform or OpenTofu creates and destroys them; their roles and credentials are found on the hosts."""
+
+    _applied: Applied
+    _context: Context
+
+    @classmethod
+    def accepts(cls, example: Example) -> bool:
+        """Return whether the example is a folder with ``*.tf``."""
+        return isinstance(example, TerraformExample)
+
+    @classmethod
+    def owns(cls, run: Run) -> bool:
+        """Return whether the run has a copy of a configuration."""
+        return (run.folder / FOLDER / NOTE).exists()
+
+    @classmethod
+    def seconds(cls, settings: Settings) -> float:
+        """Return a longer time limit, unless the user has set one."""
+        is_default = settings.source("timeout") == "default" and settings.timeout == Settings.timeout
+        return _SECONDS if is_default else settings.timeout
+
+    def deploy(self, example: Example, context: Context, deadline: Deadline, step: Progress) -> Machines:
+        """Check a configuration, and apply it; raise as `apply_terraform`."""
         assert isinstance(example, TerraformExample)
         self.target.check_capacity(None, progress=context.progress)
         tags = terraform_tags(example)
         if self.target.time_limit is None:  # on AWS the plan tells more, and all refusals are reported together
             refuse_tags_in_use(tags, self.target, self.run.run_id)
+        claim_tags(tags, context, deadline)
+        applied = apply_terraform(example, context, deadline=deadline, progress=step)
+        self._applied, self._context = applied, context
+        secrets = with_login(applied, context)
+        return Machines(example.roles, applied.hosts, example, ssh_ports=applied.ssh_ports, secrets=secrets)
 
-        def create(deadline: Deadline, report: Progress) -> Applied:
-            claim_tags(tags, context, deadline)
-            return apply_terraform(example, context, deadline=deadline, progress=report)
+    def await_hosts(self, machines: Machines, wait: Waiting) -> tuple[Machines, list[Host]]:
+        """Wait until the hosts have started their agents, which show their roles."""
+        found, hosts = await_roles(self._applied, wait, self._context)
+        machines = replace(machines, example=found.example, outputs=found.outputs, others=found.others)
+        return replace(machines, roles=found.example.roles, sizes=found.hosts), hosts
 
-        return create
+    def await_credentials(self, cluster: Cluster, wait: Waiting) -> None:
+        """Find the credentials in the state, in the account or on the hosts."""
+        await_credentials(cluster, self._applied, wait, self._context)
 
     def destroy(self, progress: Progress) -> list[str]:
         """Destroy what is in Terraform's state, then whatever else has the run's tag, also if the first step fails."""
+        Workspace.load(self.run.folder)  # raises, before anything is deleted, if a later release wrote it
         if self.run.description().get("state_is_behind"):
             # For minutes, `destroy` would retry the deletion of a network that holds something unknown to it.
             with suppress(TeardownError):
-                super().destroy(progress)
+                self._sweep(progress)
         try:
             gone = destroy_terraform(self.run, target=self.target, progress=progress)
         except TestkitError as error:
             try:
-                swept = super().destroy(progress)
+                swept = self._sweep(progress)
                 error.add_note(f"What has the run's tag is destroyed nevertheless: {', '.join(swept) or 'nothing'}.")
             except TeardownError as left:
                 error.add_note(f"Then what has the run's tag was swept: {left}")
             raise
-        return [*gone, *super().destroy(progress)]
+        return [*gone, *self._sweep(progress)]
+
+    def _sweep(self, progress: Progress) -> list[str]:
+        if not self.is_in_account:
+            return self.sweep(progress)
+        home = home_clients(self.target.region, self.target.endpoint_url)
+        return self.sweep(progress, Scope.SERVICES, home=home, strict=_may_have_strays(self.run))
+
+    @classmethod
+    def save_evidence(cls, run: Run, folder: Path) -> None:
+        """Copy the program's log, without secrets."""
+        with suppress(OSError, ValueError, KeyError):  # must never hide the failure that it explains
+            if (workspace := Workspace.load(run.folder)) is not None and workspace.log.exists():
+                private_folder(folder)
+                write_private(folder / "terraform.log", workspace.log_text(), errors="replace")
+
+    @classmethod
+    def announce_teardown(cls, run: Run, progress: Progress) -> None:
+        """Say so if something was applied."""
+        if made_by_terraform(run.folder):
+            progress(f"Terraform is destroying the resources of {run.run_id}, which may take minutes")
+
+    @classmethod
+    def require_nothing_outside(cls, run: Run) -> None:
+        """Raise TeardownError if the state has resources of other providers."""
+        if (workspace := Workspace.load(run.folder)) is not None and (left := workspace.elsewhere()):
+            raise TeardownError(
+                f"{run.run_id}: the embedded EC2 has ended, but Terraform's state lists resources outside it: "
+                f"{', '.join(left)}. Its state is below {run.folder}: destroy them, then remove that folder"
+            )
+
+
+def _may_have_strays(run: Run) -> bool:
+    """Return whether an apply has begun but not finished, so that its state may lack resources."""
+    try:
+        return any(entry.kind == KIND for entry in run.journal.entries()) and "hosts" not in run.description()
+    except TestkitError:
+        return True

@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import parse_qs, quote, urlsplit
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX, SUBMITTED
@@ -25,8 +25,10 @@ from nomad_testkit.targets.connected.reads import JOB_CHANGES, api_paths, is_rea
 if TYPE_CHECKING:
     import requests
 
+    from nomad_testkit.agents.clients.consul import ConsulClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.agents.clients.session import AgentSession
-    from nomad_testkit.targets.connected.source import ConnectedSource
+    from nomad_testkit.targets.connected.connection import Connection
 
 KEY_PREFIX = "nomad-testkit/"
 _HARMLESS = re.compile(r"acl/login|session/renew/.+")
@@ -39,10 +41,22 @@ _NOT_FOUND = 404
 _ANY_CHANGE = "would change the cluster"
 
 
+class Apis(Protocol):
+    """What the policy reads of a cluster to judge a write."""
+
+    connection: Connection
+
+    @property
+    def nomad(self) -> NomadClient: ...
+    @property
+    def consul(self) -> ConsulClient | None: ...
+    def consul_at(self, url: str, **how: Any) -> ConsulClient: ...
+
+
 class WritePolicy:
     """Judges the writes of one process to one cluster; also the `Sharing` of its Nomad clients."""
 
-    def __init__(self, source: ConnectedSource) -> None:
+    def __init__(self, source: Apis) -> None:
         self._source = source
         self.region, self.allows_faults = source.connection.region, source.connection.allows_faults
         self._named: set[tuple[str, str]] = set()

@@ -51,13 +51,13 @@ class Login:
     @contextmanager
     def api(self) -> Iterator[Target]:
         """Yield the target. Raise TestkitError if it cannot be attached to."""
-        from nomad_testkit.targets import attach_target
+        from nomad_testkit.targets import as_target, attach_target
 
         if self.opened is not None:
             yield self.opened
             return
         with attach_target(self.target) as target:
-            yield target
+            yield as_target(target)
 
 
 _STORED = tuple(one.name for one in fields(Login) if one.name != "opened")

@@ -13,6 +13,7 @@ from recorded_cluster import RecordedCluster, recorded
 from verdicts import Scripted
 
 import nomad_testkit.checks
+import nomad_testkit.operations  # it has checks too
 from nomad_testkit.agents.clients import NomadClient
 from nomad_testkit.checks import (
     AllocationsRunning,
@@ -40,7 +41,7 @@ HOST = Host(INSTANCE, address="127.0.0.1", ssh_user="admin", key_path=Path("no-k
 VALUES: Mapping[str, Any] = {
     "count": 1, "clients": 1, "agents": ("consul",), "agent": "consul", "service": "web", "job": JOB, "old": HOST,
     "minority": (HOST,), "node": "i-1", "lost": ("i-1",), "hosts": (HOST,), "deployment": "d1", "version": "1.6.1",
-    "before": {"consul": {"i-1": "x"}}, "units": ("nomad",),
+    "before": {"consul": {"i-1": "x"}}, "units": ("nomad",), "drivers": (), "nodes": ("n-1",),
 }  # fmt: skip
 
 

@@ -66,7 +66,7 @@ def test_sweep_spares_runs_in_use_and_remembers_what_it_cannot_destroy(
             raise TeardownError(f"run {run_id} is not destroyed; left: i-1")
         return sweep(client, run_id, *more, **options)
 
-    monkeypatch.setattr("nomad_testkit.provision.modules.provisioner.sweep", refuse)
+    monkeypatch.setattr("nomad_testkit.provision.ec2.sweep", refuse)
     lock = used.lock
     assert lock.try_acquire()
     result = call("sweep")

@@ -29,6 +29,7 @@ def test_each_host_has_the_login_of_its_ami_also_in_another_process() -> None:
         address=lambda instance: instance.public_ip,
         access=lambda instance: None,
         describe=dict,
+        client=None,
         login_user={"ami-2": "ops"}.get,
     )
     cluster = cluster_of([first], target)

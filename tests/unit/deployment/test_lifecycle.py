@@ -18,14 +18,16 @@ import pytest
 from nomad_testkit import targets
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.deployment import evidence, lifecycle
+from nomad_testkit.deployment import evidence, lifecycle, teardown
 from nomad_testkit.deployment.evidence import collect
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import DeployError, Ec2Error, PreflightError, Requirement, TeardownError, UsageError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.interrupts import Expired, Terminated, deferred, termination_raises
-from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.base import Machines
+from nomad_testkit.provision.modules.provisioner import Modules
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.network import Instance
@@ -60,18 +62,14 @@ class Stage:
         if what in self.fail:
             raise self.fail[what]
 
-    def prepare(self, example: Any, context: Context) -> Any:
+    def deploy(self, example: Example, context: Context, *_: object) -> Machines:
         assert context.public_key.startswith("ssh-ed25519 ")
         self.tags = context.tags
         self.act("prepare")
+        self.act("apply")
+        return Machines(example.roles, {"servers": 1}, example, ssh_ports={"servers": 2222})
 
-        def apply(*_: object) -> Applied:
-            self.act("apply")
-            return Applied(example, {}, {"servers": 1}, ssh_ports={"servers": 2222})
-
-        return apply
-
-    def await_hosts(self, expected: object, make: Callable[[Instance], Any], limits: object) -> list[Any]:
+    def await_hosts(self, make: Callable[[Instance], Any]) -> list[Any]:
         host = make(INSTANCE)
         self.act("hosts")
         return [host]
@@ -88,10 +86,10 @@ class Stage:
 def stage(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Stage:
     stage = Stage()
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
-    monkeypatch.setattr("nomad_testkit.provision.choice.Modules.prepare", lambda self, *how: stage.prepare(*how))
-    monkeypatch.setattr("nomad_testkit.provision.modules.provisioner.sweep", stage.sweep)
+    monkeypatch.setattr(Modules, "deploy", lambda self, *how: stage.deploy(*how))
+    monkeypatch.setattr("nomad_testkit.provision.ec2.sweep", stage.sweep)
     monkeypatch.setattr(evidence, "collect", stage.collect)
-    monkeypatch.setattr(Readiness, "await_hosts", lambda self, *how: stage.await_hosts(*how))
+    monkeypatch.setattr(Readiness, "await_hosts", lambda self, *how: stage.await_hosts(self._make))
     monkeypatch.setattr(Readiness, "await_agents", lambda self, cluster: stage.act("agents"))
     return stage
 
@@ -134,7 +132,7 @@ def test_it_is_lent_and_then_destroyed(stage: Stage, deploy: Deploy) -> None:
             "used.lock": 0o600,
         }
         assert run.description()["hosts"][0]["instance_id"] == "i-1"
-        assert f"-i {run.key_path} admin@127.31.0.4 -p 2222 " in lifecycle.how_to_reach(run)
+        assert f"-i {run.key_path} admin@127.31.0.4 -p 2222 " in teardown.how_to_reach(run)
     assert stage.done[4:] == ["sweep"]
     assert Run.every() == []
 

@@ -40,8 +40,12 @@ def scaling(group: str, *, refused: bool = False) -> Any:
     return client
 
 
+def host_of(instance: Any) -> Any:
+    return Mock(instance=instance, instance_id=instance.instance_id)
+
+
 def provisioner(target: Any, machines: Any = list) -> Any:
-    return SimpleNamespace(target=target, run=SimpleNamespace(run_id=RUN), machines=machines)
+    return SimpleNamespace(source=target, run=SimpleNamespace(run_id=RUN), machines=machines)
 
 
 @pytest.fixture
@@ -53,8 +57,8 @@ def waiting() -> Callable[..., Any]:
         deadline = Deadline.after(40, clock=lambda: next(looks))  # counts looks at the clock, not seconds
         target: Any = SimpleNamespace(client=lambda service: autoscaling)
         boot = Boot("a cluster", deadline, say=lambda line: None)
-        with Readiness(provisioner(target, machines), boot, Roles((), (), ())) as wait_for:
-            return wait_for.await_hosts({"clients": 2}, lambda instance: None, limits)  # type: ignore[arg-type, return-value]
+        with Readiness(provisioner(target, machines), boot, Roles((), (), ()), host_of) as wait_for:
+            return wait_for.await_hosts({"clients": 2}, limits)
 
     return wait
 
@@ -122,10 +126,10 @@ def test_instances_that_run_are_not_asked_after_on_every_attempt(
     monkeypatch.setattr(readiness, "stuck_hosts", lambda *_: "")
     monkeypatch.setattr(readiness, "wait_until", partial(wait_until, interval=0.001, longest=0.001))
     boot = Boot("a cluster", Deadline.after(600), say=lambda line: None)
-    with Readiness(provisioner(MagicMock(), instances), boot, Roles((), (), ())) as wait_for:
+    with Readiness(provisioner(MagicMock(), instances), boot, Roles((), (), ()), host_of) as wait_for:
         wait_for.watch = Mock(broken="", is_up=lambda host: len(asked) > 1 and next(attempts), slowdown=lambda: 1)
         with pytest.raises(BrokenError, match=broken) if broken else nullcontext():
-            hosts = wait_for.await_hosts({"clients": 2}, lambda one: Mock(instance=one, instance_id=one.instance_id))
+            hosts = wait_for.await_hosts({"clients": 2})
             assert [host.instance_id for host in hosts] == ["i-1", "i-2"]
     assert len(asked) == looks
 
@@ -210,7 +214,7 @@ def test_another_server_is_asked_where_one_does_not_answer(monkeypatch: pytest.M
     boot = Boot("a cluster", Deadline.after(600), say=lambda line: None, roles=roles)
     boot.see([host.instance for host in hosts])
     wanted = {"i-4": NOMAD_READY, "i-5": CONSUL_JOINED, "i-6": NOMAD_READY}
-    with Readiness(provisioner(Mock()), boot, roles) as wait_for:
+    with Readiness(provisioner(Mock()), boot, roles, host_of) as wait_for:
         wait_for._up = hosts
         eventually("what the servers see", lambda: {host.instance_id: host.phase for host in boot.timeline()} == wanted)
     assert hosts[2].consul.members.call_count == 0, "clients are not asked"

@@ -12,7 +12,7 @@ import pytest
 from account_run import AccountTarget, account_of_its_own, left_up
 from command_line import call
 
-from nomad_testkit.deployment.lifecycle import forget_dead, forget_lost
+from nomad_testkit.deployment.teardown import forget_dead, forget_lost
 from nomad_testkit.ec2 import cut_off
 from nomad_testkit.ec2.cut_off import is_cut_off, living_warden
 from nomad_testkit.errors import TeardownError

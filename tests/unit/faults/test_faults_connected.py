@@ -14,7 +14,8 @@ from nomad_testkit.errors import Lacking, UsageError
 from nomad_testkit.faults import Faults, check_kv, writing
 from nomad_testkit.operations import Backup, cut_power, drained, restore, scale, upgrade
 from nomad_testkit.operations import backup as backups
-from nomad_testkit.targets.connected.source import ConnectedSource, Connection
+from nomad_testkit.targets.connected.connection import Connection
+from nomad_testkit.targets.connected.source import ConnectedSource
 
 HERE = Connection("staging", "http://127.0.0.1:9", None, "global")
 BACKUP = Backup("nt-1", b"", b"", {})

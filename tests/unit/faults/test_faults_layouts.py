@@ -22,6 +22,7 @@ from nomad_testkit.faults.disk import _RETURN
 from nomad_testkit.faults.repairs import UNDO
 from nomad_testkit.faults.workload import ConsulKey, NomadVariable, Register
 from nomad_testkit.operations import replace_servers, scale
+from nomad_testkit.targets import as_target
 
 ACTIVE = "ActiveState=active\nSubState=running\nResult=success\n\n1.00 1.00\n"
 
@@ -112,7 +113,7 @@ def test_a_delay_without_netem_needs_python3_on_every_host(cluster: Cluster, hos
 
 
 def test_an_instance_that_nothing_would_replace_is_not_terminated(cluster: Cluster, hosts: list[RecordingHost]) -> None:
-    api: Any = cluster.target.client("ec2")
+    api: Any = as_target(cluster.target).client("ec2")
     api.describe_auto_scaling_instances.return_value = {"AutoScalingInstances": []}
     api.describe_auto_scaling_groups.return_value = {"AutoScalingGroups": []}
     with pytest.raises(Lacking, match="auto scaling group replaces, found i-2 in none"):

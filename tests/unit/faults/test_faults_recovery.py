@@ -25,6 +25,7 @@ from nomad_testkit.faults.recovery import recover, require_recovered
 from nomad_testkit.faults.repairs import UNDO, Repairs
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.operations.hosts import _protected
+from nomad_testkit.targets import as_target
 
 ACTIVE = "ActiveState=active\nSubState=running\nResult=success\n\n1.00 1.00\n"
 
@@ -246,7 +247,7 @@ def test_what_an_operator_has_suspended_or_protected_stays_so(
     monkeypatch.setattr("nomad_testkit.faults.instances._groups", lambda *_: ["group"])
     monkeypatch.setitem(UNDO, "start instances", replace(UNDO["start instances"], run=lambda *_: None))
     monkeypatch.setattr("nomad_testkit.faults.instances._start", UNDO["start instances"])
-    autoscaling: Any = cluster.target.client("autoscaling")
+    autoscaling: Any = as_target(cluster.target).client("autoscaling")
     group = {
         "AutoScalingGroupName": "group",
         "SuspendedProcesses": [{"ProcessName": "ReplaceUnhealthy"}],

@@ -8,7 +8,8 @@ import pytest
 
 from nomad_testkit.errors import WriteRefused
 from nomad_testkit.jobs.job import Job, prepare, submitted
-from nomad_testkit.targets.connected.source import ConnectedSource, Connection
+from nomad_testkit.targets.connected.connection import Connection
+from nomad_testkit.targets.connected.source import ConnectedSource
 
 Json = dict[str, Any]
 

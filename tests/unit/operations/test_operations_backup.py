@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 from snapshots import snapshot
 
-from nomad_testkit.agents.clients.access import ApiAccess
+from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.errors import UsageError
 from nomad_testkit.operations import Backup, restore
 from nomad_testkit.operations.backup import _agents, _purge
@@ -20,7 +20,7 @@ BACKUP = Backup("nt-old", snapshot(), snapshot(), {"a.nks.json": b'{"Meta": "sec
 
 def cluster(*, acl: bool = False, run_id: str = "nt-new", agents: tuple[str, ...] = ("consul", "nomad")) -> Any:
     """Make a cluster that has nothing else, so that whatever touches it fails."""
-    secrets = SimpleNamespace(access=ApiAccess(nomad_token="token" if acl else None))
+    secrets = SimpleNamespace(access=Credentials(nomad_token="token" if acl else None))
     return SimpleNamespace(
         run_id=run_id, require_faults_allowed=lambda: None, secrets=secrets, agents=agents, has=agents.__contains__
     )

@@ -93,7 +93,7 @@ def api(server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "AKIAIOSFODNN7EXAMPLE")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "nobodys")
-    for interval in ("targets.aws.errors.INTERVAL", "deployment.sweep.INTERVAL", "deployment.sweep.LONGEST"):
+    for interval in ("targets.aws.errors.INTERVAL", "sweep.destroy.INTERVAL", "sweep.destroy.LONGEST"):
         monkeypatch.setattr(f"nomad_testkit.{interval}", 0.0)
     monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.0)
     requests.post(f"{server}/moto-api/reset", timeout=60).raise_for_status()

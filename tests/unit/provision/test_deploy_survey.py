@@ -16,10 +16,10 @@ from moto.core import DEFAULT_ACCOUNT_ID
 from moto.ec2.models import ec2_backends
 from moto_account import REGION, an_image, moto_account
 
-from nomad_testkit.deployment.lifecycle import login_user
 from nomad_testkit.errors import DeployError, ExampleError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.login_key import public_line
+from nomad_testkit.provision.ec2 import login_user
 from nomad_testkit.provision.modules.auto_scaling_group import Placement
 from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.settings import Settings

@@ -43,7 +43,7 @@ def test_fields_of_a_later_release_are_ignored_and_kept(account: AccountTarget) 
     timeline = [{"instance_id": "i-1", "entered": {"pending": 1.0}, "later": 1}]
     hosts = [{**host, "later": 1} for host in before["hosts"]]
     change(run, later=1, hosts=hosts, roles={**before["roles"], "vault_servers": ["servers"]}, timeline=timeline)
-    cluster = Cluster.from_description(run.description(), target=account)  # type: ignore[arg-type]
+    cluster = Cluster.from_description(run.description(), target=account)
     assert [host.instance_id for host in cluster.hosts] == [host["instance_id"] for host in before["hosts"]]
     assert cluster.timeline == [HostTimeline("i-1", "", "", "", {"pending": 1.0})]
     run.leave_up()
@@ -58,7 +58,7 @@ def test_fields_that_an_earlier_release_lacks_have_defaults(account: AccountTarg
     (run.folder / "run.json").write_text(
         json.dumps({"target": account.here, "hosts": hosts, "roles": roles, "kept": True})
     )
-    cluster = Cluster.from_description(run.description(), target=account)  # type: ignore[arg-type]
+    cluster = Cluster.from_description(run.description(), target=account)
     assert (cluster.run_id, cluster.key_path, cluster.ssh_user) == (run.run_id, run.key_path, "admin")
     assert (len(cluster.consul_servers), cluster.nomad_servers) == (2, [])
     assert call("down", "dev").exit_code == 0

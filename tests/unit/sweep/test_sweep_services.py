@@ -16,8 +16,9 @@ from terraform_leftovers import Leftovers, contents
 
 from nomad_testkit.cli import main
 from nomad_testkit.errors import TeardownError
-from nomad_testkit.provision.choice import Modules
+from nomad_testkit.provision.modules.provisioner import Modules
 from nomad_testkit.provision.terraform.deploy import KIND
+from nomad_testkit.provision.terraform.provisioner import Terraform
 from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.lost_runs import find_lost
 from nomad_testkit.targets.aws import account
@@ -242,12 +243,13 @@ def test_a_teardown_without_the_index(
     run = Run.new()
     run.note({"hosts": []} if terraform == "applied" else {})
     if terraform:
-        monkeypatch.setattr("nomad_testkit.provision.modules.provisioner.Workspace.load", lambda folder: object())
         run.journal.record(KIND, "source")
         run.journal.destroyed(KIND, "source")
     launch(make_client, of_run(run.run_id))
     facts = {"client": make_client, "region": REGION, "endpoint_url": None, "teardown_seconds": 30}
-    provisioner = Modules(run, cast("Any", SimpleNamespace(describe=lambda: {"name": target}, **facts)))
+    provisioner = (Terraform if terraform else Modules)(
+        run, cast("Any", SimpleNamespace(describe=lambda: {"name": target}, **facts))
+    )
     with index(DENIED):
         if outcome == "fails":
             with pytest.raises(TeardownError, match="allow tag:GetResources"):

@@ -19,8 +19,9 @@ from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.errors import AgentApiError, WrongCluster
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.connected import credentials
+from nomad_testkit.targets.connected.connection import Connection
 from nomad_testkit.targets.connected.credentials import fingerprint, objection
-from nomad_testkit.targets.connected.source import ConnectedSource, Connection
+from nomad_testkit.targets.connected.source import ConnectedSource
 
 IDENTITY = {"nomad": {"keys": ["key-1"], "servers": ["id-1"], "addresses": ["10.0.0.1"]}}
 KEYS, MEMBERS, PEERS = "/.well-known/jwks.json", "/v1/agent/members", "/v1/status/peers"

@@ -17,7 +17,7 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.provision.modules.plan import plan
 from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.settings import Settings
-from nomad_testkit.targets import attach_target, open_target
+from nomad_testkit.targets import as_target, attach_target, open_target
 from nomad_testkit.targets.aws.account import AwsSession, identity_error
 from nomad_testkit.targets.aws.network import source_blocks
 from nomad_testkit.targets.base import Target
@@ -101,7 +101,7 @@ def test_another_process_uses_it_by_its_own_credentials_of_the_same_account(
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")  # what was told counts, not this
     with attach_target(told) as attached:
         assert attached.describe() == told
-        assert attached.time_limit == 60
+        assert as_target(attached).time_limit == 60
     with pytest.raises(
         UsageError, match=f"of the account {ACCOUNT} .* expected those of 999999999999, where the cluster is"
     ):

@@ -12,11 +12,12 @@ from local_server import QuietHandler, serving
 from nomad_testkit.agents.clients import ConsulClient
 from nomad_testkit.errors import AgentApiError, Lacking, NeedsSsh, SettingsError
 from nomad_testkit.ssh import NoSsh
-from nomad_testkit.targets.connected.access import own_names
+from nomad_testkit.targets.base import has_ec2
+from nomad_testkit.targets.connected.connection import Connection
 from nomad_testkit.targets.connected.environment import address_of, options_of, proxy_of
+from nomad_testkit.targets.connected.listing import own_names
 from nomad_testkit.targets.connected.members import Member, members, sizes
-from nomad_testkit.targets.connected.source import ConnectedSource, Connection
-from nomad_testkit.targets.source import has_ec2
+from nomad_testkit.targets.connected.source import ConnectedSource
 
 IDENTITY = {"nomad": {"addresses": ["10.0.0.1"]}}
 

@@ -61,6 +61,7 @@ from nomad_testkit.provision.terraform.workspace import STATE, Workspace
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
@@ -123,7 +124,7 @@ def reapply(
 
     >>> assert reapply(nomad_cluster, ami="ami-0123456789abcdef0").replaced  # doctest: +SKIP
     """
-    run, target, deadline = Run.find(cluster.run_id), cluster.target, Deadline.after(within)
+    run, target, deadline = Run.find(cluster.run_id), as_target(cluster.target), Deadline.after(within)
     variables = dict(variables or {})
     if ami and variables.get("ami_id", ami) != ami:
         raise UsageError(f"found ami={ami!r} and ami_id={variables['ami_id']!r}; expected only one of them")
@@ -256,8 +257,10 @@ def _size(cluster: Cluster, group: Group) -> int:
     """Count the running hosts of an instance or an auto scaling group."""
     ids = set(group.instance_ids)
     if group.asg_name:
-        answer = cluster.target.client("autoscaling").describe_auto_scaling_groups(
-            AutoScalingGroupNames=[group.asg_name]
+        answer = (
+            as_target(cluster.target)
+            .client("autoscaling")
+            .describe_auto_scaling_groups(AutoScalingGroupNames=[group.asg_name])
         )
         ids = {member["InstanceId"] for one in answer["AutoScalingGroups"] for member in one["Instances"]}
     return sum(host.instance_id in ids for host in cluster.hosts)

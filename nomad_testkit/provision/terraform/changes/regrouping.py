@@ -19,7 +19,7 @@ from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import STATE, Workspace
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_value
-from nomad_testkit.targets.base import find_instances
+from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
@@ -58,12 +58,12 @@ def groups_by_address(cluster: Cluster, state: State) -> dict[str, str]:
     """Return the group of each instance and auto scaling group in a state that has one. Raise AWS_ERRORS."""
     names: dict[str, str] = {}
     for instance_id, facts in find_instances(
-        cluster.target.client("ec2"), {f"tag:{RUN_TAG}": [cluster.run_id]}
+        as_target(cluster.target).client("ec2"), {f"tag:{RUN_TAG}": [cluster.run_id]}
     ).items():
         if group := group_of(facts):
             # Where outputs name hosts by a tag, only the members have the run's tags.
             names |= {instance_id: group, tag_value(facts["Tags"], _OWN_GROUP): group}
-    for described in scaling_groups(cluster.target.client("autoscaling"), cluster.run_id):
+    for described in scaling_groups(as_target(cluster.target).client("autoscaling"), cluster.run_id):
         names[described["AutoScalingGroupName"]] = tag_value(described["Tags"], GROUP_TAG)
     found = {address: names.get(one.asg_name or one.instance_ids[0]) for address, one in holders(state).items()}
     return {address: group for address, group in found.items() if group}
@@ -77,7 +77,13 @@ def named(state: State, names: Mapping[str, str]) -> Iterator[Group]:
 def tag_at_once(cluster: Cluster, group: Group) -> bool:
     """Tag a group and the hosts that it has now; False if it is gone, or has not all its hosts yet."""
     try:
-        adopt([group], run_id=cluster.run_id, target=cluster.target, tags=run_tags(cluster), deadline=Deadline.after(0))
+        adopt(
+            [group],
+            run_id=cluster.run_id,
+            target=as_target(cluster.target),
+            tags=run_tags(cluster),
+            deadline=Deadline.after(0),
+        )
     except DeployError as error:
         logger.debug("%s", error)
         return False

@@ -23,6 +23,7 @@ from nomad_testkit.provision.terraform.changes.regrouping import tag_at_once
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.targets.aws.capacity import capacity_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Ok, Pending
 
 logger = logging.getLogger(__name__)
@@ -50,8 +51,8 @@ class RolloutWatch:
         self._tagged: set[Group] = set()
         self._steps: dict[tuple[str, str], ExitStack] = {}
         self._with_leader: dict[AgentName, Host | None] = {}
-        self._launches = LaunchFailures(cluster.target.client, cluster.run_id, time.monotonic)
-        self._scaling: Any = cluster.target.client("autoscaling")
+        self._launches = LaunchFailures(as_target(cluster.target).client, cluster.run_id, time.monotonic)
+        self._scaling: Any = as_target(cluster.target).client("autoscaling")
         self._earlier = {self._refresh(group.asg_name).get("InstanceRefreshId") for group in groups() if group.asg_name}
 
     def __enter__(self) -> RolloutWatch:

@@ -20,6 +20,7 @@ from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.redaction import HIDDEN, is_secret_name
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG
+from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ def pending_changes(cluster: Cluster, *, within: float = 600) -> list[Change]:
     if any(aws_providers(workspace.directory)) and not (workspace.directory / OVERRIDE).exists():
         raise Lacking(f"expected a run of this release, found {cluster.run_id}, whose own tags every plan would remove")
     tags = {EXPIRES_TAG: cluster.expires} if cluster.expires else {}
-    with running_again(workspace, cluster.run_id, cluster.target, tags) as runner:
+    with running_again(workspace, cluster.run_id, as_target(cluster.target), tags) as runner:
         return plan(workspace, runner, Deadline.after(within))
 
 

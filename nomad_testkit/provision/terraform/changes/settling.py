@@ -15,7 +15,8 @@ from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import BrokenError, TestkitError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.operations.health import WITHIN, require_healthy
-from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.changes.regrouping import UNGROUPED, named, reshape, run_tags
 from nomad_testkit.provision.terraform.changes.rollout_watch import INTERVAL, RolloutWatch
 from nomad_testkit.provision.terraform.deploy import refuse_region
@@ -106,7 +107,7 @@ def _log_in_anew(watch: RolloutWatch, applied: Applied, context: Context) -> Non
     """Find the keys and users of the new hosts, which may differ from those of their predecessors."""
     cluster = watch.cluster
     new = [host for host in cluster.hosts if host.instance_id not in watch.before]
-    reshape(cluster, secrets=with_login(cluster.secrets, applied, context))
+    reshape(cluster, secrets=with_login(applied, context, cluster.secrets))
     for host in new:
         host.close()
     reshape(cluster, hosts=[cluster.make_host(host.instance) if host in new else host for host in cluster.hosts])

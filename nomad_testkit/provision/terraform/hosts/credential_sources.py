@@ -22,6 +22,7 @@ from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.redaction import remember
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
+from nomad_testkit.targets.base import as_target
 
 OPTION = "--nomad-credential"
 _UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
@@ -163,7 +164,7 @@ class Sources:
         return [self._from_aws(kind, ids.get(where) or where)]
 
     def _from_aws(self, kind: str, name: str) -> str:
-        client = self.cluster.target.client
+        client = as_target(self.cluster.target).client
         try:
             if kind == "parameter":
                 return str(client("ssm").get_parameter(Name=name, WithDecryption=True)["Parameter"]["Value"])

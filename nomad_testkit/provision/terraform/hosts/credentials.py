@@ -12,9 +12,10 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import CONSUL_MANAGEMENT, NOMAD_MANAGEMENT, RunSecrets
 from nomad_testkit.cluster.state import ask_within
-from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import HostError
-from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.base import Waiting
+from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.hosts.certificates import store_certificates
 from nomad_testkit.provision.terraform.hosts.credential_sources import OPTION, NotThere, Sources, tokens_in
 from nomad_testkit.provision.terraform.hosts.tokens import NAMED_SECONDS, TokenSearch
@@ -25,18 +26,14 @@ _Configured = Mapping[Host, Mapping[str, str]]
 """The settings of one agent on each host."""
 
 
-def await_credentials(cluster: Cluster, applied: Applied, readiness: Readiness, context: Context) -> None:
+def await_credentials(cluster: Cluster, applied: Applied, readiness: Waiting, context: Context) -> None:
     """Give a cluster of Terraform the credentials for its agents, whose hosts have been surveyed.
 
     Raise BrokenError, WaitTimeout or DeployError, with the setting to use, if one cannot be found, and SettingsError if
     the settings name a wrong source.
     """
     secrets, settings = cluster.secrets, context.settings
-    if applied.state is None or secrets is None:
-        given = [settings.source(f"credential {name}") for name in settings.credential]
-        if given := [*given, *[settings.source("bootstrap_acls")] * settings.bootstrap_acls]:
-            context.progress(f"no effect: {', '.join(dict.fromkeys(given))}, which only Terraform's clusters use")
-        return
+    assert secrets is not None
     sources = Sources(cluster, applied.state, settings)
     files, _ = ask_within(_LOOK_SECONDS, {host.instance_id: partial(_files, host) for host in cluster.hosts})
     # Consul first: Nomad may need it for its election, and Nomad's token may be in its key/value store.

@@ -5,20 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.cluster.secrets import LOGIN, RunSecrets
+from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.examples.login_key import public_line
-from nomad_testkit.provision.apply import Applied, Context
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.ec2 import store_login
+from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.hosts.credential_sources import mask_likely_tokens
 from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
 from nomad_testkit.provision.terraform.state import State
-from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
-from nomad_testkit.targets.base import Target, find_image, find_instances, group_of
-from nomad_testkit.targets.login.description import Login
+from nomad_testkit.targets.base import Target, find_image
 
 _USERS = {
     "ubuntu": "ubuntu",
@@ -33,37 +33,18 @@ _USERS = {
 _KEY_HOLDERS = ("local_file", "local_sensitive_file", "aws_secretsmanager_secret_version", "aws_ssm_parameter")
 
 
-def with_login(secrets: RunSecrets | None, applied: Applied, context: Context) -> RunSecrets | None:
-    """Return the run's secrets with the login to its hosts; unchanged if the kit's own modules need none.
-
-    Raise boto3's errors.
-    """
-    run, target, settings = context.run, context.target, context.settings
-    jump_host = (target.name == "aws" and settings.aws_jump_host) or ""
-    if applied.state is None and not jump_host:
-        return secrets
-    mask_likely_tokens(applied.state or State())
-    secrets = secrets or RunSecrets.empty(run.secrets_path)
-    hosts = find_instances(target.client("ec2"), {f"tag:{RUN_TAG}": [run.run_id]}).values()
-    own, given = run.key_path.absolute(), applied.example.ssh_private_key_file
-    files: dict[str, Path | None] = {"": given, f"nomad-testkit-{run.run_id}": own}
-    for name in {host.get("KeyName", "") for host in hosts} - files.keys():
-        files[name] = given or _stored_key(name, applied.state or State(), secrets, own)
-    # A single instance may get another group once its role is known.
-    keys = {name: files[host.get("KeyName", "")] for host in hosts for name in (group_of(host), host["InstanceId"])}
-    login = Login(
-        run.run_id,
-        dict(target.describe()),
-        own_key=str(own),
-        keys={name: str(path.absolute()) if path else "" for name, path in keys.items()},
-        users=_users(target, {host["ImageId"] for host in hosts}) if applied.state else {},
-        only_user=settings.var.get("ssh_user", ""),
+def with_login(applied: Applied, context: Context, secrets: RunSecrets | None = None) -> RunSecrets:
+    """Return the run's secrets with the login to the hosts of a configuration. Raise boto3's errors."""
+    mask_likely_tokens(applied.state)
+    secrets = secrets or RunSecrets.empty(context.run.secrets_path)
+    return store_login(
+        secrets,
+        applied.example,
+        context,
+        find_key=partial(_stored_key, state=applied.state, secrets=secrets, own=context.run.key_path.absolute()),
+        find_users=partial(_users, context.target),
         bastions=sorted(applied.others, key=lambda group: not is_bastion(group)),
-        jump_host=jump_host,
-        opened=target,
     )
-    secrets.add(LOGIN, login.to_json())
-    return replace(secrets, login=login)
 
 
 def _stored_key(key_pair: str, state: State, secrets: RunSecrets, own: Path) -> Path | None:

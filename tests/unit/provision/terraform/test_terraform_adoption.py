@@ -21,10 +21,11 @@ from seen_calls import noting
 from nomad_testkit import Example
 from nomad_testkit.cluster.groups import instances
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
-from nomad_testkit.provision.apply import Applied, Context
-from nomad_testkit.provision.choice import provisioner_for
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.provisioner import Terraform
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
@@ -271,7 +272,8 @@ def test_the_target_is_asked_first_whether_terraform_may_create_what_nobody_know
     example = Example.load(write(deployment.folder, outputs=outputs))
     monkeypatch.setattr(deployment.place, "check_capacity", refuse, raising=False)
     with pytest.raises(UsageError, match="no budget for None"):
-        provisioner_for(example, deployment.context.run, deployment.context.target).prepare(example, deployment.context)
+        context = deployment.context
+        Terraform(context.run, context.target).deploy(example, context, Deadline.after(60), print)
 
 
 def test_values_in_tf_cli_args_are_reported_as_ignored(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 
 from nomad_testkit import targets
 from nomad_testkit.cli import main
-from nomad_testkit.deployment import lifecycle
-from nomad_testkit.errors import Ec2Error, TeardownError
+from nomad_testkit.deployment import teardown
+from nomad_testkit.errors import Ec2Error, TeardownError, TestkitError
 from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep import lost_runs
 from nomad_testkit.targets.aws import account
@@ -57,7 +57,7 @@ def test_a_sweep_of_an_account_lets_the_runs_own_state_destroy_it(monkeypatch: p
 @pytest.mark.parametrize("kind", ["aws_instance", "terraform_data", "null_resource", "random_id"])
 def test_what_was_in_an_embedded_ec2_is_forgotten_with_it(kind: str) -> None:
     run = applied(kind)
-    lifecycle.forget_lost(run)
+    teardown.forget_lost(run)
     assert Run.every() == []
 
 
@@ -65,17 +65,31 @@ def test_a_run_that_has_made_more_than_what_was_there_is_kept(monkeypatch: pytes
     run = applied("aws_instance", "local_file")
     said: list[str] = []
     with pytest.raises(TeardownError, match=rf"{run.run_id}: the embedded EC2 has ended, .*: local_file\.mine\. Its"):
-        lifecycle.forget_lost(run)
+        teardown.forget_lost(run)
 
     def gone(description: object) -> None:
         raise Ec2Error("it has ended")
 
     monkeypatch.setattr(targets, "attach_target", gone)
     other = applied("aws_instance")
-    lifecycle.forget_dead(said.append)
+    teardown.forget_dead(said.append)
     assert Run.every() == [run]
     assert said == [f"forgot {other.run_id}: its process was killed and its embedded EC2 has ended"]
     result = CliRunner().invoke(main, ["down", run.run_id])
     assert result.exit_code == 1
     assert "local_file.mine" in result.output
     assert Run.every() == [run]
+
+
+def test_nothing_is_swept_of_a_run_whose_workspace_a_later_release_wrote(monkeypatch: pytest.MonkeyPatch) -> None:
+    run, sweep = applied("aws_instance"), Mock(return_value=[])
+    note = run.folder / "terraform" / "workspace.json"
+    note.write_text(json.dumps({**json.loads(note.read_text()), "format": 99}))
+    monkeypatch.setattr("nomad_testkit.provision.ec2.sweep", sweep)
+    with pytest.raises(TestkitError, match=r"workspace\.json"):
+        teardown.destroy(
+            run,
+            target=Mock(lost=lambda: None, describe=lambda: {"name": "embedded"}, teardown_seconds=9),
+            progress=print,
+        )
+    assert not sweep.called

@@ -28,12 +28,12 @@ class Https:
 
 
 @dataclass(frozen=True, slots=True)
-class ApiAccess:
+class Credentials:
     """Scheme, CA, certificate and tokens; by default plain HTTP without tokens.
 
-    >>> ApiAccess().nomad_url("127.31.16.5")
+    >>> Credentials().nomad_url("127.31.16.5")
     'http://127.31.16.5:4646'
-    >>> ApiAccess(ca_path=Path("ca.pem")).consul_url("127.31.16.5")
+    >>> Credentials(ca_path=Path("ca.pem")).consul_url("127.31.16.5")
     'https://127.31.16.5:8501'
     """
 

@@ -16,13 +16,10 @@ from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import AgentApiError, HostError, Lacking, NeedsAccess
-from nomad_testkit.ssh import NoSsh
-from nomad_testkit.targets.connected.shell import OpenSsh
 
 if TYPE_CHECKING:
+    from nomad_testkit.targets.connected.apis import ClusterApis
     from nomad_testkit.targets.connected.members import Member
-    from nomad_testkit.targets.connected.source import ConnectedSource
-    from nomad_testkit.targets.network import Instance
 
 ClientT = TypeVar("ClientT", NomadClient, ConsulClient)
 
@@ -58,13 +55,11 @@ class SharedConsulClient(_Shared, ConsulClient):
     """Consul's API at the cluster's address, used for one of its hosts."""
 
 
-class MemberAccess(Access):
-    """The way to one host of a cluster that others use: every client has the guard of its address."""
+class MemberListing:
+    """The `Listing` of one host of a cluster that others use: every client has the guard of its address."""
 
-    def __init__(self, source: ConnectedSource, instance: Instance) -> None:
-        self._source, self._name, self._address = source, instance.instance_id, instance.private_ip
-        config = source.connection.ssh_config
-        super().__init__(NoSsh(self._name) if config is None else OpenSsh(self._name, self._address, config))
+    def __init__(self, source: ClusterApis, name: str) -> None:
+        self._source, self._name = source, name
 
     @property
     def aliases(self) -> Iterable[str]:
@@ -72,45 +67,43 @@ class MemberAccess(Access):
         member = self._source.members.get(self._name)
         return (member.nomad_name, member.consul_name, member.node_id) if member else ()
 
-    def discover(self) -> None:
-        """Note what the member lists say of the host's agents, and survey it if it has a shell."""
+    def agents(self) -> dict[AgentName, dict[str, Any]]:
+        """Return what the member lists say of each of the host's agents, as fields of `Agent`."""
         member = self._source.member(self._name)
-        if not isinstance(self.ssh, NoSsh):
-            self.inventory.survey(self.ssh)
-        for agent in AGENTS:
-            if agent in member.versions:
-                self.inventory.note(
-                    agent,
-                    server=agent in member.rpc,
-                    client="nomad_clients" in member.roles if agent == "nomad" else agent not in member.rpc,
-                    node_name=member.nomad_name if agent == "nomad" else member.consul_name,
-                    node_id=member.node_id if agent == "nomad" else "",
-                    datacenter=member.datacenter if agent == "nomad" else member.consul_datacenter,
-                    region=self._source.region if agent == "nomad" else "",
-                    version=member.versions[agent],
-                    address=member.address,
-                    rpc_address=member.rpc.get(agent, ""),
-                )
-        self.inventory.complete = True
+        return {
+            agent: {
+                "server": agent in member.rpc,
+                "client": "nomad_clients" in member.roles if agent == "nomad" else agent not in member.rpc,
+                "node_name": member.nomad_name if agent == "nomad" else member.consul_name,
+                "node_id": member.node_id if agent == "nomad" else "",
+                "datacenter": member.datacenter if agent == "nomad" else member.consul_datacenter,
+                "region": self._source.region if agent == "nomad" else "",
+                "version": member.versions[agent],
+                "address": member.address,
+                "rpc_address": member.rpc.get(agent, ""),
+            }
+            for agent in AGENTS
+            if agent in member.versions
+        }
 
     def rpc_address(self, agent: AgentName) -> str:
         """Return what Raft calls the server of an agent here; empty for a client."""
         return self._source.member(self._name).rpc.get(agent, "")
 
-    def nomad(self, address: str) -> NomadClient:
+    def nomad(self, access: Access) -> NomadClient:
         """Create a client of the host's Nomad agent."""
-        return self._client("nomad", self._source.nomad, self._source.nomad_at, SharedNomadClient)
+        return self._client(access, "nomad", self._source.nomad, self._source.nomad_at, SharedNomadClient)
 
-    def consul(self, address: str, **how: Any) -> ConsulClient:
+    def consul(self, access: Access, **how: Any) -> ConsulClient:
         """Create a client of the host's Consul agent; `how` may contain its `timeout`."""
         common = self._source.consul
         if common is None:
             raise Lacking(f"expected a cluster with Consul, found {self._source}")
         create = partial(self._source.consul_at, complete=True, **how)
-        return self._client("consul", common, create, SharedConsulClient)
+        return self._client(access, "consul", common, create, SharedConsulClient)
 
     def _client(
-        self, agent: AgentName, common: ClientT, create: Callable[..., ClientT], shared: type[ClientT]
+        self, access: Access, agent: AgentName, common: ClientT, create: Callable[..., ClientT], shared: type[ClientT]
     ) -> ClientT:
         """Create a client of the agent's own address, if it can be reached, or else a shared one of the cluster's."""
         source, member = self._source, self._source.member(self._name)
@@ -122,32 +115,32 @@ class MemberAccess(Access):
             return create(source.own_url(member, agent), server_name=name or "")
         client = create(common.address, kind=shared)
         assert isinstance(client, _Shared)
-        client.member, client.through_shell = member, partial(self._own_facts, member, agent)
+        client.member, client.through_shell = member, partial(self._own_facts, access, member, agent)
         return client
 
-    def _own_facts(self, member: Member, agent: AgentName) -> dict[str, Any] | None:
+    def _own_facts(self, access: Access, member: Member, agent: AgentName) -> dict[str, Any] | None:
         """Return GET /v1/agent/self through the shell; None without one, and on another team's host."""
         if not member.roles & {"nomad_servers", "nomad_clients"}:
             return None
         try:
-            self.inventory.survey(self.ssh)
+            access.inventory.survey(access.ssh)
         except HostError:
             return None
-        known, source = self._known(agent), self._source
+        known, source = access.known(agent), self._source
         create = source.nomad_at if agent == "nomad" else source.consul_at
         # A load balancer may end TLS, so the cluster's address does not tell the agent's scheme.
         ways = [("http", known.http_port, "")] * bool(known.http_port)
         ways += [("https", known.https_port or known.http_port, _certificate_name(source, member, agent))]
         for scheme, port, name in ways:
             url = f"{scheme}://{with_port(member.address, port)}"
-            dial = partial(self.tunnel, agent, port=port)
+            dial = partial(access.tunnel, agent, port=port)
             with closing(create(url, server_name=name, dial=dial)) as client:
                 if _is(member, client):
                     return client.agent()
         return None
 
 
-def own_names(source: ConnectedSource, found: Iterable[Member]) -> dict[str, str]:
+def own_names(source: ClusterApis, found: Iterable[Member]) -> dict[str, str]:
     """Find which kinds of agents answer at their own addresses, and the name in the certificates of each kind.
 
     The name is empty where it is that of the address. Some members of each kind are tried.
@@ -164,7 +157,7 @@ def own_names(source: ConnectedSource, found: Iterable[Member]) -> dict[str, str
     return names
 
 
-def _own_name(source: ConnectedSource, member: Member, agent: AgentName) -> str | None:
+def _own_name(source: ClusterApis, member: Member, agent: AgentName) -> str | None:
     """Return the name in the certificate of an agent that answers at its own address; None if it does not."""
     url = source.own_url(member, agent)
     parts = urlsplit(url)
@@ -180,7 +173,7 @@ def _own_name(source: ConnectedSource, member: Member, agent: AgentName) -> str 
     return None
 
 
-def _certificate_name(source: ConnectedSource, member: Member, agent: AgentName) -> str:
+def _certificate_name(source: ClusterApis, member: Member, agent: AgentName) -> str:
     place = source.region if agent == "nomad" else member.consul_datacenter
     return f"{member.kind(agent).partition(' ')[2]}.{place}.{agent}"
 
