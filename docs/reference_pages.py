@@ -6,9 +6,12 @@ import ast
 import importlib
 import inspect
 import re
+import tomllib
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from importlib.resources import files
 from itertools import pairwise
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 import architecture_picture
@@ -33,17 +36,16 @@ OTHER_VARIABLES = (
     ("nomad_testkit.downloads.agents.release", "KEY_VARIABLE"),
 )
 """Environment variables that are not settings, each by the module and constant that hold its name."""
-HELD: Mapping[str, Sequence[str]] = {
-    "nomad_testkit": ("Example", "Cluster", "Host", "Agent", "Job", "Settings"),
-    "nomad_testkit.cluster.host": ("UnitState",),
-    "nomad_testkit.ssh": ("CommandResult",),
-    "nomad_testkit.targets": ("Target",),
-    "nomad_testkit.cluster.clients": ("ConsulClient", "NomadClient"),
-    "nomad_testkit.wait": ("Deadline", "wait_until", "Ok", "Pending", "Broken"),
-    "nomad_testkit.cluster.timeline": ("HostTimeline",),
-    "nomad_testkit.jobs.probes": ("probe_job", "probe_clients"),
+PUBLIC: Mapping[str, Sequence[str]] = tomllib.loads((files("nomad_testkit") / "public_api.toml").read_text())
+TOPICS = {
+    "checks.md": ("checks", "checks.healing", "cluster.check"),
+    "audit.md": ("audit",),
+    "linearizability.md": ("faults.linearizability",),
+    "faults.md": ("faults",),
+    "operations.md": ("operations", "operations.vault", "cluster.steps"),
+    "errors.md": ("errors",),
 }
-"""The objects that tests use, by the module that they are imported from."""
+"""The page of each public module that is not on objects.md."""
 GIVEN = {
     *(f"nomad_testkit.{name}" for name in ("Example", "Cluster", "Host", "Agent", "Job", "Settings", "targets.Target")),
     *(f"nomad_testkit.cluster.clients.{name}" for name in ("ConsulClient", "NomadClient")),
@@ -59,24 +61,55 @@ _WRONG = {str: "\n", int: -1}
 
 def pages() -> dict[str, str]:
     """Return every page by its file name."""
-    return {
+    made = {
         "fixtures.md": _fixtures(),
         "settings.md": _settings(),
         "checks.md": _checks(),
         "audit.md": _audit(),
         "faults.md": _faults(),
-        "operations.md": _operations(),
-        "linearizability.md": _linearizability(),
+        "operations.md": _page("Operations", _docstring(operations)),
+        "linearizability.md": _page("Linearizability", _docstring(linearizability)),
         "command-line.md": _command_line(),
         "markers.md": _markers(),
         "example-files.md": _example_files(),
         "aws-services.md": _aws_services(),
-        "objects.md": _objects(),
-        "errors.md": _errors(),
+        "objects.md": _page("Objects in tests", "For example, `nomad_cluster` is a `Cluster`."),
+        "errors.md": _page("Errors", _rst("automodule:: nomad_testkit.errors")),
         **{f"examples/{name}.md": _include(name) for name in EXAMPLES},
         "index.md": _index(),
         "architecture.svg": architecture_picture.svg(),
     }
+    return _with_public_names(made)
+
+
+def _with_public_names(made: dict[str, str]) -> dict[str, str]:
+    """Add every public object that no page has yet to the page of its module."""
+    shown = [
+        resolve_name(name) for name in re.findall(r"auto(?:class|function|exception):: (\S+)", "".join(made.values()))
+    ]
+    homes = {f"nomad_testkit.{module}": page for page, modules in TOPICS.items() for module in modules}
+    more: dict[str, list[str]] = {}
+    for module in dict.fromkeys(["nomad_testkit", "nomad_testkit.wait", *homes, *PUBLIC]):
+        for name in (f"{module}.{name}" for name in PUBLIC[module]):
+            found = resolve_name(name)
+            if not any(found is one for one in shown):
+                shown.append(found)
+                more.setdefault(homes.get(module, "objects.md"), []).append(_documented(name, found))
+    for page, parts in more.items():
+        made[page] += "\n" + "\n\n".join([*["## Other names"] * ("\n## " in made[page]), *parts]) + "\n"
+    return made
+
+
+def _documented(name: str, found: object) -> str:
+    if inspect.isclass(found):
+        return (
+            _autodoc(f"autoexception:: {name}")
+            if issubclass(found, Exception)
+            else _autodoc(f"autoclass:: {name}", ":members:")
+        )
+    if inspect.ismodule(found):
+        return f"`{name}`: {_cell(_docstring(found))}"
+    return _autodoc(f"autofunction:: {name}") if inspect.isfunction(found) else f"`{name}` is `{found!r}`."
 
 
 def write(folder: Path) -> None:
@@ -100,7 +133,7 @@ def fixtures() -> dict[str, Any]:
 
 def checks() -> list[type[Check[Any]]]:
     """List the checks that `nomad_testkit.checks` exports."""
-    exported = [getattr(bundled_checks, name) for name in bundled_checks.__all__]
+    exported = [getattr(bundled_checks, name) for name in PUBLIC[bundled_checks.__name__]]
     return [one for one in exported if inspect.isclass(one) and issubclass(one, Check) and one is not Check]
 
 
@@ -230,14 +263,6 @@ def _faults() -> str:
     )
 
 
-def _operations() -> str:
-    return _page("Operations", _docstring(operations), *_exports(operations))
-
-
-def _linearizability() -> str:
-    return _page("Linearizability", _docstring(linearizability), *_exports(linearizability))
-
-
 def _command_line() -> str:
     return _page(
         "Command line",
@@ -292,36 +317,12 @@ def _aws_services() -> str:
     )
 
 
-def _objects() -> str:
-    parts = []
-    for module, names in HELD.items():
-        for name in names:
-            found = getattr(importlib.import_module(module), name)
-            if inspect.isclass(found):
-                parts.append(_autodoc(f"autoclass:: {module}.{name}", ":members:"))
-            else:
-                parts.append(_autodoc(f"autofunction:: {module}.{name}"))
-    return _page("Objects in tests", "For example, `nomad_cluster` is a `Cluster`.", *parts)
-
-
-def _errors() -> str:
-    module = importlib.import_module("nomad_testkit.errors")
-    return _page(
-        "Errors",
-        _rst("automodule:: nomad_testkit.errors"),
-        *[
-            _autodoc(f"autoexception:: nomad_testkit.errors.{one.__name__}")
-            for one in _public(module)
-            if inspect.isclass(one) and issubclass(one, Exception)
-        ],
-    )
-
-
 def _index() -> str:
     listed = "\n".join(f"examples/{name}" for name in EXAMPLES)
     return _page(
         "Reference",
-        "These pages are generated from the code.",
+        "These pages are generated from the code. They show the whole public API, which "
+        "`nomad_testkit/public_api.toml` lists; any other name may change in any release.",
         "```{toctree}\n:maxdepth: 1\n\nfixtures\nsettings\nchecks\naudit\nfaults\noperations\nlinearizability\n"
         f"command-line\nmarkers\nobjects\nerrors\nexample-files\naws-services\n{listed}\n```",
     )
@@ -329,21 +330,6 @@ def _index() -> str:
 
 def _include(name: str) -> str:
     return f"```{{include}} ../../../examples/{name}/README.md\n```\n"
-
-
-def _exports(module: Any) -> Iterable[str]:
-    for name in module.__all__:
-        found = getattr(module, name)
-        kind = "autoclass" if inspect.isclass(found) else "autofunction"
-        yield _autodoc(f"{kind}:: {module.__name__}.{name}")
-
-
-def _public(module: Any) -> list[Any]:
-    return [
-        one
-        for name, one in vars(module).items()
-        if not name.startswith("_") and getattr(one, "__module__", "") == module.__name__
-    ]
 
 
 def _sizes() -> Any:

@@ -40,6 +40,11 @@ CORRECTED = {
     "nomad_testkit.checks.healing.Attempt(acknowledged, error=..., leader=...)": "0.2 has the leader second",
 }
 """What earlier releases had that is wrong now, and why; the changelog names what users may notice."""
+UNDECLARED = {
+    *("ObservationT", "T", "T_co", "brief", "did_you_mean", "driver_states", "explained", "full_message", "headline"),
+    *("name_of", "near_miss", "root_cause", "run_of", "seen_in", "verdicts"),
+}
+"""Helpers that were in a documented module, but on no page. They keep working; the reference does not offer them."""
 BY_KEYWORD = {"0.4": "nomad_testkit.Settings("}
 """0.4 moved the positions of 0.3's arguments, which are restored."""
 
@@ -117,12 +122,36 @@ def test_settings_after_those_of_0_3_are_keyword_only() -> None:
     assert [field.name for field in dataclasses.fields(Settings) if not field.kw_only][-1] == "record"
 
 
-def test_the_surface_has_every_module_that_a_page_imports() -> None:
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_public_api_declares_what_a_release_offered(release: str) -> None:
+    declared = [resolved(f"{module}.{name}") for module, names in release_surface.PUBLIC.items() for name in names]
+    offered = re.findall(
+        r"^(nomad_testkit(?:\.[a-z_]+)*\.\w+)(?:\(|$)", (HERE / release / "surface.txt").read_text(), re.MULTILINE
+    )
+    assert len(offered) > 100
+    missing = {name.rpartition(".")[2] for name in offered if not any(resolved(name) is one for one in declared)}
+    assert missing - UNDECLARED == set()
+
+
+@pytest.mark.parametrize("module", ["", ".audit", ".checks", ".faults", ".faults.linearizability", ".operations"])
+def test_a_package_exports_only_what_is_declared(module: str) -> None:
+    exported = {*import_module(f"nomad_testkit{module}").__all__} - {"__version__"}
+    assert exported == {*release_surface.PUBLIC[f"nomad_testkit{module}"]}
+
+
+def test_pages_and_examples_import_only_what_is_declared() -> None:
     root = HERE.parents[1]
-    pages = [root / "README.md", *root.glob("docs/**/*.md"), *root.glob("examples/**/*.md")]
-    named = {name for page in pages for name in re.findall(r"from `?(nomad_testkit[\w.]*\w)", page.read_text())}
-    assert "nomad_testkit.cluster.steps" in named
-    assert named - set(release_surface.MODULES) == set()
+    pages = [
+        root / "README.md",
+        *root.glob("docs/**/*.md"),
+        *root.glob("examples/**/*.md"),
+        *root.glob("examples/**/*.py"),
+    ]
+    lines = re.findall(r"from (nomad_testkit[\w.]*) import ([\w, ]+|\([^)]*\))", "\n".join(map(Path.read_text, pages)))
+    used = {(module, name) for module, names in lines for name in re.findall(r"\w+", names)}
+    assert ("nomad_testkit.checks", "RaftPeers") in used
+    public = release_surface.PUBLIC
+    assert [one for one in used if one[1] not in public.get(one[0], ()) and ".".join(one) not in public] == []
 
 
 def unparsed(line: str) -> str | None:

@@ -7,67 +7,28 @@ Run it with the Python of an environment that has the release, and redirect what
 import importlib
 import inspect
 import re
+import tomllib
 from collections.abc import Iterator
+from importlib.resources import files
 from types import ModuleType
 from typing import Any
 
 import click
 
-WORKLOAD = ("Workload", "writing")
-MODULES: dict[str, tuple[str, ...]] = {
-    "nomad_testkit": (),
-    "nomad_testkit.audit": (),
-    "nomad_testkit.checks": (),
-    "nomad_testkit.checks.healing": (),
-    "nomad_testkit.cluster.check": (),
-    "nomad_testkit.cluster.clients": ("ConsulClient", "NomadClient"),
-    "nomad_testkit.cluster.host": ("UnitState",),
-    "nomad_testkit.cluster.http": (),
-    "nomad_testkit.jobs.probes": (),
-    "nomad_testkit.cluster.steps": (),
-    "nomad_testkit.cluster.timeline": ("HostTimeline",),
-    "nomad_testkit.errors": (),
-    "nomad_testkit.faults": (),
-    "nomad_testkit.faults.linearizability": (),
-    "nomad_testkit.faults.workload": WORKLOAD,
-    "nomad_testkit.modules.bundle": (),
-    "nomad_testkit.operations": (),
-    "nomad_testkit.operations.vault": (),
-    "nomad_testkit.ssh": ("CommandResult",),
-    "nomad_testkit.targets": ("Target",),
-    "nomad_testkit.targets.embedded.registry": ("Registry",),
-    "nomad_testkit.wait": (),
-    # in release 0.1
-    "nomad_testkit.bundle": (),
-    "nomad_testkit.checks.base": (),
-    "nomad_testkit.clients": (),
-    "nomad_testkit.lifecycle": ("deployed",),
-    "nomad_testkit.linearizability": (),
-    "nomad_testkit.timeline": (),
-    "nomad_testkit.workload": WORKLOAD,
-}
-"""The modules that the documentation imports from; with the names that are meant for users, if not all are."""
+PUBLIC: dict[str, list[str]] = tomllib.loads((files("nomad_testkit") / "public_api.toml").read_text())
 _BUILT_IN = {"add_note", "args", "with_traceback"}
 
 
 def lines() -> Iterator[str]:
     """Yield the whole surface of the installed release."""
-    for name in MODULES:
-        try:
-            module = importlib.import_module(name)
-        except ImportError:
-            continue
-        if module.__name__ == name:  # and not an old name of a module
-            yield from _names(module)
+    for name in PUBLIC:
+        yield from _names(importlib.import_module(name))
     yield from commands()
     yield from plugin()
 
 
 def _names(module: ModuleType) -> Iterator[str]:
-    own = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module.__name__]
-    for name in sorted(MODULES[module.__name__] or getattr(module, "__all__", own)):
-        if name.startswith("_"):
-            continue
+    for name in sorted(PUBLIC[module.__name__]):
         value = getattr(module, name)
         yield f"{module.__name__}.{name}{arguments(value) if callable(value) else ''}"
         if not inspect.isclass(value):
@@ -118,14 +79,8 @@ def plugin() -> Iterator[str]:
 
     for setting in table():
         yield f"setting {setting.option} {setting.key} {setting.variable}"
-    for home in ("nomad_testkit.plugin.fixtures", "nomad_testkit.fixtures"):
-        try:
-            fixtures = importlib.import_module(home)
-        except ImportError:
-            continue
-        text = inspect.getsource(fixtures)
-        yield from sorted(f"fixture {name}" for name in re.findall(r"@pytest\.fixture.*\ndef (\w+)", text))
-        break
+    text = inspect.getsource(importlib.import_module("nomad_testkit.plugin.fixtures"))
+    yield from sorted(f"fixture {name}" for name in re.findall(r"@pytest\.fixture.*\ndef (\w+)", text))
     yield from sorted(f"marker {name}" for name in importlib.import_module("nomad_testkit.plugin")._MARKERS)
 
 

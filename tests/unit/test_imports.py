@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import ast
 import importlib.metadata
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
+import release_surface
 
 import nomad_testkit
 
@@ -38,10 +40,7 @@ LEVEL = {name: level for level, name in enumerate(LAYERS.split())}
 IMPORT_PYTEST = ("plugin", "suite")
 
 # What users may import, and so all that the bundled suite does, but for tests of the kit's own inside.
-PUBLIC = [
-    f"nomad_testkit.{name}"
-    for name in (*nomad_testkit.__all__, "audit", "checks", "faults", "operations", "errors", "jobs.probes")
-]
+PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_testkit.__all__)]
 INSIDE = {
     "test_ami": "amis.inspection audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
@@ -54,8 +53,8 @@ INSIDE = {
     "test_faults": "checks.per_agent suite.own_clusters",
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
-    "test_rollout": "operations.rollout.rolling suite.own_clusters targets",
-    "test_upgrade": "downloads.agents.versions suite.own_clusters targets",
+    "test_rollout": "operations.rollout.rolling suite.own_clusters",
+    "test_upgrade": "downloads.agents.versions suite.own_clusters",
 }
 
 
@@ -123,6 +122,17 @@ def test_a_module_imports_only_what_it_may(path: Path) -> None:
     part = part_of(dotted(path))
     found = imports_of(path.read_text(), for_types=part != "")
     assert [f"{path}:{line}: {why}" for line, imported in found if (why := objection(part, imported))] == []
+
+
+def test_no_modules_import_each_other() -> None:
+    """Imports for types and in functions count too."""
+    known = {f"nomad_testkit.{dotted(path)}": path for path in modules() if dotted(path)}
+    graph: dict[str, set[str]] = {}
+    for name, path in known.items():
+        nodes = [node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.ImportFrom)]
+        pairs = [(f"{node.module}.{one.name}", str(node.module)) for node in nodes for one in node.names]
+        graph[name] = {whole if whole in known else module for whole, module in pairs} - {name}
+    TopologicalSorter(graph).prepare()  # raises CycleError, which lists the modules
 
 
 @pytest.mark.parametrize("path", sorted((PACKAGE / "suite").glob("*.py")), ids=lambda path: path.stem)

@@ -271,8 +271,8 @@ def test_the_target_is_asked_first_whether_terraform_may_create_what_nobody_know
     outputs = "".join(f'output "{name}" {{\n  value = "x"\n}}\n' for name in deployment.outputs)
     example = Example.load(write(deployment.folder, outputs=outputs))
     monkeypatch.setattr(deployment.place, "check_capacity", refuse, raising=False)
+    context = deployment.context
     with pytest.raises(UsageError, match="no budget for None"):
-        context = deployment.context
         Terraform(context.run, context.target).deploy(example, context, Deadline.after(60), print)
 
 
