@@ -11,6 +11,7 @@ import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
+from typing import IO, Any
 
 from nomad_testkit.errors import MISSING, Requirement, TestkitError
 
@@ -92,23 +93,35 @@ def missing_machine() -> list[Requirement]:
     return []
 
 
-def run(
+def run(*command: str | Path, error: type[TestkitError] = TestkitError, stdin: str = "", **how: Any) -> str:
+    """Return the output of a program, run as by `complete`. Raise `error` with the last lines unless its status is 0."""
+    ended = complete(*command, error=error, stdin=stdin, **how)
+    if ended.returncode:
+        said = "\n".join((ended.stderr.strip() or ended.stdout.strip()).splitlines()[-25:]) or "(no output)"
+        given = f"\nIt was given:\n{stdin}" if stdin else ""
+        raise error(f"`{' '.join(ended.args)}` ended with status {ended.returncode}: {said}{given}")
+    return ended.stdout
+
+
+def complete(
     *command: str | Path,
     error: type[TestkitError] = TestkitError,
-    stdin: str = "",
+    stdin: str | IO[bytes] = "",
+    stdout: IO[bytes] | None = None,
     seconds: float | None = None,
     cwd: Path | None = None,
     env: Mapping[str, str] | None = None,
-) -> str:
-    """Run a program to its end and return its output. Raise `error` with the last lines unless its status is 0."""
+) -> subprocess.CompletedProcess[str]:
+    """Run a program to its end, whatever its status. Raise `error` if it cannot be run, or does not end in time."""
     words = list(map(str, command))
-    shown = " ".join(words)
     try:
-        ended = subprocess.run(
+        return subprocess.run(  # noqa: TID251
             words,
-            input=stdin,
-            capture_output=True,
-            text=True,
+            input=stdin if isinstance(stdin, str) else None,
+            stdin=None if isinstance(stdin, str) else stdin,
+            stdout=stdout or subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            encoding="utf-8",
             errors="replace",
             timeout=seconds,
             cwd=cwd,
@@ -118,9 +131,4 @@ def run(
     except OSError as failure:
         raise error(f"{words[0]} cannot be run: {failure.strerror}") from failure
     except subprocess.TimeoutExpired as late:
-        raise error(f"`{shown}` did not end within {seconds:.0f} s") from late
-    if ended.returncode:
-        said = "\n".join((ended.stderr.strip() or ended.stdout.strip()).splitlines()[-25:]) or "(no output)"
-        given = f"\nIt was given:\n{stdin}" if stdin else ""
-        raise error(f"`{shown}` ended with status {ended.returncode}: {said}{given}")
-    return ended.stdout
+        raise error(f"`{' '.join(words)}` did not end within {seconds:.0f} s") from late

@@ -11,9 +11,10 @@ import subprocess
 from collections import deque
 from pathlib import Path
 
+from nomad_testkit import programs
 from nomad_testkit.downloads.architecture import SUPPORTED, machine_architecture
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.errors import ImageError, Requirement
+from nomad_testkit.errors import ImageError, Requirement, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.programs import KEYRING, missing
 
@@ -97,9 +98,9 @@ def _mirror() -> str | None:
     if named := os.environ.get(MIRROR_VARIABLE):
         return named
     try:
-        listed = subprocess.run(["apt-get", "update", "--print-uris"], capture_output=True, text=True, check=False)
+        listed = programs.complete("apt-get", "update", "--print-uris")
         release = platform.freedesktop_os_release()
-    except OSError:
+    except (OSError, TestkitError):
         return None
     # Of the repositories for a release of Debian, only Debian's own has one for its updates.
     own = re.search(rf"^'(\S+)/dists/{release.get('VERSION_CODENAME')}-updates/", listed.stdout, re.MULTILINE)

@@ -11,8 +11,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import AgentApiError, AgentSourceError, UsageError
+from nomad_testkit.errors import AgentApiError, AgentSourceError, TestkitError, UsageError
 from nomad_testkit.jobs.files import JobSource, Json, Text, canonical, literal, refuse_unknown
+from nomad_testkit.programs import complete
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -63,16 +64,7 @@ def _run(command: Sequence[str], source: JobSource, folder: Path) -> subprocess.
     foreign = ("NOMAD_", "CONSUL_")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign) or "_VAR_" in name}
     try:
-        return subprocess.run(
-            command,
-            input=source.text,
-            cwd=folder,
-            env=kept | {"CHECKPOINT_DISABLE": "1"},
-            capture_output=True,
-            text=True,
-            encoding="utf-8",
-            timeout=_SECONDS,
-            check=False,
-        )
-    except (OSError, subprocess.SubprocessError) as error:
+        env = kept | {"CHECKPOINT_DISABLE": "1"}
+        return complete(*command, stdin=source.text, cwd=folder, env=env, seconds=_SECONDS)
+    except TestkitError as error:
         raise UsageError(f"{source.label}: {command[0]} cannot convert this job: {error}") from error

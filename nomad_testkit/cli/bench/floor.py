@@ -23,6 +23,7 @@ from nomad_testkit.ec2.vpc.network import HostLink, route_hosts
 from nomad_testkit.errors import AgentApiError, TestkitError
 from nomad_testkit.jobs.demands import ready_clients
 from nomad_testkit.modules.bundle import host_scripts
+from nomad_testkit.programs import complete, run
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 CONSUL_LEADER = "Consul leader"
@@ -49,17 +50,12 @@ def measure_floor(hosts: Sequence[FloorHost], *, consul: Path, nomad: Path) -> d
     Raises TestkitError with the end of what the agents' process printed.
     """
     request = {"hosts": [asdict(host) for host in hosts], "consul": str(consul), "nomad": str(nomad)}
-    done = subprocess.run(
-        [
-            # The agents end with an interrupted measurement.
-            *("setpriv", "--pdeathsig", "KILL", "--"),
-            *("unshare", "--pid", "--net", "--mount", "--fork", "--kill-child", "--mount-proc"),
-            *(sys.executable, "-m", "nomad_testkit.cli.bench.floor"),
-        ],
-        input=json.dumps(request),
-        capture_output=True,
-        text=True,
-        check=False,
+    done = complete(
+        # The agents end with an interrupted measurement.
+        *("setpriv", "--pdeathsig", "KILL", "--"),
+        *("unshare", "--pid", "--net", "--mount", "--fork", "--kill-child", "--mount-proc"),
+        *(sys.executable, "-m", "nomad_testkit.cli.bench.floor"),
+        stdin=json.dumps(request),
     )
     if done.returncode:
         raise TestkitError(f"the floor could not be measured: {done.stderr.strip()[-2000:]}")
@@ -71,13 +67,13 @@ def main() -> None:
     """Run the agents that standard input describes; called inside the namespaces."""
     request = json.load(sys.stdin)
     hosts = [FloorHost(**host) for host in request["hosts"]]
-    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
     folder = Path("/run/floor")
     for path in (Path("/run/netns"), folder):
         path.mkdir()
     route_hosts()
     # Without an address that refuses, Nomad waits six seconds for the metadata services of several clouds.
-    subprocess.run(["ip", "address", "add", "169.254.169.254/32", "dev", "lo"], check=True)
+    run("ip", "address", "add", "169.254.169.254/32", "dev", "lo")
     print(json.dumps(_run(hosts, Path(request["consul"]), Path(request["nomad"]), folder)), flush=True)
     os._exit(0)  # pid 1: the kernel ends the agents
 
@@ -85,7 +81,7 @@ def main() -> None:
 def _run(hosts: Sequence[FloorHost], consul: Path, nomad: Path, folder: Path) -> dict[str, float]:
     servers = [host.address for host in hosts if host.server]
     for number, host in enumerate(hosts):
-        subprocess.run(["ip", "netns", "add", host.name], check=True)
+        run("ip", "netns", "add", host.name)
         HostLink(host.address, host.subnet, f"02:00:00:00:00:{number:02x}").attach(f"/run/netns/{host.name}")
     started = time.monotonic()
     for host in hosts:

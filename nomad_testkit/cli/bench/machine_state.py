@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import tempfile
 from dataclasses import dataclass, fields
 from pathlib import Path
 
+from nomad_testkit import programs
 from nomad_testkit.runs.run import state_path
 
 _OURS = (
@@ -73,8 +73,7 @@ class MachineState:
 
 
 def _lines(*command: str) -> list[str]:
-    said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-    return [_CHANGING.sub("", line).strip() for line in said.splitlines()]
+    return [_CHANGING.sub("", line).strip() for line in programs.run(*command).splitlines()]
 
 
 def _of_both(*arguments: str) -> list[str]:

@@ -7,7 +7,6 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
@@ -23,6 +22,7 @@ from nomad_testkit.downloads.retries import ATTEMPTS
 from nomad_testkit.errors import AgentSourceError, WaitTimeout, root_cause
 from nomad_testkit.events import Progress
 from nomad_testkit.modules.bundle import host_scripts
+from nomad_testkit.programs import complete
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -106,8 +106,7 @@ def _require_signature(url: str, sums: bytes) -> None:
         Path(folder, "sums").write_bytes(sums)
         Path(folder, "sums.sig").write_bytes(signature)
         key = ["--key", str(Path(own).expanduser().absolute())] if own else []
-        command = [sys.executable, str(_CHECK), *key, f"{folder}/sums", f"{folder}/sums.sig"]
-        checked = subprocess.run(command, capture_output=True, text=True, check=False)
+        checked = complete(sys.executable, _CHECK, *key, f"{folder}/sums", f"{folder}/sums.sig", error=AgentSourceError)
     if checked.returncode:
         raise AgentSourceError(f"the signature of {url} is refused: {checked.stderr.strip()}; {remedy}")
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from nomad_testkit.errors import UsageError
+from nomad_testkit.programs import complete
 
 _SECTOR = 512
 _NO_ROOT = ("bc13c2ff-59e6-4262-a352-b275fd6f7172", "82", "0657fd6d-a4ab-43c4-84e5-0933c84b4f4f")
@@ -96,7 +97,7 @@ def _volumes(disk: Path) -> list[Partition]:
     whole = Partition("file system", 0, 0)
     if _content(disk, 0):
         return [whole]
-    done = subprocess.run(["sfdisk", "--json", str(disk)], capture_output=True, text=True, check=False)
+    done = complete("sfdisk", "--json", disk)
     if done.returncode:
         return [whole]
     table = json.loads(done.stdout)["partitiontable"]
@@ -110,5 +111,4 @@ def _volumes(disk: Path) -> list[Partition]:
 
 def _content(disk: Path, offset: int) -> str:
     """Return the type of what is at an offset, as blkid(8) names it; empty if unknown."""
-    command = ["blkid", "--probe", f"--offset={offset}", "--match-tag=TYPE", "--output=value", str(disk)]
-    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+    return complete("blkid", "--probe", f"--offset={offset}", "--match-tag=TYPE", "--output=value", disk).stdout.strip()

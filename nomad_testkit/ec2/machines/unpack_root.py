@@ -11,7 +11,6 @@ import json
 import shutil
 import stat
 import struct
-import subprocess
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -20,7 +19,7 @@ from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.disk_image import root_of_disk
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.errors import PreflightError, UsageError
-from nomad_testkit.programs import missing, run
+from nomad_testkit.programs import complete, missing, run
 
 _QCOW2, _EXTERNAL_DATA = b"QFI\xfb", 4
 _OCI_LAYOUT = "oci-layout"
@@ -121,9 +120,8 @@ def need(program: str) -> str:
 
 def _has(archive: Path, pattern: str) -> bool:
     # bsdtar takes a disk that begins with zeros for an empty archive, and lists nothing.
-    command = [need("bsdtar"), "--list", "--fast-read", "--file", str(archive), pattern]
-    done = subprocess.run(command, capture_output=True, check=False)
-    return done.returncode == 0 and done.stdout != b""
+    done = complete(need("bsdtar"), "--list", "--fast-read", "--file", archive, pattern)
+    return done.returncode == 0 and done.stdout != ""
 
 
 def _extract(archive: Path, folder: Path, *options: str) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ from typing import IO
 
 from nomad_testkit.ec2.registry.reference import Reference
 from nomad_testkit.errors import ImageError
+from nomad_testkit.programs import complete
 from nomad_testkit.redaction import redact
 
 STDIN = "/dev/stdin"
@@ -34,18 +34,13 @@ class Skopeo:
         """Copy `source`, such as ``docker://redis:7``, to an image of a section. Raises ImageError with the reason."""
         # A digest may be that of the list of all platforms, which a registry takes only with all of their images.
         exact = ("--all", "--preserve-digests") if image.is_pinned else ()
-        ended = subprocess.run(
-            [
-                *(*self.launcher, "skopeo", "--tmpdir", self.scratch, "copy", "--quiet", "--remove-signatures"),
-                *("--dest-tls-verify=false", "--dest-no-creds", *exact, *options),
-                *(source, f"docker://{self.registry}/{image.stored(section)}{image.suffix}"),
-            ],
-            stdin=file or subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
+        ended = complete(
+            *(*self.launcher, "skopeo", "--tmpdir", self.scratch, "copy", "--quiet", "--remove-signatures"),
+            *("--dest-tls-verify=false", "--dest-no-creds", *exact, *options),
+            *(source, f"docker://{self.registry}/{image.stored(section)}{image.suffix}"),
+            error=ImageError,
+            stdin=file or "",
             env=self.environment,
-            check=False,
         )
         if ended.returncode:
             raise ImageError(redact(_reason(ended.stderr)) or f"skopeo exited with status {ended.returncode}")

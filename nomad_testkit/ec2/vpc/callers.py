@@ -13,7 +13,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 
 from nomad_testkit.errors import Ec2Error, TestkitError
-from nomad_testkit.programs import run
+from nomad_testkit.programs import complete, run
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 _SECONDS = 60.0
@@ -70,7 +70,7 @@ class CallerFilter:
             if self._process.poll() is not None:
                 assert self._process.stdout is not None
                 return Broken(f"nft ended with status {self._process.returncode}: {self._process.stdout.read()}")
-            listed = subprocess.run(["nft", "list", "table", "ip", link], capture_output=True, text=True, check=False)
+            listed = complete("nft", "list", "table", "ip", link)
             rules = [line for line in listed.stdout.splitlines() if "reject" in line]
             return Ok(None) if len(rules) == 2 else Pending(listed.stdout.strip() or listed.stderr.strip())
 

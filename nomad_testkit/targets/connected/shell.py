@@ -14,6 +14,7 @@ from typing import IO, Any
 
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import CommandFailed, HostError, WaitTimeout
+from nomad_testkit.programs import complete
 from nomad_testkit.ssh import ATTEMPT_TIMEOUT, SshConnection
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -35,7 +36,7 @@ class OpenSsh(SshConnection):
     def arguments(self) -> list[str]:
         """The options of `ssh` and `scp` that lead to the host, which its name follows."""
         file = ["-F", self._config] if self._config else []
-        known = subprocess.run(["ssh", *file, "-G", self._host], capture_output=True, text=True, check=False)
+        known = complete("ssh", *file, "-G", self._host, error=HostError)
         if known.returncode != 0:
             raise HostError(f"{self.name}: `ssh -G` fails: {known.stderr.strip()}")
         named = f"hostname {self._host.lower()}" not in known.stdout.lower().splitlines()
@@ -122,7 +123,7 @@ class OpenSsh(SshConnection):
         if self._shared is None:
             return
         if any(Path(self._shared.name).iterdir()):
-            subprocess.run(self._command("-O", "exit"), capture_output=True, check=False)
+            complete(*self._command("-O", "exit"), error=HostError)
         with self._lock:
             opened, self._shared = self._shared, None
         opened.cleanup()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
@@ -117,10 +116,11 @@ class Registry:
 
     def _from_engine(self, engine: str, image: Reference, stored: Reference) -> None:
         with tempfile.TemporaryFile() as file:  # it has no name, so nothing stays if this process is killed
-            command = [programs.find(engine) or engine, "save", str(image)]
-            saved = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=file, stderr=subprocess.PIPE, check=False)
+            saved = programs.complete(
+                programs.find(engine) or engine, "save", str(image), error=ImageError, stdout=file
+            )
             if saved.returncode:
-                raise ImageError(redact(" ".join(saved.stderr.decode(errors="replace").split())))
+                raise ImageError(redact(" ".join(saved.stderr.split())))
             self._progress(f"loading {image} from this machine's {engine.title()}")
             self._skopeo.copy(f"docker-archive:{STDIN}", stored, LOADED, file=file)
 
