@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.agents.agent import Agent
+from nomad_testkit.redaction.formats import AUDIT, SAMPLES, formats
 
 _SECONDS = {"seconds": "2", "more_seconds": "8"}
 """For a connection or a lookup, and for a second attempt: a busy host must not look like a firewall."""
@@ -18,13 +19,7 @@ _PROPERTIES = (
     "TimeoutStopUSec,Requires,BindsTo,PartOf,NeedDaemonReload,LimitNOFILE,LimitNPROC,TasksMax,MemoryMax,User,"
     "DynamicUser,RuntimeMaxUSec,ExecStop"
 )
-_UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
-_SECRET = (
-    r"-----BEGIN [A-Z ]*PRIVATE KEY-----"
-    r"|encrypt(_key|-key)?\"?[ =:]+[\"']?[A-Za-z0-9+/]{22,43}={1,2}"
-    rf"|(token|TOKEN|Secret ?ID|management|master|agent|default|recovery|replication)"
-    rf"\"?[ =:]+[\"']?({_UUID}|hv[sb]\.[A-Za-z0-9])"
-)
+_SECRETS = {"secret": "|".join(formats(AUDIT).values()), "sample": SAMPLES[AUDIT]}
 _UNIT_FILES = (
     "systemd-timesyncd.service chrony*.service ntp*.service openntpd.service apt-daily-upgrade.timer "
     "dnf*-automatic*.timer docker.service docker.socket"
@@ -42,8 +37,11 @@ probe() {  # name, address, port
 }
 resolve() { out=$(patiently getent hosts "$2"); printf '\036%s\n%s\n' "$1" "$?"; }
 as() { chroot --userspec="$1" --groups="${2:-${1#*:}}" / sh -c 'cd "$0"; shift 3; exec "$@"' "$3" "$@" </dev/null; }
+has_secret() { grep -aoE -e "$secret" | grep -qvE -e "$sample"; }
+with_secret() { while IFS= read -r file; do has_secret < "$file" && echo "$file"; done; }
 secrets() {
-  as "$(id -u nobody):$(id -g nobody)" "" / grep -lsE -e "$secret" -- "$@"; [ $? -lt 125 ] || echo unchecked
+  found=$(as "$(id -u nobody):$(id -g nobody)" "" / grep -lsE -e "$secret" -- "$@"); [ $? -lt 125 ] || echo unchecked
+  echo "$found" | with_secret
 }
 is_agent() {  # not a wrapper, and not one that a task or a container runs
   grep -qs $name /proc/$1/comm && [ "$(tr '\0' '\n' < /proc/$1/cmdline | sed -n 2p)" = agent ] &&
@@ -88,7 +86,7 @@ agent() (  # name, unit, binary, data directory, then the configuration's paths 
     section $name.binary; echo "$exe"
     section $name.uid; stat -c %u /proc/$pid
     section $name.limits; grep -h 'open files' /proc/$pid/limits /proc/1/limits
-    section $name.arguments; tr '\0' ' ' < /proc/$pid/cmdline | grep -qE -e "$secret" && echo secret
+    section $name.arguments; tr '\0' ' ' < /proc/$pid/cmdline | has_secret && echo secret
     IFS='
 '
     option='^--?config(-dir|-file)?'
@@ -148,7 +146,8 @@ host() {
   section udp; [ -z "$rules" ] || journalctl -q --since -2min -n 5000 -o cat | grep -c 'UDP probes failed'
   section docker; systemctl is-active docker.service
   section drain; grep -lsiE '^\s*Exec.*drain' /etc/systemd/system/*.service /etc/systemd/system/*.d/*.conf
-  section user-data; grep -rlsE -e "$secret" /var/lib/cloud/instance/user-data.txt /var/lib/cloud/instance/scripts
+  section user-data; grep -rlsE -e "$secret" /var/lib/cloud/instance/user-data.txt /var/lib/cloud/instance/scripts |
+    with_secret
   section synchronized; [ -e /run/systemd/container ] || timedatectl show -p NTPSynchronized --value
   section upgrades
   if command -v unattended-upgrade >/dev/null; then apt-config dump | grep -E '^(APT::Periodic|Unattended-Upgrade)'; fi
@@ -172,7 +171,7 @@ class Wanted:
 
 def script(agents: Iterable[Wanted], probes: Iterable[tuple[str, int]], names: Iterable[str]) -> str:
     """Return the script that looks at some agents, connects to some addresses, and resolves some names."""
-    values = {**_SECONDS, "secret": _SECRET, "properties": _PROPERTIES, "unit_files": _UNIT_FILES}
+    values = {**_SECONDS, **_SECRETS, "properties": _PROPERTIES, "unit_files": _UNIT_FILES}
     waiting = [shlex.join(["probe", f"probe {address}:{port}", address, str(port)]) for address, port in probes]
     waiting += [shlex.join(["resolve", f"resolve {name}", name]) for name in names]
     looks = list(map(_look, agents))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from nomad_testkit.redaction.formats import UUID
 from nomad_testkit.redaction.tokens import is_reference
 from nomad_testkit.redaction.words import HIDDEN, PLAIN, PROSE, words
 
@@ -76,7 +77,7 @@ _ARN = re.compile(r"\barn:[\w:*-]*\Z")
 """The text before the word "secret" in an ARN of AWS Secrets Manager."""
 _HIDDEN_IN = (HIDDEN, "-----BEGIN ")
 """The beginnings of values that other rules have redacted."""
-_UUID = re.compile(r"""["'\[<(]?[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b""")
+_UUID = re.compile(rf"""["'\[<(]?{UUID}\b""")
 
 
 def is_secret_name(name: str) -> bool:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 
+from nomad_testkit.redaction.formats import KEY_LABEL
 from nomad_testkit.redaction.words import HIDDEN
 
-_KIND = r"[A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----"
+_KIND = f"{KEY_LABEL}(?: BLOCK)?-----"
 _BEGIN, _END = re.compile(f"-----BEGIN {_KIND}"), re.compile(f"-----END {_KIND}")
 _BREAK = re.compile(r"(\r?\n|(?:\\+r)?\\+n)")
 """The end of a line, possibly escaped as in JSON and Python."""

@@ -4,22 +4,10 @@ from __future__ import annotations
 
 import re
 
+from nomad_testkit.redaction.formats import OUTPUT, formats
 from nomad_testkit.redaction.words import ALREADY_HIDDEN, HIDDEN
 
-_FORMS = re.compile(
-    r"""(?x)(?<![A-Za-z0-9_/+.-])(?:
-    (?:AKIA|ASIA|ABIA|ACCA)[A-Z0-9]{16}(?![A-Za-z0-9])             # an AWS access key id
-    | (?:AKIA|ASIA)(?:[A-Z0-9]{2,15}(?:\.{2,}|…|\*{3,})[A-Z0-9]*|(?:\.{2,}|…|\*{3,})[A-Z0-9]{2,})  # shortened
-    | (?:IQoJb3JpZ2lu|FwoGZXIvYXdz|FQoGZXIvYXdz|AQoDYXdz)[A-Za-z0-9+/=%]{8,}(?:\.{2,}[A-Za-z0-9+/=]*|…)?  # of a session
-    | eyJ[A-Za-z0-9_-]{6,}\.eyJ[A-Za-z0-9_-]{4,}(?:\.[A-Za-z0-9_-]*)?  # a JSON web token
-    | gh[pousr]_[A-Za-z0-9]{20,} | github_pat_[A-Za-z0-9_]{20,} | glpat-[A-Za-z0-9_-]{16,}
-    | xox[abprs]-[A-Za-z0-9-]{10,} | sk_(?:live|test)_[A-Za-z0-9]{16,} | AIza[A-Za-z0-9_-]{30,}
-    | npm_[A-Za-z0-9]{30,} | pypi-[A-Za-z0-9_-]{30,} | AGE-SECRET-KEY-1[A-Z0-9]{20,}
-    | hv[sbr]\.[A-Za-z0-9_-]{16,} | [A-Za-z0-9]{14}\.atlasv1\.[A-Za-z0-9_=-]{30,}   # Vault, HCP Terraform
-    | https://hooks\.slack\.com/services/[\w/]{20,}
-    | 0[12]MV4UU43BK5[A-Z0-9=]{10,}                                # a licence of Consul's or Nomad's
-    )"""
-)
+_FORMS = re.compile(f"(?<![A-Za-z0-9_/+.-])(?:{'|'.join(formats(OUTPUT).values())})")
 _HASH = re.compile(r"(?<![\w$])\$(?:1|2[abxy]|5|6|y|gy|7|argon2(?:id|i|d))\$[A-Za-z0-9./$=,*+-]{20,}")
 """A password hash (crypt(5))."""
 _BESIDE_A_KEY_ID = re.compile(

@@ -14,6 +14,7 @@ from nomad_testkit.amis.inspection.configuration import config_files
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.login_key import public_line
+from nomad_testkit.redaction.formats import IMAGE, SAMPLES, UUID, formats
 
 SEARCH_SECONDS = 300.0
 """For a search of the whole disk: a new EBS volume fetches each block from its snapshot."""
@@ -40,17 +41,7 @@ _STATE = {
 }
 """What the agents write to their data directories. The whole disk is searched: user data may choose the directory."""
 
-_UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
-_IS = r"""["']?\s*[=: ]\s*["']?"""
-_SECRETS = {
-    "a private key": r"^\s*-----BEGIN [A-Z ]*PRIVATE KEY-----\s*$|PRIVATE KEY-----\\n[A-Za-z0-9+/]{20}",
-    "an AWS credential": rf"\bA[KS]IA[0-9A-Z]{{16}}\b|(secret_access_key|SECRET_ACCESS_KEY){_IS}[0-9A-Za-z/+]{{40}}",
-    "a gossip key": rf"(encrypt|ENCRYPT|(gossip|GOSSIP)[A-Za-z_-]*){_IS}([0-9A-Za-z/+]{{43}}=|[0-9A-Za-z/+]{{22}}==)",
-    "a token": rf"(token|Token|TOKEN|Secret ?ID){_IS}{_UUID}|\bhv[sb]\.[0-9A-Za-z_-]{{24}}",
-}
-"""Extended regular expressions. They require the form of a real value, so that a placeholder does not match."""
-_SAMPLE = "EXAMPLE|0{8}-0{4}-0{4}"
-"""AWS's documentation has this word in its keys, and Consul's anonymous token has such an id."""
+_SECRETS = formats(IMAGE)
 _SEARCHED = ("/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/var/lib/cloud", "/var/log", "/var/tmp")  # noqa: S108
 LIBRARIES = ("site-packages", "dist-packages", "node_modules", "gems", "awscli", "testdata", "*_test.go")
 """Other people's code, whose tests and manuals have keys."""
@@ -60,7 +51,7 @@ _HARMLESS = ("/etc/ssh/ssh_host_*_key", "*/ssl-cert-snakeoil.key", "*/go/src/cry
 _LITERAL = '"[^"$<{%@_A-Z][^"]*"'
 """A string that does not begin like a placeholder."""
 _SETTINGS = {
-    "a node id": rf'\bnode_id"? *[=:] *"{_UUID}"',
+    "a node id": rf'\bnode_id"? *[=:] *"{UUID}"',
     "a token": rf'\b(tokens"?[ =:]*\{{[^}}]*|(token|replication_token|acl_[a-z_]*token)"? *)[=:] *{_LITERAL}',
 }
 """In an agent's configuration, whose comment lines and line breaks are removed."""
@@ -72,7 +63,7 @@ def agent_state(host: Host, launched: float) -> list[str]:
     files = from_image(host, launched, _find(host, _DISKS, f"\\( {patterns} \\)"), born=True)
     found = [f"{path} has {next(what for at, what in _STATE.items() if fnmatch(path, at))}" for path in files]
     units = [agent.unit for agent in host.agents.values() if agent.unit]
-    option = f'systemctl cat "$file" | grep -qE -e {shlex.quote(f"-node-id[= ]{_UUID}")}'
+    option = f'systemctl cat "$file" | grep -qE -e {shlex.quote(f"-node-id[= ]{UUID}")}'
     found += [f"{unit} has a node id" for unit in _filter(host, units, option)]
     return found + _in_settings(host, launched, "a node id")
 
@@ -91,7 +82,7 @@ def secrets(host: Host, launched: float) -> list[str]:
     files = [path for path in files if not any(fnmatch(path, harmless) for harmless in _HARMLESS)]
     found = _in_settings(host, launched, "a token")
     for what, pattern in _SECRETS.items():
-        test = f'grep -ohE {shlex.quote(pattern)} "$file" | grep -qvE {shlex.quote(_SAMPLE)}'
+        test = f'grep -ohE {shlex.quote(pattern)} "$file" | grep -qvE {shlex.quote(SAMPLES[IMAGE])}'
         found += [f"{path} has {what}" for path in _filter(host, files, test)]
     return sorted(set(found))
 

@@ -7,6 +7,9 @@ echo 'telemetry { prometheus_metric = true }' > /opt/nomad/config/typo.hcl
 chmod 666 /opt/nomad/config/typo.hcl
 echo 'CONSUL_HTTP_TOKEN=5c1a7e0d-93b2-4f68-a1d4-7be02c9f3a56' >> /etc/default/run-nomad
 chmod 644 /etc/default/run-nomad
+echo "GOSSIP_KEY=$(consul keygen)" > /etc/profile.d/gossip.sh
+echo "AWS_SECRET_ACCESS_KEY=$(consul keygen | cut -c-40)" > /etc/profile.d/aws.sh
+echo '# AWS_SECRET_ACCESS_KEY=wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY' > /etc/profile.d/manual.sh
 cp /opt/consul/bin/consul /opt/consul/bin/new && mv /opt/consul/bin/new /opt/consul/bin/consul
 systemctl disable systemd-timesyncd
 for unit in backup docker; do service $unit "Type=oneshot

@@ -15,9 +15,10 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import SERVER_NAMES, RunSecrets, tls_files
 from nomad_testkit.errors import DeployError
 from nomad_testkit.provision.terraform.hosts.credential_sources import OPTION, Sources
+from nomad_testkit.redaction.formats import KEY_LABEL
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
-_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
+_KEY = re.compile(f"-----BEGIN {KEY_LABEL}-----.+?-----END {KEY_LABEL}-----", re.DOTALL)
 _OF_ROLE = re.compile(r"(server|client)\..+\.(nomad|consul)")
 
 

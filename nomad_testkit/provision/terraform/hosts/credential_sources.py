@@ -20,23 +20,23 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, HostError, SettingsError
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.redaction import remember
+from nomad_testkit.redaction.formats import UUID
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 
 OPTION = "--nomad-credential"
-_UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 _WORD = re.compile(r"[!-~]{8,256}")
 """What an HTTP header can carry; Consul's initial token need not be a UUID."""
 _NOT_YET = ("ResourceNotFoundException", "ParameterNotFound")
 _STORES = {"aws_secretsmanager_secret": ("secret", "arn"), "aws_ssm_parameter": ("parameter", "name")}
 """The resources into which user data may write: the kind of source, and the attribute that identifies one."""
 _VALUES = {"random_uuid": "result", "aws_secretsmanager_secret_version": "secret_string", "aws_ssm_parameter": "value"}
-_GREP = f"-type f -size -64k -exec grep -IHoE '{_UUID}' {{}} +"
+_GREP = f"-type f -size -64k -exec grep -IHoE '{UUID}' {{}} +"
 _SEARCH = (
     "find /etc /opt /run /srv /var/lib /var/tmp /usr/local -xdev -maxdepth 4 -name alloc -prune -o "
     f"'(' -ipath '*token*' -o -ipath '*bootstrap*' -o -ipath '*acl*' -o -ipath '*secret*' ')' {_GREP}; "
     f"find /tmp /root /home /var/lib/cloud/instance/scripts/ -xdev -maxdepth 3 {_GREP}; "
-    f"grep -sIHoE '{_UUID}' /var/lib/cloud/instance/user-data.txt /var/log/user-data.log "
+    f"grep -sIHoE '{UUID}' /var/lib/cloud/instance/user-data.txt /var/log/user-data.log "
     "/var/log/cloud-init-output.log; true"
 )
 """Prints the UUIDs in the files where user data keeps or logs the result of `acl bootstrap`."""
@@ -60,7 +60,7 @@ def tokens_in(text: str) -> list[str]:
 
 def uuids_in(text: str) -> list[str]:
     """List the UUIDs in a text."""
-    return [found[0] for found in re.finditer(_UUID, text)]
+    return [found[0] for found in re.finditer(UUID, text)]
 
 
 def mask_likely_tokens(state: State) -> None:
