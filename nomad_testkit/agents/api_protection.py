@@ -2,18 +2,11 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from nomad_testkit.agents.agent import Agent
-from nomad_testkit.agents.configuration import option_values, own_texts
-
-_TOKEN = re.compile(
-    r'/\*.*?\*/|(?:#|//)[^\n]*|(<<-?(?P<end>\w+)\n.*?\n\s*(?P=end)\b)|"(?P<quoted>(?:[^"\\\n]|\\.)*)"'
-    r"|(?P<word>[\w.-]+)|(?P<sign>[]{}=:])",
-    re.DOTALL,
-)
+from nomad_testkit.agents.configuration import assignments
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,29 +27,6 @@ def settings_of(agent: Agent, files: Mapping[str, str]) -> dict[str, str]:
     {'tls.http': 'true', 'region': 'eu'}
     """
     return dict(assignments(agent, files))
-
-
-def assignments(agent: Agent, files: Mapping[str, str]) -> list[tuple[str, str]]:
-    """List the paths and values of `settings_of` in the agent's order, also those that a later file replaces."""
-    texts = (*own_texts(agent, files), *option_values(agent.arguments, "hcl"))
-    return [pair for text in texts for pair in _values(text)]
-
-
-def _values(text: str) -> Iterator[tuple[str, str]]:
-    path: list[str] = []
-    name, assigns = "", False
-    for found in _TOKEN.finditer(text):
-        word, sign = found["word"] or found["quoted"], found["sign"]
-        if sign in ("=", ":"):
-            assigns = True
-        elif sign == "]":  # of an empty list, if a value is still due
-            name, assigns = "", False
-        elif sign:
-            path, name, assigns = [*path, name] if sign == "{" else path[:-1], "", False
-        elif word is not None or found["end"]:
-            if assigns:
-                yield ".".join(filter(None, (*path, name))), word or ""
-            name, assigns = "" if assigns else word or "", False
 
 
 def has_acls(agent: Agent, settings: Mapping[str, str]) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from nomad_testkit.agents.agent import Agent
-from nomad_testkit.agents.api_protection import assignments
+from nomad_testkit.agents.configuration import assignments
 
 _TRUE = ("true", "1", "t")
 

@@ -1,6 +1,6 @@
 """Find identities and secrets that every host of an image would share.
 
-Files are searched on the host, and only their paths leave it.
+Files are searched on the host, and only their paths leave it; but the agents' configuration is read here.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Sequence
 from fnmatch import fnmatch
 
+from nomad_testkit.agents.configuration import read_files, values_in
 from nomad_testkit.amis.inspection.configuration import config_files
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
@@ -48,13 +49,11 @@ LIBRARIES = ("site-packages", "dist-packages", "node_modules", "gems", "awscli",
 _HARMLESS = ("/etc/ssh/ssh_host_*_key", "*/ssl-cert-snakeoil.key", "*/go/src/crypto/*")
 """Host keys have their own test. Nothing trusts the key of Debian's package ssl-cert, or those in Go's source."""
 
-_LITERAL = '"[^"$<{%@_A-Z][^"]*"'
-"""A string that does not begin like a placeholder."""
 _SETTINGS = {
-    "a node id": rf'\bnode_id"? *[=:] *"{UUID}"',
-    "a token": rf'\b(tokens"?[ =:]*\{{[^}}]*|(token|replication_token|acl_[a-z_]*token)"? *)[=:] *{_LITERAL}',
+    "a node id": (r"\bnode_id$", UUID),
+    "a token": (r"\b(tokens\.|(token|replication_token|acl_[a-z_]*token)$)", "(?!true$|false$)[^$<{%@_A-Z].*"),
 }
-"""In an agent's configuration, whose comment lines and line breaks are removed."""
+"""The path and the value of a setting in an agent's configuration. A token does not begin like a placeholder."""
 
 
 def agent_state(host: Host, launched: float) -> list[str]:
@@ -136,5 +135,9 @@ def _filter(host: Host, paths: Sequence[str], test: str) -> list[str]:
 
 def _in_settings(host: Host, launched: float, what: str) -> list[str]:
     files = from_image(host, launched, [path for agent in host.agents.values() for path in config_files(host, agent)])
-    test = f"""grep -vE '^\\s*(#|//)' "$file" | tr '\\n\\t' '  ' | grep -qE {shlex.quote(_SETTINGS[what])}"""
-    return [f"{path} has {what}" for path in _filter(host, files, test)]
+    name, form = _SETTINGS[what]
+    return [
+        f"{path} has {what}"
+        for path, text in read_files(host.ssh, files).items()
+        if any(re.search(name, key) and re.fullmatch(form, value) for key, value in values_in(text))
+    ]

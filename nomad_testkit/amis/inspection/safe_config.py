@@ -1,13 +1,11 @@
-"""Mask an agent's configuration: only the values of known settings remain.
-
-The agents read HCL 1 and JSON, which python-hcl2 does not; one small grammar covers both.
-"""
+"""Mask an agent's configuration: only the values of known settings remain."""
 
 from __future__ import annotations
 
 import re
 from fnmatch import translate
 
+from nomad_testkit.agents.configuration import Document
 from nomad_testkit.amis.inspection import safe_values
 from nomad_testkit.amis.inspection.safe_values import Lines
 from nomad_testkit.redaction import HIDDEN
@@ -59,13 +57,6 @@ _KNOWN = re.compile(
 _LABELLED = ("plugin", "client.host_volume", "client.host_network")
 _HARMLESS = re.compile(r'true|false|null|"(true|false|(\d{1,4}(ms|s|m|h)){0,3})"')
 """Switches, durations and the empty string, under any name."""
-_TOKEN = re.compile(
-    r"""(?xms) (?P<newline>\n) | (?P<space>[\ \t\r]+) | (?P<comment>(?:\#|//)[^\n]* | /\*.*?\*/)
-    | (?P<string>"(?:\$\{[^}\n]*\}|[^"\\\n]|\\[^\n])*+")
-    | (?P<heredoc><<-?(?P<end>\w+)\r?\n.*?^[\ \t]*(?P=end)(?=\r?$))
-    | (?P<word>[\w.+-]+) | (?P<other>.)
-    """
-)
 
 
 class UnparsableError(Exception):
@@ -78,88 +69,31 @@ def masked(text: str) -> Lines:
     >>> [shown for shown, _ in masked('ports { http = 1 } # why\nmeta { http = 1 }')]
     ['ports { http = 1 }', 'meta { http = (hidden) }']
     """
-    tokens = [token for token in _TOKEN.finditer(text) if token.lastgroup != "comment"]
-    parser = _Parser(text, [token for token in tokens if token.lastgroup not in ("newline", "space")])
-    try:
-        parser.document()
-    except RecursionError:
-        raise parser.error() from None
+    document = Document(text)
+    safe = {token.start(): _name(token, block) for block, token in document.names}
+    safe |= {token.start(): _literal(token, path) for path, token in document.values}
+    if errors := [*document.errors, *(at for at, shown in safe.items() if not shown)]:
+        raise UnparsableError(text.count("\n", 0, min(errors)) + 1)
     lines: list[list[re.Match[str]]] = [[]]
-    for token in tokens:
+    for token in document.tokens:
         if token.lastgroup == "newline":
             lines.append([])
         else:
             lines[-1].append(token)
     pairs = (
-        ("".join(parser.shown.get(one.start(), one[0]) for one in line), "".join(one[0] for one in line))
-        for line in lines
+        ("".join(safe.get(one.start(), one[0]) for one in line), "".join(one[0] for one in line)) for line in lines
     )
     return [(shown.rstrip(), real.rstrip()) for shown, real in pairs if real.strip()]
 
 
-class _Parser:
-    """Decides for each name and value what is `shown`, by its position in the text."""
-
-    def __init__(self, text: str, tokens: list[re.Match[str]]) -> None:
-        self._text, self._rest = text, tokens[::-1]
-        self.shown: dict[int, str] = {}
-
-    def document(self) -> None:
-        if self._take("{"):
-            self._body("", "}")
-        else:
-            self._body("", "")
-        if self._rest:
-            raise self.error()
-
-    def error(self) -> UnparsableError:
-        at = self._rest[-1].start() if self._rest else len(self._text.rstrip())
-        return UnparsableError(self._text.count("\n", 0, at) + 1)
-
-    def _take(self, mark: str) -> bool:
-        """Consume a punctuation mark, if it is next. The empty one is the end of the text."""
-        if self._rest and self._rest[-1][0] == mark:
-            self._rest.pop()
-            return True
-        return not (self._rest or mark)
-
-    def _body(self, block: str, end: str) -> None:
-        while not self._take(end):
-            path = self._name(block)
-            if not (self._take("=") or self._take(":")):
-                while self._rest and self._rest[-1][0] != "{":
-                    # A value whose `=` is missing must not pass for a label of the next line's block.
-                    label = self._rest[-1]
-                    if not re.match(r"[^\n]*\{|\s*\{", self._text[label.end() :]):
-                        raise self.error()
-                    path = self._name(path)
-            self._value(path)
-            self._take(",")
-
-    def _name(self, block: str) -> str:
-        if not self._rest or self._rest[-1].lastgroup not in ("word", "string"):
-            raise self.error()
-        token = self._rest.pop()
-        name = token[0].strip('"')
-        shown = safe_values.value(name) if block in _LABELLED else safe_values.name(name)
-        self.shown[token.start()] = f'"{shown}"' if token.lastgroup == "string" else shown
-        return f"{block}.{name}" if block else name or HIDDEN
-
-    def _value(self, path: str) -> None:
-        if self._take("{"):
-            self._body(path, "}")
-        elif self._take("["):
-            while not self._take("]"):
-                self._value(path)
-                self._take(",")
-        elif self._rest and (shown := _literal(self._rest[-1], path)):
-            self.shown[self._rest.pop().start()] = shown
-        else:
-            raise self.error()
+def _name(token: re.Match[str], block: str) -> str:
+    """Return what may be shown of a name or a label."""
+    shown = (safe_values.value if block in _LABELLED else safe_values.name)(token[0].strip('"'))
+    return f'"{shown}"' if token.lastgroup == "string" else shown
 
 
-def _literal(token: re.Match[str], path: str) -> str | None:
-    """Return what may be shown of a value, or None if the token is not one."""
+def _literal(token: re.Match[str], path: str) -> str:
+    """Return what may be shown of a value; empty if the token is not one."""
     text, known = token[0], _KNOWN.match(path)
     if _HARMLESS.fullmatch(text):
         return text
@@ -168,4 +102,4 @@ def _literal(token: re.Match[str], path: str) -> str | None:
     if re.fullmatch(r"-?\d+(\.\d+)?([eE][+-]?\d+)?|0x[\da-fA-F]+", text):
         return safe_values.value(text) if known else HIDDEN
     # Many images have a placeholder such as SERVER_COUNT, which user data replaces.
-    return HIDDEN if token.lastgroup == "heredoc" or re.fullmatch(r"[A-Z]*(_+[A-Z]+)+_*", text) else None
+    return HIDDEN if token.lastgroup == "heredoc" or re.fullmatch(r"[A-Z]*(_+[A-Z]+)+_*", text) else ""

@@ -42,6 +42,7 @@ def test_tls(agent: Agent, texts: list[str], expected: Tls | None) -> None:
     [
         ("acl { enabled = true }", (), True),
         ("acl { enabled = false }\nserver { enabled = true }", (), False),
+        ('plugin "acl" { enabled = true }', (), False),
         ("", ("agent", "-acl-enabled"), True),
         ("", ("agent", "-hcl", "acl { enabled = true }"), True),
     ],

@@ -81,6 +81,11 @@ def test_the_agent_of_a_host(output: str, expected: object) -> None:
         ),
         ({"/c/a.hcl": 'data_dir = "/d"\nports = { http = 1 }'}, ("-data-dir=/e", "-http-port", "2"), ("/e", 2, 0)),
         ({"/c/a.hcl": 'addresses { http = "10.0.0.1" }'}, ("-hcl", "ports { https = 3 }"), ("", 8500, 3)),
+        ({"/c/a.hcl": 'plugin "x" { config { ports { http = 8080 } } }'}, (), ("", 8500, 0)),
+        ({"/c/a.hcl": 'a = <<E\n{ ports { http = 1 }\nE\ndata_dir = "/d"'}, (), ("/d", 8500, 0)),
+        ({"/c/a.json": '{"a": "${", "ports": [{"http": 1}], "data_dir": null}'}, (), ("", 1, 0)),
+        ({"/c/a.hcl": 'a = ${A} }\n{{ b }}\nc d\ndata_dir = "/d"\nports { http = 1'}, (), ("/d", 1, 0)),
+        ({"/c/a.hcl": 'server { a = }\ndata_dir = "/d"\nb = ' + "[" * 2000}, (), ("/d", 8500, 0)),
     ],
 )
 def test_settings(files: dict[str, str], arguments: tuple[str, ...], expected: object) -> None:

@@ -131,6 +131,22 @@ def test_the_options_of_an_authorized_key_are_not_reported(monkeypatch: pytest.M
     assert baked_in.authorized_keys(host) == ["/keys:1 has the key of ci"]
 
 
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [
+        ('a = ${A}\nacl { tokens { agent = "opensesame" } }', True),
+        ('{"consul": [{"token": "opensesame"}]}', True),
+        ('acl { tokens { agent = "${token}", default = "TOKEN" } }', False),
+        ('{"token": null, "enable_token_persistence": true}', False),
+        ('/* token = "opensesame" */', False),
+    ],
+)
+def test_a_configured_token_is_found(monkeypatch: pytest.MonkeyPatch, text: str, found: bool) -> None:
+    monkeypatch.setattr(baked_in, "from_image", lambda *_: [HCL])
+    monkeypatch.setattr(baked_in, "read_files", lambda *_: {HCL: text})
+    assert baked_in._in_settings(Mock(agents={}), 0, "a token") == [f"{HCL} has a token"] * found
+
+
 def compared(monkeypatch: pytest.MonkeyPatch, old: dict[str, File], new: dict[str, File]) -> AmiDiff:
     """Compare two disks. The digest of a file is its image's own, unless its name says that it cannot be read."""
     agents = {"nomad": Agent("nomad", data_dir="/opt/nomad")}
