@@ -55,6 +55,13 @@ class Installation:
 
     agents: Mapping[AgentName, Agent]
     listeners: Mapping[int, Sequence[str]]
+    processes: Sequence[Agent] = ()
+    """Every agent that runs, also one that was started by hand beside a stopped unit."""
+
+    def process(self, name: str, unit: str) -> Agent | None:
+        """Return the agent that runs in a unit, or else the first one of that name."""
+        found = [one for one in self.processes if one.name == name or (unit and one.unit == unit)]
+        return min(found, key=lambda one: (not unit or one.unit != unit, one.pid), default=None)
 
 
 def survey(ssh: SshConnection, *, timeout: float = COMMAND_TIMEOUT) -> Installation:
@@ -76,15 +83,17 @@ def parse(output: str) -> Installation:
     units = {unit["Id"]: unit for (shown,) in records["units"] for unit in _units(shown)}
     in_path = {record[0]: record[1] for record in records["binary"]}
     agents: dict[AgentName, Agent] = {}
+    processes: list[Agent] = []
     for name in AGENTS:
         running = sorted(_running(name, records["process"], units), key=lambda agent: (not agent.unit, agent.pid))
+        processes += running
         stopped = sorted(_stopped(name, units), key=lambda agent: (not agent.enabled, agent.unit != f"{name}.service"))
         # An agent that somebody started by hand does not stand in for the one of a unit that is enabled.
         candidates = [*running, *stopped, *[Agent(name)] * (name in in_path)]
         candidates.sort(key=lambda agent: not (agent.unit and (agent.pid or agent.enabled)))
         if candidates:
             agents[name] = replace(candidates[0], binary=candidates[0].binary or in_path.get(name, ""))
-    return Installation(agents, _listeners("".join(text for (text,) in records["listeners"])))
+    return Installation(agents, _listeners("".join(text for (text,) in records["listeners"])), processes)
 
 
 def _is(name: AgentName, path: str) -> bool:

@@ -6,11 +6,13 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nomad_testkit.agents.agent import Agent, AgentName
+from nomad_testkit.agents.configuration import assignments, read_files
+from nomad_testkit.agents.installation import SCRIPT, parse
 from nomad_testkit.audit.cloud import Cloud
 from nomad_testkit.audit.connections import Connection, connections
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at
@@ -127,7 +129,11 @@ def _run_script(facts: HostFacts, sent: Sequence[Connection]) -> None:
     probes = dict.fromkeys(
         (one.receiver.host.private_ip, one.port.number) for one in sent if one.port.protocol == "tcp"
     )
-    text = script(map(_wanted, facts.agents.values()), probes, names_to_resolve(facts))
+    wanted = _attempt(partial(_as_running, facts.host, list(map(_wanted, facts.agents.values()))))
+    if isinstance(wanted, NotChecked):
+        facts.sections = wanted
+        return
+    text = script(wanted, probes, names_to_resolve(facts))
     started = time.time()
     result = _attempt(lambda: facts.host.run(text, sudo=True, check=False, timeout=_SCRIPT_SECONDS))
     if isinstance(result, NotChecked):
@@ -137,6 +143,18 @@ def _run_script(facts: HostFacts, sent: Sequence[Connection]) -> None:
     else:
         clock = int(found["clock"])
         facts.sections, facts.clock_offset = found, max(clock - time.time(), 0) or min(clock + 1 - started, 0)
+
+
+def _as_running(host: Host, wanted: Sequence[Wanted]) -> list[Wanted]:
+    """Add what the host shows now: the inventory may be older than an agent's last restart. Raises HostError."""
+    installation, current = parse(host.run(SCRIPT, sudo=True, check=False).stdout), []
+    for one in wanted:
+        process = installation.process(one.agent.name, one.agent.unit)
+        agent = replace(process, unit=one.agent.unit) if process else replace(one.agent, pid=0)
+        settings = assignments(agent, read_files(host.ssh, agent.config_paths))
+        keys = [value for path, value in settings if path.endswith("key_file")]
+        current.append(replace(one, agent=agent, configured_keys=keys))
+    return current
 
 
 def names_to_resolve(host: HostFacts) -> list[str]:

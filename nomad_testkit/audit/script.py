@@ -43,10 +43,6 @@ secrets() {
   found=$(as "$(id -u nobody):$(id -g nobody)" "" / grep -lsE -e "$secret" -- "$@"); [ $? -lt 125 ] || echo unchecked
   echo "$found" | with_secret
 }
-is_agent() {  # not a wrapper, and not one that a task or a container runs
-  grep -qs $name /proc/$1/comm && [ "$(tr '\0' '\n' < /proc/$1/cmdline | sed -n 2p)" = agent ] &&
-    ! grep -qsE '/nomad(\.slice)?/|/docker[-/]|/libpod-' /proc/$1/cgroup
-}
 validate() {  # the configuration's paths
   flags=" $(tr '\0' ' ' < /proc/$pid/cmdline)"; json=
   case $flags in *-data-dir*) json='"data_dir": "/nonexistent",';; esac
@@ -66,11 +62,10 @@ validate() {  # the configuration's paths
   out=$(as $user "$groups" "$(readlink /proc/$pid/cwd)" "$binary" $command "$file" "$@" 2>&1)
   status=$?; section $name.validate; printf '%s\n%s\n' $status "$out"
 }
-agent() (  # name, unit, binary, data directory, then the configuration's paths as the inventory has them
-  name=$1 unit=$2 binary=$3 data=$4 pid=0; shift 4
+agent() (  # name, unit, binary, data directory, process id, then the configuration's paths
+  name=$1 unit=$2 binary=$3 data=$4 pid=$5; shift 5
   if [ -n "$unit" ]; then
     shown=$(systemctl show -p "$properties" -- "$unit"); section $name.unit; echo "$shown"
-    pid=$(echo "$shown" | sed -n 's/^MainPID=//p')
     section $name.wanted  # another unit may start it at boot
     case $shown in *UnitFileState=disabled*|*UnitFileState=static*)
       ls /usr/lib/systemd/system/*.wants/"$unit"
@@ -79,21 +74,12 @@ agent() (  # name, unit, binary, data directory, then the configuration's paths 
       done;;
     esac
   fi
-  # The unit may run a wrapper, or there may be none.
-  is_agent $pid || pid=$(for p in $(pidof "${binary##*/}" $name); do is_agent $p && echo $p; done | sort -n | head -n 1)
-  if [ -n "$pid" ]; then
+  if [ -d /proc/$pid ]; then
     cd /proc/$pid/cwd; exe=$(readlink /proc/$pid/exe); binary=${exe% (deleted)}
     section $name.binary; echo "$exe"
     section $name.uid; stat -c %u /proc/$pid
     section $name.limits; grep -h 'open files' /proc/$pid/limits /proc/1/limits
     section $name.arguments; tr '\0' ' ' < /proc/$pid/cmdline | has_secret && echo secret
-    IFS='
-'
-    option='^--?config(-dir|-file)?'
-    set -f; set -- $(tr '\0' '\n' < /proc/$pid/cmdline | sed -nE "/$option\$/{n;p;d}; s/$option=//p")
-    set +f; unset IFS
-    # Absolute, so that no program takes one for an option.
-    for path; do shift; case $path in /*) ;; *) path=$(pwd -P)/$path;; esac; set -- "$@" "$path"; done
     [ $# = 0 ] || (validate "$@")
   fi
   more=$([ -z "$unit" ] || systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles,ExecStart -- "$unit")
@@ -108,7 +94,6 @@ agent() (  # name, unit, binary, data directory, then the configuration's paths 
   own=$(echo "$more" | grep -v ^ExecStart | grep -oE '/[^ ]+')
   files=$( {
     [ $# = 0 ] || find -L "$@" -maxdepth 2 -type f
-    [ $# = 0 ] || grep -rhoE 'key_file"?\s*[=:]\s*"[^"]+' "$@" | sed 's/.*"//'  # Consul's API hides it
     ls -d /etc/environment /etc/profile.d/* /var/log/user-data.log /var/log/cloud-init-output.log
     echo "$own"; echo "$keys"
   } | grep . | xargs -r -d '\n' realpath -- | sort -u)
@@ -167,6 +152,8 @@ class Wanted:
     keys: Sequence[str] = ()
     needed: Sequence[str] = ()
     """Further paths without which it does not start."""
+    configured_keys: Sequence[str] = ()
+    """The private keys that its files name, whether it uses them or not; Consul's API hides them."""
 
 
 def script(agents: Iterable[Wanted], probes: Iterable[tuple[str, int]], names: Iterable[str]) -> str:
@@ -196,8 +183,9 @@ def sections(output: str) -> dict[str, str]:
 
 def _look(wanted: Wanted) -> str:
     agent, needed = wanted.agent, [*wanted.certificates, *wanted.keys, *wanted.needed]
-    call = shlex.join(["agent", agent.name, agent.unit, agent.binary, wanted.data_dir, *agent.config_paths])
-    return f"{_assigned(certificates=wanted.certificates, keys=wanted.keys, needed=needed)}; {call}"
+    words = ["agent", agent.name, agent.unit, agent.binary, wanted.data_dir, str(agent.pid), *agent.config_paths]
+    keys = [*wanted.keys, *wanted.configured_keys]
+    return f"{_assigned(certificates=wanted.certificates, keys=keys, needed=needed)}; {shlex.join(words)}"
 
 
 def _assigned(**lists: Sequence[str]) -> str:

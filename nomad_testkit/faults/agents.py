@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
+from nomad_testkit.agents.installation import SCRIPT, parse
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
@@ -21,19 +22,6 @@ WITHIN = 60.0
 """Seconds for a unit to reach the expected state."""
 # In /run, so that a reboot removes it. Drop-ins apply in the order of their names, and the image may have others.
 _DROP_IN = "/run/systemd/system/{unit}.d/zz-nomad-testkit-fault.conf"
-# Sets $pid to the agent of $unit: its main process, or a descendant if that is a script which does not `exec`.
-_FIND_PID = r"""
-pid=$(systemctl show -p MainPID --value "$unit"); level=$pid
-while [ -n "$level" ]; do
-  below=
-  for one in $level; do
-    if [ "$(tr '\0' '\n' < /proc/$one/cmdline | sed -n 2p)" = agent ]; then pid=$one; break 2; fi
-    below="$below$(cat /proc/$one/task/*/children)"
-  done 2>/dev/null
-  level=$below
-done
-[ "$pid" -gt 0 ] || { echo "$unit has no process" >&2; exit 1; }
-"""
 _BACK = ("active", "activating")
 
 
@@ -97,7 +85,7 @@ def kill(cluster: Cluster, agent: AgentName, hosts: Sequence[Host], *, respawn: 
             folder, file = shlex.quote(drop_in.rpartition("/")[0]), shlex.quote(drop_in)
             keep = f"mkdir -p {folder} && printf '[Service]\\nRestart=no\\n' > {file} && systemctl daemon-reload"
             host.run(keep, sudo=True)
-        host.run(_with_pid(unit, "kill -KILL $pid"), sudo=True)
+        host.run(_with_pid(host, unit, "kill -KILL $pid"), sudo=True)
         if not respawn:
             await_unit(host, unit, ("failed", "inactive"))
 
@@ -109,15 +97,23 @@ def freeze(cluster: Cluster, agent: AgentName, hosts: Sequence[Host]) -> Fault:
 
     def make(host: Host, unit: str, repairs: Repairs) -> None:
         repairs.plan(f"thaw {agent} on {host}", _thaw, cluster, [host], agent=unit)
-        host.run(_with_pid(unit, "kill -STOP $pid"), sudo=True)
+        host.run(_with_pid(host, unit, "kill -STOP $pid"), sudo=True)
         _await_process(host, unit, frozen=True)
 
     return agent_fault(cluster, agent, hosts, "freeze", make)
 
 
-def _with_pid(unit: str, command: str) -> str:
-    """Return a script that runs a command with the process id of a unit's agent in $pid, or fails if there is none."""
-    return f"unit={shlex.quote(unit)}{_FIND_PID}{command}"
+def _with_pid(host: Host, unit: str, command: str) -> str:
+    """Return a script that runs a command with the process id of a unit's agent in $pid, or fails if there is none.
+
+    The unit's main process may be a script. It is taken only if it has not started the agent yet.
+    """
+    name = next((name for name, known in host.known_agents.items() if known.unit == unit), unit)
+    agent = parse(host.run(SCRIPT, sudo=True, check=False).stdout).process(name, unit)
+    is_own = agent and agent.unit in ("", unit, f"{unit}.service")  # `su` moves it out of the unit's cgroup
+    pid = agent.pid if agent and is_own else '$(systemctl show -p MainPID --value "$unit")'
+    check = '[ "$pid" -gt 0 ] || { echo "$unit has no process" >&2; exit 1; }'
+    return f"unit={shlex.quote(unit)}; pid={pid}; {check}; {command}"
 
 
 # In journals `agent` is the name of the unit: with .service, or without it if an earlier release wrote them.
@@ -134,7 +130,7 @@ def _start(cluster: Cluster, hosts: Sequence[Host], *, agent: str, drop_in: str 
 @undoes("thaw agent", UndoOrder.HOST)
 def _thaw(cluster: Cluster, hosts: Sequence[Host], *, agent: str) -> None:
     (host,) = hosts
-    host.run(_with_pid(agent, "kill -CONT $pid"), sudo=True)
+    host.run(_with_pid(host, agent, "kill -CONT $pid"), sudo=True)
     _await_process(host, agent, frozen=False)
 
 
@@ -194,7 +190,7 @@ def _is_booting(host: Host) -> bool:
 
 def _await_process(host: Host, unit: str, *, frozen: bool) -> None:
     # The third field, after the name in parentheses, is T for a stopped process (proc(5)).
-    look = _with_pid(unit, "sed 's/.*) //' /proc/$pid/stat | cut -c1")
+    look = _with_pid(host, unit, "sed 's/.*) //' /proc/$pid/stat | cut -c1")
 
     def probe() -> Ok[None] | Pending:
         state = host.run(look, sudo=True, check=False).stdout.strip()

@@ -206,9 +206,9 @@ def test_a_firewall_that_drops_gossip_is_quoted(after: Report) -> None:
     assert hosts_with(after, "agent-port-closed", "on udp 8301 .*udp dport 8301 drop") == ["clients-0"]
 
 
-@pytest.mark.parametrize(("name", "hosts"), [("gossip", {"clients-0"}), ("aws", {"clients-0"}), ("manual", set())])
-def test_a_key_in_the_environment_is_found(name: str, hosts: set[str], after: Report) -> None:
-    assert set(hosts_with(after, "secret-readable", f"/etc/profile.d/{name}.sh")) == hosts
+@pytest.mark.parametrize("file", ["gossip.sh", "aws.sh", "vault.key", "manual.sh"])
+def test_a_readable_key_is_found_unless_it_is_a_sample(file: str, after: Report) -> None:
+    assert set(hosts_with(after, "secret-readable", file)) == (set() if file == "manual.sh" else {"clients-0"})
 
 
 def test_no_finding_has_the_token(after: Report) -> None:

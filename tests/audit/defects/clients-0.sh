@@ -5,6 +5,8 @@ printf '[Service]\nKillSignal=SIGKILL\n' | drop_in consul
 prlimit --pid "$(systemctl show -p MainPID --value nomad)" --nofile=1024:1024
 echo 'telemetry { prometheus_metric = true }' > /opt/nomad/config/typo.hcl
 chmod 666 /opt/nomad/config/typo.hcl
+echo 'vault { key_file = "/srv/vault.key" }' > /opt/nomad/config/vault.hcl
+echo '-----BEGIN EC PRIVATE KEY-----' > /srv/vault.key
 echo 'CONSUL_HTTP_TOKEN=5c1a7e0d-93b2-4f68-a1d4-7be02c9f3a56' >> /etc/default/run-nomad
 chmod 644 /etc/default/run-nomad
 echo "GOSSIP_KEY=$(consul keygen)" > /etc/profile.d/gossip.sh

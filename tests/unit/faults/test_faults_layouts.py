@@ -1,7 +1,5 @@
 """Faults assume nothing of how the agents are installed, and name what they need."""
 
-import os
-import signal
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +10,7 @@ import pytest
 from fault_lab import cluster_of, recording_hosts, refused
 from recording_host import RecordingHost
 
+from nomad_testkit.agents.installation import SCRIPT
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import Lacking
 from nomad_testkit.examples.roles import Roles
@@ -68,30 +67,30 @@ def test_journals_of_earlier_releases_are_undone(
     kind: str, facts: dict[str, Any], done: str, cluster: Cluster, hosts: list[RecordingHost]
 ) -> None:
     UNDO[kind](cluster, hosts[:1], **facts)
-    assert done in hosts[0].commands[0]
+    assert done in next(command for command in hosts[0].commands if command != SCRIPT)
 
 
-@pytest.mark.parametrize("start", ["exec sh agent", "sh agent; true", "sh -c 'sh agent; true'; true"])
-def test_a_signal_goes_to_the_agent_and_not_to_a_script_that_started_it(start: str, tmp_path: Path) -> None:
-    (tmp_path / "agent").write_text("echo $$; read -r end\n")
-    pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(["sh", "-c", start], cwd=tmp_path, start_new_session=True, **pipes) as main:
-        try:
-            assert main.stdout is not None
-            agent = main.stdout.readline()
-            assert found_pid(main.pid).stdout == agent
-        finally:
-            os.killpg(main.pid, signal.SIGKILL)
-
-
-def test_no_signal_is_sent_without_a_process() -> None:
-    found = found_pid(0)
-    assert (found.returncode, found.stdout, found.stderr) == (1, "", "nomad.service has no process\n")
-
-
-def found_pid(main: int) -> subprocess.CompletedProcess[str]:
-    script = f"systemctl() {{ echo {main}; }}; {_with_pid('nomad.service', 'echo $pid')}"
-    return subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
+@pytest.mark.parametrize(
+    ("processes", "main", "expected"),
+    [
+        ([(7, "nomad.service", "nomad")], 6, "7"),
+        ([(7, "nomad.service", "vault"), (8, "nomad.service", "nomad")], 7, "8"),
+        ([(5, "nomad-client.service", "nomad"), (7, "nomad.service", "nomad")], 6, "7"),
+        ([(7, "session-1.scope", "nomad")], 6, "7"),
+        ([(5, "nomad-client.service", "nomad")], 6, "6"),
+        ([], 0, "nomad.service has no process"),
+    ],
+)
+def test_a_signal_goes_to_the_agent_and_not_to_a_script_that_started_it(
+    processes: list[tuple[int, str, str]], main: int, expected: str, hosts: list[RecordingHost]
+) -> None:
+    records = [f"process|{pid}|/{unit}|root|/bin/{name}|/|{name}|agent|" for pid, unit, name in processes]
+    records.append("units|Id=nomad.service\n\nId=nomad-client.service")
+    hosts[0].answers[SCRIPT] = "".join(f"\x1e{record}" for record in records).replace("|", "\x1f")
+    hosts[0].has_agent("nomad", unit="nomad.service")
+    script = f"systemctl() {{ echo {main}; }}; {_with_pid(hosts[0], 'nomad.service', 'echo $pid')}"
+    found = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
+    assert (found.stdout if main else found.stderr, found.returncode) == (f"{expected}\n", 0 if main else 1)
 
 
 def test_a_partition_drops_packets_from_advertised_addresses(cluster: Cluster, hosts: list[RecordingHost]) -> None:
