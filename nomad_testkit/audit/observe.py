@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.agents.configuration import assignments, read_files
 from nomad_testkit.agents.installation import SCRIPT, parse
-from nomad_testkit.audit.cloud import Cloud
 from nomad_testkit.audit.connections import Connection, connections
-from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at
+from nomad_testkit.audit.facts import AgentFacts, Cloud, ClusterFacts, HostFacts, at
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.script import Wanted, script, sections
 from nomad_testkit.cluster.answers import FORBIDDEN

@@ -8,8 +8,8 @@ import pytest
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.audit import AgentFacts, ClusterFacts, HostFacts, NotChecked, Rule, rule, rules
 from nomad_testkit.audit.bundled.workloads import _firewall
-from nomad_testkit.audit.cloud import Cloud
 from nomad_testkit.audit.connections import connections
+from nomad_testkit.audit.facts import Cloud
 from nomad_testkit.audit.judge import judge
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.modules.ports import Port
