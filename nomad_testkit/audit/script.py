@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.agents.agent import Agent
+from nomad_testkit.redaction.formats import AUDIT, SAMPLES, formats
 
 _SECONDS = {"seconds": "2", "more_seconds": "8"}
 """For a connection or a lookup, and for a second attempt: a busy host must not look like a firewall."""
@@ -18,13 +19,7 @@ _PROPERTIES = (
     "TimeoutStopUSec,Requires,BindsTo,PartOf,NeedDaemonReload,LimitNOFILE,LimitNPROC,TasksMax,MemoryMax,User,"
     "DynamicUser,RuntimeMaxUSec,ExecStop"
 )
-_UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
-_SECRET = (
-    r"-----BEGIN [A-Z ]*PRIVATE KEY-----"
-    r"|encrypt(_key|-key)?\"?[ =:]+[\"']?[A-Za-z0-9+/]{22,43}={1,2}"
-    rf"|(token|TOKEN|Secret ?ID|management|master|agent|default|recovery|replication)"
-    rf"\"?[ =:]+[\"']?({_UUID}|hv[sb]\.[A-Za-z0-9])"
-)
+_SECRETS = {"secret": "|".join(formats(AUDIT).values()), "sample": SAMPLES[AUDIT]}
 _UNIT_FILES = (
     "systemd-timesyncd.service chrony*.service ntp*.service openntpd.service apt-daily-upgrade.timer "
     "dnf*-automatic*.timer docker.service docker.socket"
@@ -42,12 +37,11 @@ probe() {  # name, address, port
 }
 resolve() { out=$(patiently getent hosts "$2"); printf '\036%s\n%s\n' "$1" "$?"; }
 as() { chroot --userspec="$1" --groups="${2:-${1#*:}}" / sh -c 'cd "$0"; shift 3; exec "$@"' "$3" "$@" </dev/null; }
+has_secret() { grep -aoE -e "$secret" | grep -qvE -e "$sample"; }
+with_secret() { while IFS= read -r file; do has_secret < "$file" && echo "$file"; done; }
 secrets() {
-  as "$(id -u nobody):$(id -g nobody)" "" / grep -lsE -e "$secret" -- "$@"; [ $? -lt 125 ] || echo unchecked
-}
-is_agent() {  # not a wrapper, and not one that a task or a container runs
-  grep -qs $name /proc/$1/comm && [ "$(tr '\0' '\n' < /proc/$1/cmdline | sed -n 2p)" = agent ] &&
-    ! grep -qsE '/nomad(\.slice)?/|/docker[-/]|/libpod-' /proc/$1/cgroup
+  found=$(as "$(id -u nobody):$(id -g nobody)" "" / grep -lsE -e "$secret" -- "$@"); [ $? -lt 125 ] || echo unchecked
+  echo "$found" | with_secret
 }
 validate() {  # the configuration's paths
   flags=" $(tr '\0' ' ' < /proc/$pid/cmdline)"; json=
@@ -68,11 +62,10 @@ validate() {  # the configuration's paths
   out=$(as $user "$groups" "$(readlink /proc/$pid/cwd)" "$binary" $command "$file" "$@" 2>&1)
   status=$?; section $name.validate; printf '%s\n%s\n' $status "$out"
 }
-agent() (  # name, unit, binary, data directory, then the configuration's paths as the inventory has them
-  name=$1 unit=$2 binary=$3 data=$4 pid=0; shift 4
+agent() (  # name, unit, binary, data directory, process id, then the configuration's paths
+  name=$1 unit=$2 binary=$3 data=$4 pid=$5; shift 5
   if [ -n "$unit" ]; then
     shown=$(systemctl show -p "$properties" -- "$unit"); section $name.unit; echo "$shown"
-    pid=$(echo "$shown" | sed -n 's/^MainPID=//p')
     section $name.wanted  # another unit may start it at boot
     case $shown in *UnitFileState=disabled*|*UnitFileState=static*)
       ls /usr/lib/systemd/system/*.wants/"$unit"
@@ -81,21 +74,12 @@ agent() (  # name, unit, binary, data directory, then the configuration's paths 
       done;;
     esac
   fi
-  # The unit may run a wrapper, or there may be none.
-  is_agent $pid || pid=$(for p in $(pidof "${binary##*/}" $name); do is_agent $p && echo $p; done | sort -n | head -n 1)
-  if [ -n "$pid" ]; then
+  if [ -d /proc/$pid ]; then
     cd /proc/$pid/cwd; exe=$(readlink /proc/$pid/exe); binary=${exe% (deleted)}
     section $name.binary; echo "$exe"
     section $name.uid; stat -c %u /proc/$pid
     section $name.limits; grep -h 'open files' /proc/$pid/limits /proc/1/limits
-    section $name.arguments; tr '\0' ' ' < /proc/$pid/cmdline | grep -qE -e "$secret" && echo secret
-    IFS='
-'
-    option='^--?config(-dir|-file)?'
-    set -f; set -- $(tr '\0' '\n' < /proc/$pid/cmdline | sed -nE "/$option\$/{n;p;d}; s/$option=//p")
-    set +f; unset IFS
-    # Absolute, so that no program takes one for an option.
-    for path; do shift; case $path in /*) ;; *) path=$(pwd -P)/$path;; esac; set -- "$@" "$path"; done
+    section $name.arguments; tr '\0' ' ' < /proc/$pid/cmdline | has_secret && echo secret
     [ $# = 0 ] || (validate "$@")
   fi
   more=$([ -z "$unit" ] || systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles,ExecStart -- "$unit")
@@ -110,7 +94,6 @@ agent() (  # name, unit, binary, data directory, then the configuration's paths 
   own=$(echo "$more" | grep -v ^ExecStart | grep -oE '/[^ ]+')
   files=$( {
     [ $# = 0 ] || find -L "$@" -maxdepth 2 -type f
-    [ $# = 0 ] || grep -rhoE 'key_file"?\s*[=:]\s*"[^"]+' "$@" | sed 's/.*"//'  # Consul's API hides it
     ls -d /etc/environment /etc/profile.d/* /var/log/user-data.log /var/log/cloud-init-output.log
     echo "$own"; echo "$keys"
   } | grep . | xargs -r -d '\n' realpath -- | sort -u)
@@ -148,7 +131,8 @@ host() {
   section udp; [ -z "$rules" ] || journalctl -q --since -2min -n 5000 -o cat | grep -c 'UDP probes failed'
   section docker; systemctl is-active docker.service
   section drain; grep -lsiE '^\s*Exec.*drain' /etc/systemd/system/*.service /etc/systemd/system/*.d/*.conf
-  section user-data; grep -rlsE -e "$secret" /var/lib/cloud/instance/user-data.txt /var/lib/cloud/instance/scripts
+  section user-data; grep -rlsE -e "$secret" /var/lib/cloud/instance/user-data.txt /var/lib/cloud/instance/scripts |
+    with_secret
   section synchronized; [ -e /run/systemd/container ] || timedatectl show -p NTPSynchronized --value
   section upgrades
   if command -v unattended-upgrade >/dev/null; then apt-config dump | grep -E '^(APT::Periodic|Unattended-Upgrade)'; fi
@@ -168,11 +152,13 @@ class Wanted:
     keys: Sequence[str] = ()
     needed: Sequence[str] = ()
     """Further paths without which it does not start."""
+    configured_keys: Sequence[str] = ()
+    """The private keys that its files name, whether it uses them or not; Consul's API hides them."""
 
 
 def script(agents: Iterable[Wanted], probes: Iterable[tuple[str, int]], names: Iterable[str]) -> str:
     """Return the script that looks at some agents, connects to some addresses, and resolves some names."""
-    values = {**_SECONDS, "secret": _SECRET, "properties": _PROPERTIES, "unit_files": _UNIT_FILES}
+    values = {**_SECONDS, **_SECRETS, "properties": _PROPERTIES, "unit_files": _UNIT_FILES}
     waiting = [shlex.join(["probe", f"probe {address}:{port}", address, str(port)]) for address, port in probes]
     waiting += [shlex.join(["resolve", f"resolve {name}", name]) for name in names]
     looks = list(map(_look, agents))
@@ -197,8 +183,9 @@ def sections(output: str) -> dict[str, str]:
 
 def _look(wanted: Wanted) -> str:
     agent, needed = wanted.agent, [*wanted.certificates, *wanted.keys, *wanted.needed]
-    call = shlex.join(["agent", agent.name, agent.unit, agent.binary, wanted.data_dir, *agent.config_paths])
-    return f"{_assigned(certificates=wanted.certificates, keys=wanted.keys, needed=needed)}; {call}"
+    words = ["agent", agent.name, agent.unit, agent.binary, wanted.data_dir, str(agent.pid), *agent.config_paths]
+    keys = [*wanted.keys, *wanted.configured_keys]
+    return f"{_assigned(certificates=wanted.certificates, keys=keys, needed=needed)}; {shlex.join(words)}"
 
 
 def _assigned(**lists: Sequence[str]) -> str:

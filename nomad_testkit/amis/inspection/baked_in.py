@@ -1,6 +1,6 @@
 """Find identities and secrets that every host of an image would share.
 
-Files are searched on the host, and only their paths leave it.
+Files are searched on the host, and only their paths leave it; but the agents' configuration is read here.
 """
 
 from __future__ import annotations
@@ -10,10 +10,12 @@ import shlex
 from collections.abc import Sequence
 from fnmatch import fnmatch
 
+from nomad_testkit.agents.configuration import read_files, values_in
 from nomad_testkit.amis.inspection.configuration import config_files
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.login_key import public_line
+from nomad_testkit.redaction.formats import IMAGE, SAMPLES, UUID, formats
 
 SEARCH_SECONDS = 300.0
 """For a search of the whole disk: a new EBS volume fetches each block from its snapshot."""
@@ -40,30 +42,18 @@ _STATE = {
 }
 """What the agents write to their data directories. The whole disk is searched: user data may choose the directory."""
 
-_UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
-_IS = r"""["']?\s*[=: ]\s*["']?"""
-_SECRETS = {
-    "a private key": r"^\s*-----BEGIN [A-Z ]*PRIVATE KEY-----\s*$|PRIVATE KEY-----\\n[A-Za-z0-9+/]{20}",
-    "an AWS credential": rf"\bA[KS]IA[0-9A-Z]{{16}}\b|(secret_access_key|SECRET_ACCESS_KEY){_IS}[0-9A-Za-z/+]{{40}}",
-    "a gossip key": rf"(encrypt|ENCRYPT|(gossip|GOSSIP)[A-Za-z_-]*){_IS}([0-9A-Za-z/+]{{43}}=|[0-9A-Za-z/+]{{22}}==)",
-    "a token": rf"(token|Token|TOKEN|Secret ?ID){_IS}{_UUID}|\bhv[sb]\.[0-9A-Za-z_-]{{24}}",
-}
-"""Extended regular expressions. They require the form of a real value, so that a placeholder does not match."""
-_SAMPLE = "EXAMPLE|0{8}-0{4}-0{4}"
-"""AWS's documentation has this word in its keys, and Consul's anonymous token has such an id."""
+_SECRETS = formats(IMAGE)
 _SEARCHED = ("/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/var/lib/cloud", "/var/log", "/var/tmp")  # noqa: S108
 LIBRARIES = ("site-packages", "dist-packages", "node_modules", "gems", "awscli", "testdata", "*_test.go")
 """Other people's code, whose tests and manuals have keys."""
 _HARMLESS = ("/etc/ssh/ssh_host_*_key", "*/ssl-cert-snakeoil.key", "*/go/src/crypto/*")
 """Host keys have their own test. Nothing trusts the key of Debian's package ssl-cert, or those in Go's source."""
 
-_LITERAL = '"[^"$<{%@_A-Z][^"]*"'
-"""A string that does not begin like a placeholder."""
 _SETTINGS = {
-    "a node id": rf'\bnode_id"? *[=:] *"{_UUID}"',
-    "a token": rf'\b(tokens"?[ =:]*\{{[^}}]*|(token|replication_token|acl_[a-z_]*token)"? *)[=:] *{_LITERAL}',
+    "a node id": (r"\bnode_id$", UUID),
+    "a token": (r"\b(tokens\.|(token|replication_token|acl_[a-z_]*token)$)", "(?!true$|false$)[^$<{%@_A-Z].*"),
 }
-"""In an agent's configuration, whose comment lines and line breaks are removed."""
+"""The path and the value of a setting in an agent's configuration. A token does not begin like a placeholder."""
 
 
 def agent_state(host: Host, launched: float) -> list[str]:
@@ -72,7 +62,7 @@ def agent_state(host: Host, launched: float) -> list[str]:
     files = from_image(host, launched, _find(host, _DISKS, f"\\( {patterns} \\)"), born=True)
     found = [f"{path} has {next(what for at, what in _STATE.items() if fnmatch(path, at))}" for path in files]
     units = [agent.unit for agent in host.agents.values() if agent.unit]
-    option = f'systemctl cat "$file" | grep -qE -e {shlex.quote(f"-node-id[= ]{_UUID}")}'
+    option = f'systemctl cat "$file" | grep -qE -e {shlex.quote(f"-node-id[= ]{UUID}")}'
     found += [f"{unit} has a node id" for unit in _filter(host, units, option)]
     return found + _in_settings(host, launched, "a node id")
 
@@ -91,7 +81,7 @@ def secrets(host: Host, launched: float) -> list[str]:
     files = [path for path in files if not any(fnmatch(path, harmless) for harmless in _HARMLESS)]
     found = _in_settings(host, launched, "a token")
     for what, pattern in _SECRETS.items():
-        test = f'grep -ohE {shlex.quote(pattern)} "$file" | grep -qvE {shlex.quote(_SAMPLE)}'
+        test = f'grep -ohE {shlex.quote(pattern)} "$file" | grep -qvE {shlex.quote(SAMPLES[IMAGE])}'
         found += [f"{path} has {what}" for path in _filter(host, files, test)]
     return sorted(set(found))
 
@@ -145,5 +135,9 @@ def _filter(host: Host, paths: Sequence[str], test: str) -> list[str]:
 
 def _in_settings(host: Host, launched: float, what: str) -> list[str]:
     files = from_image(host, launched, [path for agent in host.agents.values() for path in config_files(host, agent)])
-    test = f"""grep -vE '^\\s*(#|//)' "$file" | tr '\\n\\t' '  ' | grep -qE {shlex.quote(_SETTINGS[what])}"""
-    return [f"{path} has {what}" for path in _filter(host, files, test)]
+    name, form = _SETTINGS[what]
+    return [
+        f"{path} has {what}"
+        for path, text in read_files(host.ssh, files).items()
+        if any(re.search(name, key) and re.fullmatch(form, value) for key, value in values_in(text))
+    ]
