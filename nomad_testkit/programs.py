@@ -94,7 +94,7 @@ def missing_machine() -> list[Requirement]:
 
 
 def run(*command: str | Path, error: type[TestkitError] = TestkitError, stdin: str = "", **how: Any) -> str:
-    """Return the output of a program, run as by `complete`. Raise `error` with the last lines unless its status is 0."""
+    """Run a program as `complete` does; return its output. Raise `error` with the last lines if it fails."""
     ended = complete(*command, error=error, stdin=stdin, **how)
     if ended.returncode:
         said = "\n".join((ended.stderr.strip() or ended.stdout.strip()).splitlines()[-25:]) or "(no output)"

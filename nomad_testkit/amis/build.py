@@ -7,10 +7,10 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.amis.claims import claim
 from nomad_testkit.amis.packer import program as packer
 from nomad_testkit.amis.packer.checked import Checked
 from nomad_testkit.amis.packer.guard import AS_IT_IS
@@ -32,14 +32,26 @@ from nomad_testkit.provision.apply import apply
 from nomad_testkit.provision.modules.plan import instance_plan
 from nomad_testkit.provision.modules.provisioner import Modules
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, NEVER, RUN_TAG, expiry_tags, tag_list
+from nomad_testkit.runs.tags import (
+    EXPIRES_TAG,
+    IMAGE,
+    KEY_PAIR,
+    NEVER,
+    RUN_TAG,
+    SNAPSHOT,
+    expiry_tags,
+    tag_list,
+    tag_value,
+)
 from nomad_testkit.settings import Settings
+from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.sweep.other_regions import copy_clients, destroy_copies, note_regions
+from nomad_testkit.sweep.packer_leftovers import ami_name, untagged
+from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import LaunchRequest, Target, find_image, snapshots_of
-from nomad_testkit.targets.key_pair import write_key_pair
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
@@ -284,3 +296,58 @@ def _image(target: Target, ami: str) -> Mapping[str, Any]:
         expected = f"expected one of that region (--nomad-ami){remedy_for_ami(target, ami)}"
         raise DeployError(f"found no AMI {ami} in {target.region}; {expected}")
     return image
+
+
+def claim(run: Run, made: Made, tags: Mapping[str, str], target: Target) -> None:
+    """Give the run's tags to what Packer made, however the build ended: the teardown finds it by these.
+
+    Raise DeployError, after all have been tried, with the AMIs that stay.
+    """
+    if made.images:
+        run.amend({"amis": made.images})
+    note_regions(run, {*made.regions, *made.images.values()}, target)
+    faults = []
+    for region, client in {target.region: target.client, **copy_clients(run, target)}.items():
+        ec2 = client("ec2")
+        amis = [ami for ami, where in made.images.items() if where == region]
+        try:
+            if target.time_limit is not None:
+                amis += _unreported(ec2, run.run_id, tags)
+        except AWS_ERRORS as error:
+            faults.append(f"{region} cannot be searched for what Packer left: {describe_error(error)}")
+        for ami in dict.fromkeys(amis):
+            try:
+                tag = partial(_tag, ec2, ami, tags)
+                # AWS may still list an AMI that Packer has deleted, and not yet know one that Packer has reported.
+                patiently(tag if ami in made.images else partial(unless_missing, tag))
+            except AWS_ERRORS as error:
+                where = f"in {region} or another account" if is_not_found(error) else f"in {region}"
+                faults.append(
+                    f"{ami} cannot be tagged, and stays {where} until you deregister it: {describe_error(error)}"
+                )
+    if faults:
+        raise DeployError("\n".join(faults))
+
+
+def _unreported(ec2: Any, run_id: str, tags: Mapping[str, str]) -> list[str]:
+    """List the run's AMIs, which a failed build does not report; deal with its other untagged resources."""
+    for pair in untagged(ec2, KEY_PAIR, run_id):
+        ec2.delete_key_pair(KeyName=pair["KeyName"])
+    for snapshot in untagged(ec2, SNAPSHOT, run_id):
+        unless_missing(partial(ec2.create_tags, Resources=[snapshot["SnapshotId"]], Tags=tag_list(tags)))
+    return [*(image["ImageId"] for image in untagged(ec2, IMAGE, run_id)), *_named_amis(ec2, run_id)]
+
+
+def _named_amis(ec2: Any, run_id: str) -> list[str]:
+    """List the AMIs with the name of a run. Raise boto3's errors."""
+    filters = [{"Name": "name", "Values": [ami_name(run_id, "*")]}]
+    return [image["ImageId"] for image in ec2.describe_images(Owners=["self"], Filters=filters).get("Images", ())]
+
+
+def _tag(ec2: Any, ami: str, tags: Mapping[str, str]) -> None:
+    image = find_image(ec2, ami) or {}
+    if tag_value(image.get("Tags", ()), RUN_TAG) != tags[RUN_TAG]:
+        ec2.create_tags(Resources=[ami], Tags=tag_list(tags))
+        # Once tagging has worked, AWS knows the AMI.
+        if snapshots := snapshots_of(image or find_image(ec2, ami) or {}):
+            patiently(partial(ec2.create_tags, Resources=snapshots, Tags=tag_list(tags)))

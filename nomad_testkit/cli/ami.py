@@ -18,7 +18,7 @@ from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import values
-from nomad_testkit.targets.embedded.built_amis import built_amis
+from nomad_testkit.targets.embedded.imported import built_amis
 
 
 @main.group()

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 import time
+import types
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import MISSING, dataclass, fields, is_dataclass
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from functools import cache
+from typing import Any, ClassVar, Generic, Literal, Protocol, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.answers import (
@@ -24,7 +27,6 @@ from nomad_testkit.cluster.answers import (
     is_empty,
     merged,
 )
-from nomad_testkit.cluster.arguments import check_arguments
 from nomad_testkit.cluster.groups import names_alone, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
@@ -37,6 +39,7 @@ from nomad_testkit.errors import (
     NothingLookedAt,
     UsageError,
     WaitTimeout,
+    did_you_mean,
     full_message,
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
@@ -61,6 +64,7 @@ __all__ = [
 ]
 
 ObservationT = TypeVar("ObservationT")
+_SIMPLE = {int: "an integer", str: "a string", float: "a number", bool: "a boolean"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -388,3 +392,96 @@ def _report(failing: dict[Check[Any], Pending | Broken], total: int, elapsed: fl
         if isinstance(verdict, Broken):
             lines.append("    Waiting longer cannot help.")
     return "\n".join(lines)
+
+
+def check_arguments(made: Any) -> None:
+    """Compare each field of a bundled check with its type; what other checks take, only their authors know.
+
+    In both, a list becomes a tuple and 3.0 becomes 3 where the field's type asks for it.
+
+    Numbers must not be negative. Strings, tuples and mappings must not be empty, unless that is their default. Raises
+    UsageError that names the class and the field, with what was expected and found.
+
+    >>> from nomad_testkit.checks import NodesReady
+    >>> NodesReady("3")
+    Traceback (most recent call last):
+        ...
+    nomad_testkit.errors.UsageError: NodesReady(count='3'): expected an integer, found the string '3'
+    """
+    cls: type = type(made)
+    bundled = cls.__module__.startswith(f"{__name__.partition('.')[0]}.")
+    hints = _hints(cls)
+    for field in dataclasses.fields(made):
+        value, hint = getattr(made, field.name), hints.get(field.name)
+        if (fitting := _converted(value, hint)) is not value:
+            value = fitting
+            object.__setattr__(made, field.name, value)
+        if not bundled:
+            continue
+        if field.repr and hint is not None and (wrong := _wrong(value, hint)):
+            raise UsageError(f"{type(made).__name__}({field.name}={value!r}): {wrong}")
+        # A check of nothing would hold in any cluster.
+        if isinstance(value, str | tuple | Mapping) and not value and field.default != value:
+            raise UsageError(f"{type(made).__name__}({field.name}={value!r}): expected at least one, found it empty")
+
+
+def _converted(value: object, hint: Any) -> object:
+    if isinstance(value, list) and get_origin(hint) is tuple:
+        return tuple(value)
+    return int(value) if isinstance(value, float) and hint in (int, int | None) and value.is_integer() else value
+
+
+@cache
+def _hints(cls: Hashable) -> Mapping[str, Any]:
+    try:
+        return get_type_hints(cls)  # cached, since it evaluates each annotation
+    except (NameError, TypeError):  # a user's check may import its types for the type checker only
+        return {}
+
+
+def _wrong(value: object, hint: Any) -> str | None:
+    """Say what was expected and found, or None if the value fits. Any value fits a type that is not supported here."""
+    origin = get_origin(hint)
+    if origin is Literal:
+        return _wrong_choice(value, get_args(hint))
+    if origin is tuple:
+        return _wrong_tuple(value, get_args(hint))
+    if origin in (Union, types.UnionType):
+        several = [_wrong(value, member) for member in get_args(hint)]
+        return None if None in several else several[0]
+    if hint in _SIMPLE:
+        return _wrong_simple(value, hint)
+    if isinstance(hint, type) and origin is None and not getattr(hint, "_is_protocol", False):
+        return None if isinstance(value, hint) else f"expected a {hint.__name__}, found {_kind(value)}"
+    return None
+
+
+def _wrong_choice(value: object, choices: Sequence[object]) -> str | None:
+    if value in choices:
+        return None
+    hint = did_you_mean(str(value).lower(), [str(choice) for choice in choices])
+    return f"expected {' or '.join(map(repr, choices))}, found {_kind(value)}{hint}"
+
+
+def _wrong_tuple(value: object, inner: Sequence[Any]) -> str | None:
+    if not isinstance(value, tuple):
+        return f"expected a tuple, found {_kind(value)}"
+    if len(inner) == 2 and inner[1] is Ellipsis:
+        return next((wrong for item in value if (wrong := _wrong(item, inner[0]))), None)
+    return None
+
+
+def _wrong_simple(value: object, hint: type) -> str | None:
+    allowed = (int, float) if hint is float else (hint,)
+    if not isinstance(value, allowed) or (isinstance(value, bool) and hint is not bool):
+        return f"expected {_SIMPLE[hint]}, found {_kind(value)}"
+    if isinstance(value, int | float) and value < 0:
+        return f"expected {_SIMPLE[hint]} of 0 or more, found {value}"
+    return None
+
+
+def _kind(value: object) -> str:
+    if isinstance(value, type):
+        return f"the class {value.__name__}"
+    names = {bool: "boolean", int: "integer", float: "number", str: "string"}
+    return f"the {names.get(type(value), type(value).__name__)} {value!r}"

@@ -1,14 +1,17 @@
-"""A run's instances, found by their tags."""
+"""The groups of a run: the names of their hosts, their auto scaling groups, and why these fail to launch."""
 
 from __future__ import annotations
 
+import logging
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import group_of, instances
+from nomad_testkit.wait import Clock
 
 __all__ = [
     "group_activities",
@@ -20,6 +23,10 @@ __all__ = [
     "scaling_groups",
     "with_names",
 ]
+logger = logging.getLogger(__name__)
+
+INTERVAL = 10.0
+"""Seconds between two looks at the scaling activities."""
 
 
 def group_names(instances: Iterable[tuple[str, str]], known: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -90,3 +97,29 @@ def group_activities(client: Callable[[str], Any], run_id: str) -> Iterator[tupl
         name = group["AutoScalingGroupName"]
         for activity in autoscaling.describe_scaling_activities(AutoScalingGroupName=name)["Activities"]:
             yield group_of(group) or name, activity
+
+
+class LaunchFailures:
+    """Reads the scaling activities of a run at most every INTERVAL seconds, and only while instances are missing."""
+
+    def __init__(self, client: Callable[[str], Any], run_id: str, clock: Clock) -> None:
+        self._client, self._run_id, self._clock = client, run_id, clock
+        self._next = clock() + INTERVAL / 2  # a launch takes AWS a few seconds
+        self._seen = ""
+
+    def why(self, lacking: Collection[str], *, now: bool = False) -> str:
+        """Return the last failure of each of these groups for a message, beginning with ``; ``; empty without one."""
+        if not lacking:
+            return ""
+        if now or self._clock() >= self._next:
+            self._next = self._clock() + INTERVAL
+            failures: dict[str, str] = {}
+            try:
+                for group, activity in group_activities(self._client, self._run_id):
+                    # The latest comes first; AWS tries again after a failure.
+                    if group in lacking and activity["StatusCode"] in ("Failed", "Cancelled"):
+                        failures.setdefault(group, str(activity.get("StatusMessage") or activity["StatusCode"]))
+            except AWS_ERRORS as error:
+                logger.warning("the scaling activities of %s: %s", self._run_id, describe_error(error))
+            self._seen = "".join(f"; {group} cannot be launched: {why}" for group, why in sorted(failures.items()))
+        return self._seen

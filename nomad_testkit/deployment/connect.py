@@ -12,8 +12,7 @@ from nomad_testkit.deployment.lifecycle import cluster_of, record
 from nomad_testkit.errors import AgentApiError, FaultError, TestkitError
 from nomad_testkit.faults.recovery import recover
 from nomad_testkit.provision.base import Request
-from nomad_testkit.provision.existing.connection import open_connection
-from nomad_testkit.provision.existing.provisioner import Existing
+from nomad_testkit.provision.existing.provisioner import Existing, open_connection
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import attach_target

@@ -14,10 +14,9 @@ from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import all_of, servers_of
 from nomad_testkit.cluster.check import Verdict, explained
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import group_names, with_names
+from nomad_testkit.cluster.groups import LaunchFailures, group_names, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch, is_configured
-from nomad_testkit.cluster.launch_failures import LaunchFailures
 from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA

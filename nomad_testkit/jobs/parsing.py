@@ -2,25 +2,36 @@
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Sequence
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import AgentApiError, UsageError
-from nomad_testkit.jobs import local_nomad
+from nomad_testkit.errors import AgentApiError, AgentSourceError, TestkitError, UsageError
 from nomad_testkit.jobs.files import (
+    JobSource,
     Json,
+    Text,
     canonical,
     explain_files,
     inline_files,
+    literal,
     needs_program,
     read_source,
+    refuse_unknown,
     variables_of,
 )
+from nomad_testkit.programs import complete
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
+
+
+_SECONDS = 60.0
 
 
 def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str | Path] = (), **variables: Any) -> Json:
@@ -30,8 +41,8 @@ def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str 
         if given := [*variables, *map(str, var_files)]:
             raise UsageError(f"{job_source.label}: a job in JSON takes no variables, found {', '.join(given)}")
         return job
-    if needs_program(job_source, variables, var_files, os.environ) and (program := local_nomad.find_program(nomad)):
-        return local_nomad.convert(program, job_source, variables, var_files)
+    if needs_program(job_source, variables, var_files, os.environ) and (program := find_program(nomad)):
+        return convert(program, job_source, variables, var_files)
     text = variables_of(job_source, variables, var_files, os.environ)
     try:
         job = nomad.parse(inline_files(job_source), variables=text)
@@ -50,3 +61,52 @@ def _hcl1_hint(nomad: NomadClient, text: str) -> str:
     except AgentApiError:
         return ""
     return " (it is written in HCL1: convert it with `nomad job run -hcl1 -output`, and use the JSON)"
+
+
+def find_program(nomad: NomadClient) -> Path | None:
+    """Return the Nomad that this machine's hosts run, from the cache, or else the one in PATH."""
+    from nomad_testkit.downloads.agents.sources import cached_agent
+    from nomad_testkit.downloads.cache import Cache
+
+    try:
+        if agent := cached_agent("nomad", nomad.version(), cache=Cache()):
+            return agent.path
+    except (AgentApiError, AgentSourceError, OSError):
+        pass  # no such cache, or another kind of machine
+    program = shutil.which("nomad")
+    return Path(program) if program else None
+
+
+def convert(program: Path, source: JobSource, variables: Mapping[str, Any], var_files: Sequence[str | Path]) -> Json:
+    """Convert a job with `nomad job run -output`, which asks no server. Raises UsageError with Nomad's own message.
+
+    Relative paths in the job start in the current folder, as for Nomad; if one does not exist there, all start in the
+    job file's folder.
+    """
+    texts = {name: value for name, value in variables.items() if isinstance(value, Text)}
+    with tempfile.TemporaryDirectory(prefix="nomad-testkit-") as folder:
+        values = Path(folder) / "values.hcl"
+        given = (f"{name} = {literal(value, name)}\n" for name, value in variables.items() if name not in texts)
+        values.write_text("".join(given))
+        command = [str(program), "job", "run", "-output"]
+        command += [f"-var-file={Path(file).absolute()}" for file in (*var_files, values)]
+        command += [f"-var={name}={value}" for name, value in texts.items()]
+        ended = _run([*command, "-"], source, Path())
+        if ended.returncode != 0 and "no file exists" in ended.stderr and source.folder.absolute() != Path.cwd():
+            beside = _run([*command, "-"], source, source.folder)
+            ended = beside if beside.returncode == 0 else ended
+    if ended.returncode != 0:
+        refuse_unknown(source, variables)
+        raise UsageError(f"{source.label}: Nomad cannot parse this job: {ended.stderr.strip()}")
+    return canonical(source.label, json.loads(ended.stdout)["Job"])
+
+
+def _run(command: Sequence[str], source: JobSource, folder: Path) -> subprocess.CompletedProcess[str]:
+    # The user's other variables are for another cluster; before 1.10 Nomad would copy Consul's token into the job.
+    foreign = ("NOMAD_", "CONSUL_")
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign) or "_VAR_" in name}
+    try:
+        env = kept | {"CHECKPOINT_DISABLE": "1"}
+        return complete(*command, stdin=source.text, cwd=folder, env=env, seconds=_SECONDS)
+    except TestkitError as error:
+        raise UsageError(f"{source.label}: {command[0]} cannot convert this job: {error}") from error

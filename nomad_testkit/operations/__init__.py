@@ -15,8 +15,7 @@ from nomad_testkit.operations.hosts import cut_power, replace_servers, scale
 from nomad_testkit.operations.http_traffic.flow import Traffic, traffic
 from nomad_testkit.operations.http_traffic.results import Loss
 from nomad_testkit.operations.http_traffic.sample import sample_service
-from nomad_testkit.operations.rollout.baseline import Baseline, take_baseline
-from nomad_testkit.operations.rollout.rehearsals import rehearsal
+from nomad_testkit.operations.rollout.baseline import Baseline, rehearsal, take_baseline
 from nomad_testkit.operations.rollout.rolling import roll
 from nomad_testkit.operations.upgrades import upgrade
 

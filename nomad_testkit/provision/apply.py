@@ -11,14 +11,42 @@ from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.modules.steps import Creates, Ref, Step, resolve
-from nomad_testkit.provision.retried_calls import earlier_result
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.tags import KEY_PAIR, RUN_TAG, tag_specification
+from nomad_testkit.runs.tags import INSTANCE_PROFILE, KEY_PAIR, ROLE, RUN_TAG, tag_specification, tag_value
 from nomad_testkit.settings import Settings
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error, is_throttled, is_unsure, was_retried
+from nomad_testkit.sweep.resources import KINDS
+from nomad_testkit.targets.aws.errors import (
+    AWS_ERRORS,
+    code_of,
+    describe_error,
+    is_not_found,
+    is_throttled,
+    is_unsure,
+    was_retried,
+)
 from nomad_testkit.targets.base import LaunchRequest, Target
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+_DUPLICATE = frozenset(
+    {
+        "AlreadyExists",
+        "AlreadyExistsFault",
+        "EntityAlreadyExists",
+        "InvalidGroup.Duplicate",
+        "InvalidKeyPair.Duplicate",
+        "InvalidLaunchTemplateName.AlreadyExistsException",
+    }
+)
+_DONE = {
+    "add_role_to_instance_profile": frozenset({"EntityAlreadyExists", "LimitExceeded"}),
+    "authorize_security_group_egress": frozenset({"InvalidPermission.Duplicate"}),
+    "authorize_security_group_ingress": frozenset({"InvalidPermission.Duplicate"}),
+    "revoke_security_group_egress": frozenset({"InvalidPermission.NotFound"}),
+}
+"""AWS's error codes for a change that has already been made completely."""
+
+Found = Ok[Mapping[str, Any]] | Pending | str | None
 
 
 @dataclass(frozen=True)
@@ -183,3 +211,51 @@ def _at(answer: Mapping[str, Any], path: str) -> Any:
     for part in path.split("."):
         value = value[int(part) if isinstance(value, list) else part]
     return value
+
+
+def earlier_result(step: Step, client: Any, arguments: Mapping[str, Any], run_id: str, error: Exception) -> Found:
+    """Return the step's result if an earlier attempt has already carried it out.
+
+    Return Pending if AWS does not show the resource yet, a description of its owner if it belongs to another run, and
+    None for any other error. Raise boto3's errors unchanged.
+    """
+    code = code_of(error)
+    if step.creates is None:
+        done = code in _DONE.get(step.action, ()) and (code != "LimitExceeded" or _has_role(client, arguments))
+        return Ok({}) if done else None
+    if code not in _DUPLICATE:
+        return None
+    kind, name = step.creates.kind, step.creates.name
+    try:
+        answer, tags = _described(kind, name, client, arguments)
+    except (LookupError, *AWS_ERRORS) as other:
+        if isinstance(other, LookupError) or is_not_found(other):
+            return Pending(f"{kind} {name} exists by AWS's response ({code}), but is not visible yet")
+        raise
+    owner = tag_value(tags, RUN_TAG)
+    if owner == run_id:
+        return Ok(answer)
+    whose = f"its tag says {owner}" if owner else f"it lacks the tag {RUN_TAG}"
+    return f"it does not belong to run {run_id}: {whose}; delete it, or give the example another name"
+
+
+def _described(
+    kind: str, name: str, client: Any, arguments: Mapping[str, Any]
+) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+    """Return the response of its creation, rebuilt, and its tags. Raise LookupError if AWS does not show it."""
+    if kind in KINDS:
+        vpc_id = arguments.get("VpcId")
+        resources = [resource for resource in KINDS[kind].find(client, name) if resource.get("VpcId") == vpc_id]
+        facts = resources[0]
+        return {**facts, "LaunchTemplate": facts}, facts.get("Tags", [])
+    if kind == ROLE:
+        return {"Role": client.get_role(RoleName=name)["Role"]}, client.list_role_tags(RoleName=name)["Tags"]
+    if kind == INSTANCE_PROFILE:
+        facts = client.get_instance_profile(InstanceProfileName=name)["InstanceProfile"]
+        return {"InstanceProfile": facts}, facts.get("Tags", [])
+    raise LookupError(kind)
+
+
+def _has_role(iam: Any, arguments: Mapping[str, Any]) -> bool:
+    profile = iam.get_instance_profile(InstanceProfileName=arguments["InstanceProfileName"])["InstanceProfile"]
+    return any(role["RoleName"] == arguments["RoleName"] for role in profile["Roles"])

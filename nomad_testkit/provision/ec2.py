@@ -15,10 +15,10 @@ from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Machines, Provisioner, Request
 from nomad_testkit.runs.tags import EXPIRES_TAG, RUN_TAG, expiry_tags
 from nomad_testkit.settings import Settings
+from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.tag_search import Scope
 from nomad_testkit.targets.base import Target, as_target, find_instances, group_of
-from nomad_testkit.targets.key_pair import write_key_pair
 from nomad_testkit.targets.login.description import Login
 from nomad_testkit.wait import Deadline
 

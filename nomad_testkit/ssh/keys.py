@@ -1,4 +1,4 @@
-"""Private keys of SSH in the formats that OpenSSH and OpenSSL write."""
+"""SSH keys: a run's own key pair, and private keys in the formats that OpenSSH and OpenSSL write."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ import io
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from nomad_testkit.files.private import create_private
+
 if TYPE_CHECKING:
     import paramiko
+
 
 OPENSSH_OPTIONS = (
     "-F", "none",  # the user's configuration is for other hosts
@@ -50,3 +53,20 @@ def pinned(known: paramiko.PKey | None) -> paramiko.MissingHostKeyPolicy:
                 raise paramiko.BadHostKeyException(hostname, key, known)
 
     return Pinned()
+
+
+def write_key_pair(path: Path) -> str:
+    """Generate an ed25519 key, write it to a new owner-only file, and return the public line.
+
+    >>> public_key = write_key_pair(folder / "id_ed25519")  # doctest: +SKIP
+    """
+    from cryptography.hazmat.primitives import serialization
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    key = Ed25519PrivateKey.generate()
+    secret = key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
+    )
+    create_private(path, secret)
+    public = key.public_key().public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
+    return f"{public.decode()} nomad-testkit"

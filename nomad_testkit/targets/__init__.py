@@ -38,7 +38,7 @@ _AT_START = ("region", "users", "machine_ports", "egress", "cached_releases", "u
 def requirements(settings: Settings, *, progress: Progress) -> list[Requirement]:
     """Check everything that the target of the settings needs of this machine or account."""
     if settings.target == "aws":
-        from nomad_testkit.targets.aws.requirements import requirements as check
+        from nomad_testkit.targets.aws.target import requirements as check
     else:
         from nomad_testkit.targets.embedded.requirements import requirements as check
     return check(settings, progress)
@@ -65,7 +65,7 @@ def open_target(settings: Settings, *, progress: Progress) -> AbstractContextMan
         from nomad_testkit.targets.aws.target import AwsTarget
 
         return AwsTarget.open(settings, progress=progress)
-    from nomad_testkit.targets.embedded.built_amis import home_of
+    from nomad_testkit.targets.embedded.imported import home_of
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     if settings.ami and (home := home_of(settings.ami)) is not None:

@@ -26,10 +26,9 @@ from nomad_testkit.errors import AgentApiError, BrokenError, SettingsError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.hosts import tokens
 from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
-from nomad_testkit.provision.terraform.state import Resource, State
+from nomad_testkit.provision.terraform.state import Applied, Resource, State
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings

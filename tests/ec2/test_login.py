@@ -23,15 +23,14 @@ from nomad_testkit.errors import HostError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.hosts.login import with_login
-from nomad_testkit.provision.terraform.state import Resource, State
+from nomad_testkit.provision.terraform.state import Applied, Resource, State
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.settings import Settings
+from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
-from nomad_testkit.targets.key_pair import write_key_pair
 from nomad_testkit.wait import Deadline, Ok
 
 RUN = "nt-20300101-10c1a0"

@@ -17,8 +17,8 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.modules.iam_policies import CONSUL_AUTO_JOIN, EC2_TRUST
 from nomad_testkit.settings import Settings
+from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.targets import Target
-from nomad_testkit.targets.key_pair import write_key_pair
 
 METADATA = "http://169.254.169.254/latest"
 SERVERS = """

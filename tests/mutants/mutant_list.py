@@ -52,7 +52,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_observe", "_restarts[host] = before | {state.unit: state.restarts for state in states}", "pass"),
     ],
     ("checks/placement.py", "checks_scheduling"): [("why_not_placed", 'if evaluation.status == "failed"', "if False")],
-    ("checks/system_jobs.py", "checks_system_jobs"): [
+    ("checks/job_state.py", "checks_system_jobs"): [
         ("left_out", "is_fault = has_peer or", "is_fault = False or"),
         ("counted", "or newest.node_id in in_use", "or True"),
     ],
@@ -93,7 +93,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("ask_every", "if not hosts:", "if False:"),
         ("ask_every", "if errors:", "if len(errors) == len(hosts):"),
     ],
-    ("cluster/arguments.py", "checks_frame"): [
+    ("cluster/check.py", "checks_frame"): [
         ("check_arguments", "and not value and field.default != value", "and False"),
         ("_wrong_simple", "(isinstance(value, bool) and hint is not bool)", "False"),
     ],

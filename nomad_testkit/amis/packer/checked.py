@@ -5,18 +5,25 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from typing import Any
 
-from nomad_testkit.amis.packer import guard, security_group
+from nomad_testkit.amis.packer import guard
 from nomad_testkit.amis.packer.guard import AMI_BUILDERS, WITHHELD, Refusal
-from nomad_testkit.amis.packer.outline import Outline
+from nomad_testkit.amis.packer.outline import Build, Outline, Values
 from nomad_testkit.amis.packer.private_copy import Changes, private_copy
 from nomad_testkit.amis.packer.program import Template
-from nomad_testkit.amis.packer.security_group import Group
 from nomad_testkit.amis.packer.syntax import UNKNOWN
-from nomad_testkit.runs.tags import RUN_TAG
-from nomad_testkit.targets.base import Target
+from nomad_testkit.errors import DeployError
+from nomad_testkit.runs.tags import RUN_TAG, tag_list
+from nomad_testkit.sweep.resources import unless_missing
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.patience import patiently
+from nomad_testkit.targets.base import Target, default_network
 
 _NO_RUN = "nt-00000000-000000"
+FIRST_THAT_TAGS = (1, 8)
+"""From this version on, Packer's plugin puts run_tags on the group as it creates it."""
+_OWN = ("security_group_id", "security_group_ids", "security_group_filter")
 
 
 @dataclass(frozen=True)
@@ -43,8 +50,8 @@ class Checked:
         groups: dict[str, Group] = {}
         # With consent to other credentials, a group of this account may be of no use.
         own = [one for one in builds if not any(key in allowed and key in one.keys() for key in guard.ACCESS)]  # noqa: SIM118
-        for build in own if version < security_group.FIRST_THAT_TAGS else ():
-            group = security_group.group_for(build, values) if build.type == guard.EBS else None
+        for build in own if version < FIRST_THAT_TAGS else ():
+            group = group_for(build, values) if build.type == guard.EBS else None
             if isinstance(group, Refusal):
                 found.append(group)
             elif group:
@@ -61,10 +68,70 @@ class Checked:
         run_id, target = tags[RUN_TAG] if tags else _NO_RUN, self.target
         with ExitStack() as stack:
             groups = {
-                build: stack.enter_context(security_group.created(group, f"packer-{number}-{run_id}", tags, target))
+                build: stack.enter_context(created(group, f"packer-{number}-{run_id}", tags, target))
                 for number, (build, group) in enumerate(self.groups.items(), 1)
                 if tags
             }
             tags = tags or {RUN_TAG: run_id}
             changes = Changes(run_id, tags, target.region, target.endpoint_url, self.allowed, groups)
             yield replace(template, path=stack.enter_context(private_copy(self.outline.argument, changes)))
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """What a build needs of its temporary group."""
+
+    vpc_id: str
+    subnet_id: str
+    port: int
+    cidrs: tuple[str, ...]
+
+
+def group_for(build: Build, values: Values) -> Group | Refusal | None:
+    """Return the group that a build needs, or a refusal if only Packer can tell; None if it has an existing one."""
+
+    def texts(key: str) -> list[str]:
+        return values.texts(build.value(key))
+
+    if any(map(texts, _OWN)):
+        return None
+    vpc, subnet, port, cidrs = map(texts, ("vpc_id", "subnet_id", "ssh_port", "temporary_security_group_source_cidrs"))
+    is_found = not (vpc or subnet) and (texts("vpc_filter") or texts("subnet_filter"))
+    is_ssh = texts("communicator") in ([], ["ssh"], ["none"]) and all(map(str.isdecimal, port))
+    if is_found or not is_ssh or UNKNOWN in (*(vpc or subnet), *cidrs):
+        return Refusal(
+            build.blocks[0].place,
+            "this Packer does not tag its temporary security group, and the VPC, port or sources for a replacement are "
+            "computed; use Packer 1.8 or newer, or set security_group_id",
+            "untagged-security-group",
+        )
+    return Group("".join(vpc), "".join(subnet), int(port[0]) if port else 22, tuple(cidrs))
+
+
+@contextmanager
+def created(group: Group, name: str, tags: Mapping[str, str], target: Target) -> Iterator[str]:
+    """Yield the id of a new group, and delete it; if the block fails, the teardown does. Raise DeployError."""
+    ec2 = target.client("ec2")
+    try:
+        made: str = ec2.create_security_group(
+            GroupName=name,
+            Description="For Packer, by nomad_testkit",
+            VpcId=_vpc(ec2, group),
+            TagSpecifications=[{"ResourceType": "security-group", "Tags": tag_list(tags)}],
+        )["GroupId"]
+        ranges = [{"CidrIp": cidr} for cidr in dict.fromkeys(group.cidrs or target.inbound_cidrs)]
+        rule = {"IpProtocol": "tcp", "FromPort": group.port, "ToPort": group.port, "IpRanges": ranges}
+        patiently(lambda: ec2.authorize_security_group_ingress(GroupId=made, IpPermissions=[rule]))
+    except AWS_ERRORS as error:
+        raise DeployError(f"the security group {name} cannot be created: {describe_error(error)}") from error
+    yield made
+    try:  # now, because the run of an AMI that is kept has no teardown
+        patiently(lambda: unless_missing(lambda: ec2.delete_security_group(GroupId=made)))
+    except AWS_ERRORS as error:
+        raise DeployError(f"the security group {name} cannot be deleted: {describe_error(error)}") from error
+
+
+def _vpc(ec2: Any, group: Group) -> str:
+    if group.subnet_id and not group.vpc_id:
+        return str(ec2.describe_subnets(SubnetIds=[group.subnet_id])["Subnets"][0]["VpcId"])
+    return group.vpc_id or default_network(ec2).vpc_id

@@ -1,24 +1,33 @@
-"""moto's Auto Scaling groups with zone balancing, health checks, lifecycle hooks and instance refreshes."""
+"""moto's Auto Scaling groups with zone balancing, health checks, lifecycle hooks and instance refreshes.
+
+The User Guide has "Auto Scaling groups with multiple instance types and purchase options" for mixed instances policies,
+and "Prepare to add a lifecycle hook" for notifications.
+"""
 
 from __future__ import annotations
 
+import json
 import logging
+import math
+import sys
 import time
+import uuid
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from datetime import datetime
+from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
+from itertools import cycle, islice
 from typing import Any
 
 from moto.autoscaling.exceptions import AutoscalingClientError
 from moto.autoscaling.models import ASG_NAME_TAG, FakeAutoScalingGroup, FakeLaunchConfiguration, InstanceState
+from moto.core.exceptions import ServiceException
 from moto.core.utils import utcnow
 from moto.ec2.exceptions import EC2ClientError
 
-from nomad_testkit.ec2.api.hook_notifications import announce
 from nomad_testkit.ec2.api.instance_refresh import InstanceRefresh
 from nomad_testkit.ec2.api.lifecycle_hooks import LAUNCHING, TERMINATING, CloudLifecycleHook, LifecycleActions
-from nomad_testkit.ec2.api.mixed_instances import Purchase, purchases
 from nomad_testkit.ec2.api.scaling_activities import CAPACITY, EC2_CHECK, ScalingActivity
 from nomad_testkit.ec2.api.scheduled_actions import ScheduledAction
 from nomad_testkit.ec2.api.zone_balancing import spread, surplus
@@ -398,3 +407,90 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         if not any(kwargs.get(name) for name in ("launch_config_name", "launch_template", "mixed_instances_policy")):
             kwargs["mixed_instances_policy"] = self.mixed_instances_policy
         super().update(*args, **kwargs)
+
+
+@dataclass(frozen=True, slots=True)
+class Purchase:
+    """The type and purchase option of one instance; by default, those of the launch template."""
+
+    instance_type: str | None = None
+    template: tuple[tuple[str, str], ...] = ()
+    """The launch template of an override, as items; empty for that of the group."""
+    spot: bool = False
+    weight: int = 1
+    """The capacity that the instance counts for."""
+
+
+def purchases(policy: Mapping[str, Any] | None, desired: int, members: Sequence[Purchase]) -> list[Purchase]:
+    """Choose the instances that a group lacks.
+
+    On-Demand instances get the first override, as with the strategy `prioritized`; Spot instances take turns.
+
+    >>> policy = {
+    ...     "LaunchTemplate": {"Overrides": [{"InstanceType": "m5.large"}, {"InstanceType": "c5.large"}]},
+    ...     "InstancesDistribution": {"OnDemandBaseCapacity": 1, "OnDemandPercentageAboveBaseCapacity": 0},
+    ... }
+    >>> [(each.instance_type, each.spot) for each in purchases(policy, 3, [])]
+    [('m5.large', False), ('m5.large', True), ('c5.large', True)]
+    """
+    missing = desired - sum(member.weight for member in members)
+    if not policy:
+        return [Purchase()] * missing
+    distribution = policy.get("InstancesDistribution") or {}
+    base = int(distribution.get("OnDemandBaseCapacity") or 0)
+    percentage = int(distribution.get("OnDemandPercentageAboveBaseCapacity", 100))
+    on_demand = min(base, desired) + math.ceil(max(desired - base, 0) * percentage / 100)
+    on_demand -= sum(member.weight for member in members if not member.spot)
+    overrides = policy["LaunchTemplate"].get("Overrides") or [{}]
+    spot = islice(cycle(overrides), sum(member.spot for member in members) % len(overrides), None)
+    chosen = []
+    while missing > 0:
+        purchase = _purchase(next(spot) if on_demand <= 0 else overrides[0], spot=on_demand <= 0)
+        chosen.append(purchase)
+        missing -= purchase.weight
+        on_demand -= purchase.weight
+    return chosen
+
+
+def _purchase(override: Mapping[str, Any], *, spot: bool) -> Purchase:
+    if "InstanceRequirements" in override:
+        raise NotImplementedError("MixedInstancesPolicy with InstanceRequirements; use InstanceType")
+    template = override.get("LaunchTemplateSpecification") or {}
+    weight = int(override.get("WeightedCapacity") or 1)
+    return Purchase(override.get("InstanceType"), tuple(sorted(template.items())), spot, weight)
+
+
+def announce(group: Any, hook: Any, instance_id: str, token: str) -> None:
+    """Send the notifications of one action. As on AWS, a target that is missing does not stop the action."""
+    launching = hook.lifecycle_transition.endswith("LAUNCHING")
+    detail = {
+        "LifecycleActionToken": token,
+        "AutoScalingGroupName": group.name,
+        "LifecycleHookName": hook.name,
+        "EC2InstanceId": instance_id,
+        "LifecycleTransition": hook.lifecycle_transition,
+        "Origin": "EC2" if launching else "AutoScalingGroup",
+        "Destination": "AutoScalingGroup" if launching else "EC2",
+        **({"NotificationMetadata": hook.notification_metadata} if hook.notification_metadata else {}),
+    }
+    envelope = {
+        "Service": "AWS Auto Scaling",
+        "Time": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+        "AccountId": group.autoscaling_backend.account_id,
+        "RequestId": str(uuid.uuid4()),
+    }
+    arn, message = hook.notification_target_arn or "", json.dumps(envelope | detail)
+    try:
+        if ":sqs:" in arn and (sqs := _backend("sqs", group)):
+            sqs.send_message(arn.rpartition(":")[2], message)
+        elif ":sns:" in arn and (sns := _backend("sns", group)):
+            sns.publish(message, arn=arn, subject=f"Auto Scaling: Lifecycle action for instance {instance_id}")
+    except ServiceException as error:
+        log.warning("the hook %s of %s cannot notify %s: %s", hook.name, group.name, arn, error)
+
+
+def _backend(service: str, group: Any) -> Any:
+    """Return a service of moto; None if no request has loaded it, so that it has no queue or topic."""
+    models, own = sys.modules.get(f"moto.{service}.models"), group.autoscaling_backend
+    backends = getattr(models, f"{service}_backends", None)
+    return None if backends is None else backends[own.account_id][own.region_name]

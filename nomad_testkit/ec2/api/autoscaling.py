@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from types import SimpleNamespace
 from typing import Any
 
 from botocore import xform_name
 from moto.autoscaling.exceptions import AutoscalingClientError, ValidationError
+from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult, EmptyResult
 from moto.ec2.exceptions import EC2ClientError
 
 from nomad_testkit.ec2.api.auto_scaling_group import TERMINATION_POLICIES, CloudAutoScalingGroup
-from nomad_testkit.ec2.api.group_balancers import AttachmentRequests
 from nomad_testkit.ec2.api.instance_refresh import InstanceRefresh
 from nomad_testkit.ec2.api.lifecycle_hooks import LAUNCHING, TERMINATING, CloudLifecycleHook, LifecycleActions
 from nomad_testkit.ec2.api.scaling_activities import EC2_CHECK, USER_CHECK, USER_REQUEST, ScalingActivity
-from nomad_testkit.ec2.api.scaling_policies import PolicyRequests
 from nomad_testkit.ec2.api.scheduled_actions import ScheduledActions
 
 _NOTIFICATIONS = tuple(
@@ -58,6 +57,86 @@ _SETTINGS = (
     "ServiceLinkedRoleARN",
 )
 """The settings that moto forgets when it creates or updates a group."""
+
+
+class AttachmentRequests(AutoScalingResponse):
+    """Only changes the lists of a group; `ec2.balancers` registers the members that follow from them."""
+
+    @property
+    def _group(self) -> Any:
+        return self.autoscaling_backend.autoscaling_groups[self._get_param("AutoScalingGroupName")]
+
+    def _sources(self) -> tuple[list[str], list[str]]:
+        """Return the names of the classic load balancers and the ARNs of the target groups in a request."""
+        sources = [source["Identifier"] for source in self._get_param("TrafficSources", [])]
+        return (
+            [*self._get_param("LoadBalancerNames", []), *(one for one in sources if not one.startswith("arn:"))],
+            [*self._get_param("TargetGroupARNs", []), *(one for one in sources if one.startswith("arn:"))],
+        )
+
+    def _check_sources(self) -> None:
+        backend, (names, arns) = self.autoscaling_backend, self._sources()
+        _check("Load Balancers", [name for name in names if name not in backend.elb_backend.load_balancers])
+        _check("Target Groups", [arn for arn in arns if arn not in backend.elbv2_backend.target_groups])
+
+    def attach_traffic_sources(self) -> ActionResult:
+        """Answer AttachTrafficSources, and the older requests for one kind of source."""
+        self._check_sources()
+        group, (names, arns) = self._group, self._sources()
+        group.load_balancer_names = list(dict.fromkeys([*group.load_balancer_names, *names]))
+        group.target_group_arns = list(dict.fromkeys([*group.target_group_arns, *arns]))
+        if names or arns:
+            self.autoscaling_backend.balancers()
+        return EmptyResult()
+
+    def detach_traffic_sources(self) -> ActionResult:
+        """Answer DetachTrafficSources, and the older requests for one kind of source."""
+        group, (names, arns) = self._group, self._sources()
+        group.load_balancer_names = [name for name in group.load_balancer_names if name not in names]
+        group.target_group_arns = [arn for arn in group.target_group_arns if arn not in arns]
+        return EmptyResult()
+
+    attach_load_balancers = attach_load_balancer_target_groups = attach_traffic_sources
+    detach_load_balancers = detach_load_balancer_target_groups = detach_traffic_sources
+
+    def describe_traffic_sources(self) -> ActionResult:
+        """Answer DescribeTrafficSources."""
+        kind = self._get_param("TrafficSourceType")
+        sources = [one for one in self._group.traffic_sources if kind in (None, one["Type"])]
+        return ActionResult({"TrafficSources": [{**one, "State": "Added"} for one in sources]})
+
+
+def _check(kind: str, unknown: Sequence[str]) -> None:
+    if unknown:
+        raise ValidationError(
+            f"Provided {kind} may not be valid. Please ensure they exist and try again. Found: {', '.join(unknown)}"
+        )
+
+
+class PolicyRequests(AutoScalingResponse):
+    """No alarm triggers a policy here: only ExecutePolicy does."""
+
+    def put_scaling_policy(self) -> ActionResult:
+        answer = super().put_scaling_policy()
+        policies = self.autoscaling_backend.policies
+        policy = policies.pop(self._get_param("PolicyName"))
+        policy.enabled = self._get_bool_param("Enabled", True)
+        policy.predictive_scaling_configuration = policy.predictive_scaling_configuration or None
+        policies[policy.arn] = policy
+        return answer
+
+    def delete_policy(self) -> ActionResult:
+        self._name_by_arn()
+        return super().delete_policy()
+
+    def execute_policy(self) -> ActionResult:
+        self._name_by_arn()
+        return super().execute_policy()
+
+    def _name_by_arn(self) -> None:
+        group, name = self._get_param("AutoScalingGroupName"), self._get_param("PolicyName")
+        for policy in self.autoscaling_backend.describe_policies(group, [name])[:1]:
+            self.params["PolicyName"] = policy.arn
 
 
 class _Groups(OrderedDict[str, CloudAutoScalingGroup]):

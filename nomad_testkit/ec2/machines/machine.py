@@ -8,18 +8,18 @@ import logging
 import os
 import select
 import signal
+import socket
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import Protocol
 
 from nomad_testkit.ec2.machines import container_storage
-from nomad_testkit.ec2.machines.attachments import Attachments, unless_ended
 from nomad_testkit.ec2.machines.boot_budget import BootBudget, Slot
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
-from nomad_testkit.ec2.machines.greeting import Greeting
 from nomad_testkit.ec2.machines.host_mounts import show_sysfs, unmount
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import IdPool, Isolation, mount_mapped, user_namespace
@@ -45,6 +45,74 @@ _CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
 _REBOOT = 133  # systemd-nspawn's exit status with --keep-unit if the host wants to reboot
 _POWER_OFF = signal.SIGRTMIN + 4  # systemd(1): starts poweroff.target
 _REBOOT_SIGNAL = signal.SIGRTMIN + 5
+_PATIENCE = 5.0
+"""Seconds that the first connection may wait for a greeting; each further one may wait twice as long."""
+_LOOK = 1.0
+"""Seconds after which `probe` returns."""
+
+
+@contextlib.contextmanager
+def unless_ended(init: int) -> Iterator[None]:
+    """Ignore errors of the block if the host whose init has this pid has ended: it tries again when it boots."""
+    try:
+        yield
+    except (OSError, TestkitError):
+        if Path(f"/proc/{init}/ns/mnt").exists():
+            raise
+
+
+class Attachment(Protocol):
+    """Something that can be attached to a host."""
+
+    def connect(self, init: int) -> None:
+        """Show it to the host whose init has this pid."""
+
+    def disconnect(self, init: int) -> None:
+        """Take it from this host."""
+
+
+class Attachments:
+    """What is attached to one host, by name. A host that boots gets everything again."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._attached: dict[str, Attachment] = {}
+        self._init: int | None = None
+
+    def all(self) -> list[Attachment]:
+        """List what is attached."""
+        with self._lock:
+            return list(self._attached.values())
+
+    def booted(self, init: int) -> None:
+        """Connect everything to the host, whose init has started with this pid."""
+        with self._lock:
+            self._init = init
+            for attachment in self._attached.values():
+                with unless_ended(init):
+                    attachment.connect(init)
+
+    def ended(self) -> None:
+        """Connect nothing until the host boots again."""
+        with self._lock:
+            self._init = None
+
+    def attach(self, name: str, one: Attachment) -> None:
+        """Attach something under a name."""
+        with self._lock:
+            self._attached[name] = one
+            if self._init is not None:
+                with unless_ended(self._init):
+                    one.connect(self._init)
+
+    def detach(self, name: str) -> Attachment:
+        """Detach what has this name, and return it."""
+        with self._lock:
+            attachment = self._attached.pop(name)
+            if self._init is not None:
+                with unless_ended(self._init):
+                    attachment.disconnect(self._init)
+        return attachment
 
 
 class PowerAction(enum.Enum):
@@ -399,3 +467,48 @@ class Machine:
         if self.base:
             self._cloud.ids.give_back(self.base)
         self._cloud.events.terminated(self.spec.instance_id, reason)
+
+
+class Greeting:
+    """One connection at a time to an sshd, which starts a process for each, whether or not it is given up.
+
+    A busy host greets late. If it got new connections all the time, it would become ever busier.
+    """
+
+    def __init__(self, address: str, port: int = 22) -> None:
+        self._address = address, port
+        self._connection: socket.socket | None = None
+        self._patience = _PATIENCE
+        self._until = Deadline.after(0)
+
+    def __enter__(self) -> Greeting:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._close()
+
+    def probe(self) -> Ok[None] | Pending:
+        """Return Ok once sshd has greeted."""
+        try:
+            if self._connection is None:
+                self._connection = socket.create_connection(self._address, timeout=_LOOK)
+                self._until = Deadline.after(self._patience)
+            greeting = self._connection.recv(4)
+        except TimeoutError:
+            if self._connection is None:
+                return Pending("it does not answer")
+            if self._until.passed:
+                self._patience *= 2
+                self._close()
+            return Pending("it has not greeted yet")
+        except OSError as error:
+            self._close()
+            return Pending(str(error))
+        self._close()
+        return Ok(None) if greeting == b"SSH-" else Pending(f"it greets with {greeting!r}")
+
+    def _close(self) -> None:
+        if self._connection is not None:
+            with contextlib.suppress(OSError):
+                self._connection.close()
+        self._connection = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -9,14 +10,16 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import count
 from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from requests.utils import requote_uri
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.steps import note_hosts
-from nomad_testkit.errors import AgentApiError, CheckFailed, TestkitError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, CheckFailed, TestkitError, UsageError, WaitTimeout
 from nomad_testkit.events import CheckEvent, Event, StepEvent, TrafficEvent, WaitEvent, emit, listen, steps_under_way
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.operations.health import WITHIN
-from nomad_testkit.operations.http_traffic.arguments import parse_target
 from nomad_testkit.operations.http_traffic.discovery import AllocationWatch, Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.results import Attempt, Loss, Results, unexcused
 from nomad_testkit.operations.http_traffic.routes import Routes
@@ -340,3 +343,33 @@ def traffic(
             raise
         flow._stop()
         flow._require_proof()
+
+
+def parse_target(service: object, path: str, headers: Mapping[str, str]) -> tuple[str, Request]:
+    """Return the name to show, and the request; that to a service has no address yet."""
+    expected = "expected the name of a service, such as job.name, or a URL such as http://example.com/health"
+    if not isinstance(service, str) or not service.strip():
+        raise UsageError(f"service={service!r}: {expected}")
+    if not isinstance(path, str) or not path.startswith("/"):
+        raise UsageError(f"path={path!r}: expected a path that begins with /")
+    for key, value in headers.items():
+        if not (
+            re.fullmatch(r"[\w-]+", key, re.ASCII) and isinstance(value, str) and re.fullmatch(r"([!-~][ -~]*)?", value)
+        ):
+            raise UsageError(f"headers[{key!r}]: expected a header's name, and one line of ASCII text as its value")
+    if not re.search("[:/]", service):
+        return service, Request("", 0, requote_uri(path), headers)
+    try:
+        url = urlsplit(service)
+        port = url.port or {"http": 80, "https": 443}.get(url.scheme, 0)
+    except ValueError:
+        raise UsageError(f"service: found a URL with an invalid address or port; {expected}") from None
+    if "@" in url.netloc:
+        raise UsageError("service: found a URL with a login; expected it in headers={'Authorization': ...}")
+    shown = service.partition("?")[0]
+    if url.scheme not in ("http", "https") or not re.fullmatch(r"[\w.:-]+", url.hostname or ""):
+        raise UsageError(f"service={shown!r}: {expected}")
+    if path != "/" and (url.path.strip("/") or url.query):
+        raise UsageError(f"found a path in both service={shown!r} and path=; expected only one")
+    whole = path if path != "/" else (url.path or "/") + (f"?{url.query}" if url.query else "")
+    return shown, Request(url.hostname or "", port, requote_uri(whole), headers, url.scheme)

@@ -13,9 +13,9 @@ from nomad_testkit.checks.per_agent import agents_of, all_of, servers_of
 from nomad_testkit.cluster.check import explained, verdicts
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.delivery import deliver
+from nomad_testkit.cluster.groups import LaunchFailures
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch, is_configured
-from nomad_testkit.cluster.launch_failures import LaunchFailures
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts

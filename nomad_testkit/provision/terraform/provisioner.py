@@ -16,14 +16,14 @@ from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Machines, Waiting
 from nomad_testkit.provision.ec2 import Ec2Provisioner
 from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
-from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
 from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
 from nomad_testkit.provision.terraform.hosts.login import with_login
-from nomad_testkit.provision.terraform.hosts.roles import await_roles
+from nomad_testkit.provision.terraform.hosts.role_discovery import await_roles
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE
+from nomad_testkit.provision.terraform.state import Applied
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings

@@ -21,9 +21,8 @@ from typing import Any
 from nomad_testkit.errors import DeployError, TeardownError
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.saved_plans import PLAN
 from nomad_testkit.provision.terraform.secrets import FOLDER
-from nomad_testkit.provision.terraform.workspace import STATE, Workspace
+from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error

@@ -41,6 +41,10 @@ _LOCK_TIMEOUT = "-lock-timeout=120s"
 """For the program of a killed run to end."""
 _OF_THE_CLOUD = ("aws_", "terraform_data", "null_resource", "random_", "time_", "tls_", "template_", "cloudinit_")
 """Providers whose resources end with an embedded cloud, or exist only in the state."""
+PLAN = "plan"
+"""The file in a workspace's folder; it contains secrets."""
+_CHANGES = 2
+"""The status of ``plan -detailed-exitcode`` if the plan is not empty."""
 
 
 @dataclass(frozen=True)
@@ -337,3 +341,38 @@ def _refuse_large(folder: Path, top: Path) -> None:
                 f"{folder}: found more than {_MOST_BYTES // 2**20} MiB in {top}{why} to copy for each run; "
                 "expected a folder with only the configuration and its modules"
             )
+
+
+def saved_plan(workspace: Workspace, runner: Runner, file: Path, deadline: Deadline) -> dict[str, Any] | None:
+    """Write a plan to a file, and return it as JSON, with secrets; None if it is empty.
+
+    Raise ExampleError if a configuration that was never applied is invalid, and TerraformError for other failures.
+    """
+    arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options()]
+    status, said = runner.work(arguments, deadline=deadline, progress=lambda line: None)
+    if status == 0:
+        return None
+    if status != _CHANGES:
+        workspace.refuse_invalid(runner, deadline=deadline, progress=lambda line: None)
+        raise _failed("plan", workspace, runner, said.own_words(), again=bool(workspace.in_state(runner)))
+    # OpenTofu needs variables that are part of the sources of modules, and older versions refuse the option.
+    needs_variables = runner.tool.product == "OpenTofu" and not runner.tool.version.startswith(("1.6.", "1.7."))
+    return dict(json.loads(runner.ask("show", "-json", *(workspace.var_files() if needs_variables else ()), str(file))))
+
+
+def apply_plan(workspace: Workspace, runner: Runner, deadline: Deadline, progress: Progress) -> None:
+    """Apply exactly the plan that was checked, and delete it. Raise TerraformError."""
+    # Ephemeral variables are not part of a plan; versions without them refuse the option.
+    version = tuple(int(part) for part in runner.tool.version.split(".")[:2])
+    has_ephemerals = version >= ((1, 11) if runner.tool.product == "OpenTofu" else (1, 10))
+    options = [one for one in workspace.options() if has_ephemerals or one not in workspace.var_files()]
+    again, file = bool(workspace.in_state(runner)), workspace.folder / PLAN
+    status, said = runner.work(["apply", *options, str(file)], deadline=deadline, progress=progress)
+    file.unlink(missing_ok=True)
+    if status:
+        raise _failed("apply", workspace, runner, said.own_words(), again=again)
+
+
+def _failed(verb: str, workspace: Workspace, runner: Runner, words: str, *, again: bool) -> TerraformError:
+    what = f"{verb} {workspace.origin}{' again' * again}"
+    return TerraformError(f"{runner.tool.product} could not {what}; its output:\n{words}")

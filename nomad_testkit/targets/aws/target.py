@@ -7,22 +7,25 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from nomad_testkit.errors import DeployError, PreflightError, Requirement, UsageError
+from nomad_testkit.errors import DeployError, PreflightError, Requirement, TestkitError, UsageError
 from nomad_testkit.targets.aws import cost, permissions, quotas
 from nomad_testkit.targets.aws.account import AwsSession, Identity
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.aws.network import chosen_network, describe_network, source_blocks
-from nomad_testkit.targets.base import OnEc2, console_output, find_image
-from nomad_testkit.targets.network import Network
+from nomad_testkit.targets.base import LaunchRequest, OnEc2, console_output, find_image, find_zones
+from nomad_testkit.targets.network import Network, Subnet
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
     from nomad_testkit.settings import Settings
-    from nomad_testkit.targets.base import LaunchRequest
     from nomad_testkit.targets.network import Instance
 
+
 ACCOUNT_OPTION = "--nomad-aws-account"
+_SMALLEST = "nomad-testkit up nomad-consul-colocated-cluster --servers 1 --clients 1"
+_TYPE = "t3.micro"
+_PROVES = "that instances launch, join and are destroyed without a trace there, which only a real run shows"
 
 
 @dataclass(frozen=True, slots=True)
@@ -293,3 +296,35 @@ def _choices(settings: Settings, session: AwsSession, identity: Identity) -> Cho
         max_time=settings.aws_max_time,
         sources={name: settings.source(name) for name in named if settings.source(name) != "default"},
     )
+
+
+def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
+    """Check the account as a deployment of the smallest cluster does before it creates anything. This costs nothing."""
+    needs: list[Requirement] = []
+    try:
+        with AwsTarget.open(settings, progress=progress) as target:
+            needs.append(Requirement.met("AWS account", f"{target.describe()['account']} in {target.region}"))
+            subnets = _subnets(target)
+            launches = [
+                LaunchRequest(group, 1, _TYPE, settings.ami or "", (("standard", 50),), subnets=subnets)
+                for group in ("servers", "clients")
+            ]
+            target.check_capacity(launches, progress=progress)
+            hour = target.estimate(launches, lambda line: None).hourly
+            said = f"about {hour:.2f} USD an hour: `{_SMALLEST}` proves {_PROVES}"
+            needs.append(Requirement.met("a first cluster", said))
+    except PreflightError as error:
+        needs += error.missing
+    except TestkitError as error:
+        needs.append(Requirement("AWS account", str(error)))
+    return needs
+
+
+def _subnets(target: AwsTarget) -> tuple[Subnet, ...]:
+    """Return a subnet in a zone that offers the instance type, if AWS tells which do."""
+    subnets = target.network().subnets
+    try:
+        offered = find_zones(target.client("ec2"), _TYPE)
+    except AWS_ERRORS:
+        offered = set()
+    return tuple(subnet for subnet in subnets if subnet.availability_zone in offered)[:1] or subnets[:1]

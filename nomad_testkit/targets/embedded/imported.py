@@ -1,4 +1,7 @@
-"""The AMIs that are stored on this machine, imported or built, and available in every embedded EC2."""
+"""The AMIs that are stored on this machine, imported or built, and available in every embedded EC2.
+
+An AMI that was built on AWS belongs to a run instead, as does one of a release up to 0.3, which kept its embedded EC2.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +23,11 @@ from nomad_testkit.files.locks import FileLock, locked_folder
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.runs.run import Run, state_path
+from nomad_testkit.runs.tags import IMAGE
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
+
 
 logger = logging.getLogger(__name__)
 
@@ -214,3 +219,21 @@ def describe_image(image: ImportedImage) -> dict[str, Any]:
 
 
 provide_old_names(__name__)
+
+
+def built_amis() -> dict[str, Run]:
+    """Map the AMIs that this machine has built and kept to their runs."""
+    return {
+        entry.id: run
+        for run, description in Run.described()
+        if description.get("kept")
+        for entry in run.journal.left()
+        if entry.kind == IMAGE and entry.id
+    }
+
+
+def home_of(ami_id: str) -> Mapping[str, Any] | None:
+    """Return the description of the embedded EC2 that holds an AMI, or None."""
+    run = built_amis().get(ami_id)
+    target: Mapping[str, Any] = {} if run is None else run.description()["target"]
+    return {**target, "ami": ami_id} if target.get("name") == "embedded" else None

@@ -10,7 +10,7 @@ from typing import Any
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ssh import SshConnection
-from nomad_testkit.targets.key_pair import write_key_pair
+from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 SSH_USER = "admin"

@@ -22,7 +22,7 @@ from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.targets.base import OnEc2, console_output, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, imported
-from nomad_testkit.targets.embedded.built_amis import home_of
+from nomad_testkit.targets.embedded.imported import home_of
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress

@@ -26,7 +26,7 @@ from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import IMAGE
-from nomad_testkit.targets.embedded.built_amis import home_of
+from nomad_testkit.targets.embedded.imported import home_of
 
 
 def completed(*words: str) -> list[str]:

@@ -4,8 +4,8 @@ from contextlib import suppress
 
 import pytest
 
-from nomad_testkit.ec2.machines import greeting
-from nomad_testkit.ec2.machines.greeting import Greeting
+from nomad_testkit.ec2.machines import machine as greeting
+from nomad_testkit.ec2.machines.machine import Greeting
 from nomad_testkit.wait import Deadline, Ok, wait_until
 
 

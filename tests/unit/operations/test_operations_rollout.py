@@ -19,8 +19,7 @@ from nomad_testkit.faults import scaling
 from nomad_testkit.faults.recovery import has_faults
 from nomad_testkit.operations import roll, scale
 from nomad_testkit.operations.rollout import replacement
-from nomad_testkit.operations.rollout.launch_templates import launch_data
-from nomad_testkit.operations.rollout.rolling import stages
+from nomad_testkit.operations.rollout.rolling import launch_data, stages
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets.base import OnEc2
@@ -145,7 +144,7 @@ def test_a_new_launch_template_that_auto_scaling_does_not_know_yet_is_awaited(
         if errors:
             raise errors.pop()
 
-    monkeypatch.setattr("nomad_testkit.operations.rollout.launch_templates.INTERVAL", 0.0)
+    monkeypatch.setattr("nomad_testkit.operations.rollout.rolling.INTERVAL", 0.0)
     scene.group("servers", 2)
     scene.lab.autoscaling.meta.events.register("before-call.*.UpdateAutoScalingGroup", refuse_once)
     cluster = scene.cluster()

@@ -23,8 +23,8 @@ from nomad_testkit.provision.ec2 import login_user
 from nomad_testkit.provision.modules.auto_scaling_group import Placement
 from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.settings import Settings
+from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.targets.base import Capacity, default_network
-from nomad_testkit.targets.key_pair import write_key_pair
 
 COLOCATED = Example.load("nomad-consul-colocated-cluster")
 

@@ -30,7 +30,7 @@ from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.account import AwsSession
 from nomad_testkit.targets.aws.network import chosen_network
 from nomad_testkit.targets.aws.recording import record_calls
-from nomad_testkit.targets.aws.requirements import requirements
+from nomad_testkit.targets.aws.target import requirements
 from nomad_testkit.targets.base import console_output
 
 pytestmark = pytest.mark.usefixtures("aws_user")

@@ -19,7 +19,8 @@ from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import DeployError, PreflightError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
-from nomad_testkit.targets.embedded import built_amis, capacity, image_builder, target
+from nomad_testkit.targets.embedded import capacity, image_builder, target
+from nomad_testkit.targets.embedded import imported as built_amis
 from nomad_testkit.targets.embedded.target import EmbeddedTarget, preflight
 
 

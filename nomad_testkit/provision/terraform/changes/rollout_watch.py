@@ -13,8 +13,8 @@ from typing import Any
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.groups import LaunchFailures
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.launch_failures import LaunchFailures
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import draining, note_hosts, step
 from nomad_testkit.errors import TestkitError

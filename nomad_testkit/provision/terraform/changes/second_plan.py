@@ -15,8 +15,7 @@ from nomad_testkit.provision.terraform.deploy import running_again
 from nomad_testkit.provision.terraform.guards.tags import OVERRIDE
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.process import Runner
-from nomad_testkit.provision.terraform.saved_plans import saved_plan
-from nomad_testkit.provision.terraform.workspace import Workspace
+from nomad_testkit.provision.terraform.workspace import Workspace, saved_plan
 from nomad_testkit.redaction import HIDDEN, is_secret_name
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG

@@ -21,8 +21,7 @@ from nomad_testkit.provision.terraform.config.providers import PREFIX
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import unlimited_providers
 from nomad_testkit.provision.terraform.guards.auto_join import planned_joins, terraform_tags
-from nomad_testkit.provision.terraform.guards.existing import LOOKUPS, Lookup
-from nomad_testkit.provision.terraform.guards.ownership import Objection, Ownership
+from nomad_testkit.provision.terraform.guards.ownership import LOOKUPS, Lookup, Objection, Ownership
 from nomad_testkit.provision.terraform.guards.resource_types import PROTECTIONS
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.planned import Planned

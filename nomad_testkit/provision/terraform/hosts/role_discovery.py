@@ -1,4 +1,4 @@
-"""Find out which groups of hosts run which agents, where no example.toml says it.
+"""Wait for the hosts of a configuration, and find out which of its groups run which agents.
 
 A host without an agent may be a bastion, or a client that is broken. It counts as a client unless nothing suggests
 that: not its group's name, not its user data, not its units, and not the other hosts of its group.
@@ -7,17 +7,23 @@ that: not its group's name, not its user data, not its units, and not the other 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from functools import partial
 
+from nomad_testkit.agents.api_protection import configured_roles
 from nomad_testkit.agents.configuration import read_files
-from nomad_testkit.agents.roles import configured_roles
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT, explain, is_configured
 from nomad_testkit.cluster.state import ask_within
-from nomad_testkit.errors import HostError
+from nomad_testkit.errors import BrokenError, HostError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.base import Waiting
+from nomad_testkit.provision.terraform.hosts.adoption import adopt
+from nomad_testkit.provision.terraform.hosts.groups import Group
+from nomad_testkit.provision.terraform.state import Applied
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 USER_DATA_SECONDS = 120.0
@@ -37,6 +43,7 @@ _STAGE = (
 _BASTION = re.compile(r"(^|_)(bastions?|jump_?(hosts?|box|servers?)?)(_|$)")
 _OF_NOMAD = re.compile(r"(^|_)(clients?|workers?)(_|$)|^(nomad_?)?(servers?|nodes?|agents?)?$")
 OTHER_HOSTS = "if these hosts are not part of the cluster, leave them out with --nomad-other-hosts"
+ROLES_FOUND = "agents started"
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,3 +221,38 @@ def _title(roles: frozenset[str]) -> str:
 def _describe(host: Seen) -> str:
     roles = [role.replace("_", " ").capitalize() for role in sorted(host.roles)]
     return " and ".join(roles) or ("Consul clients" if host.agents else "no agent")
+
+
+def await_roles(applied: Applied, readiness: Waiting, context: Context) -> tuple[Applied, list[Host]]:
+    """Return the deployment with its roles, and the hosts of the cluster.
+
+    Raise BrokenError or WaitTimeout if a host does not come up or lacks its agents, and DeployError if AWS refuses.
+    """
+    readiness.assign(Roles(), applied.others)
+    try:
+        hosts = readiness.await_hosts(applied.hosts)
+        probe = RoleDiscovery(hosts, applied.hosts, applied.hints, applied.divisible, readiness.deadline)
+        layout = readiness.phase(ROLES_FOUND, probe)
+    except (BrokenError, WaitTimeout) as error:
+        named = [group for group in applied.hosts if re.search(rf"\b{group}-\d", str(error))]
+        if OTHER_HOSTS not in str(error) and named and not any(map(is_named_for_agents, named)):
+            error.add_note(f"{OTHER_HOSTS} {','.join(named)}")
+        raise
+    for host in hosts:
+        if group := layout.moved.get(host.instance_id):
+            alone = [Group(group, instance_ids=(host.instance_id,))]
+            adopt(alone, run_id=context.run.run_id, target=context.target, tags={}, deadline=readiness.deadline)
+            host.move(replace(host.instance, group=group), host.address)
+    for group in layout.others:
+        context.progress(f"the hosts of {group} run neither Consul nor Nomad, and are not part of the cluster")
+    others = (*applied.others, *layout.others)
+    members = sorted(
+        (host for host in hosts if host.instance.group not in others),
+        key=lambda one: (one.instance.group, one.instance_id),
+    )
+    counts = Counter(host.instance.group for host in members)
+    sizes = {group: counts[group] for group in (*applied.hosts, *counts) if counts[group] or not applied.hosts[group]}
+    readiness.assign(layout.roles, others, sizes)
+    outputs = {**applied.outputs, **{f"num_{group}": count for group, count in sizes.items()}}
+    example = applied.example.deployed(outputs, layout.roles)
+    return replace(applied, example=example, outputs=outputs, hosts=sizes, others=others), members

@@ -22,10 +22,10 @@ from nomad_testkit import Example
 from nomad_testkit.cluster.groups import instances
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.applied import Applied
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.provisioner import Terraform
+from nomad_testkit.provision.terraform.state import Applied
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run

@@ -7,7 +7,7 @@ import pytest
 from configurations import write
 
 from nomad_testkit.provision.terraform.config.module_tree import Module
-from nomad_testkit.provision.terraform.guards.outside import outside
+from nomad_testkit.provision.terraform.guards.preflight import outside
 
 VALUES = {"home": "/root", "url": "http://localhost:4566", "none": ""}
 REQUIRED = 'terraform {\n  required_providers {\n    %s = { source = "%s" }\n  }\n}\n'

@@ -16,8 +16,8 @@ from nomad_testkit.cli import main
 from nomad_testkit.errors import ExampleError, SettingsError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.deploy import prepare
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.provision.terraform.preparation import prepare
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.redaction import redact

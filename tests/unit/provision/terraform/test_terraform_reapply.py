@@ -28,7 +28,8 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.changes import rollout_watch, settling
+from nomad_testkit.provision.terraform.changes import reapply as settling
+from nomad_testkit.provision.terraform.changes import rollout_watch
 from nomad_testkit.provision.terraform.changes.regrouping import apply_lock, regroup_after_kill, unfinished
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -37,8 +38,8 @@ from nomad_testkit.provision.terraform.hosts.role_discovery import Layout
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG
+from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.targets.base import default_network, instances
-from nomad_testkit.targets.key_pair import write_key_pair
 from nomad_testkit.wait import Deadline, Ok, wait_until
 
 SECRET = "nobody-is-to-see-this"

@@ -7,7 +7,7 @@ import pytest
 from configurations import write
 
 from nomad_testkit.agents.agent import Agent
-from nomad_testkit.agents.roles import configured_roles
+from nomad_testkit.agents.api_protection import configured_roles
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.groups import Group, groups_in
