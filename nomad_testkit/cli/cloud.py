@@ -16,6 +16,7 @@ from nomad_testkit.cli.options import AGENTS, settings_of, settings_options
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.runs.run import Run
+from nomad_testkit.settings import EC2_OPTIONS
 from nomad_testkit.targets.base import find_instances
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ def cloud() -> None:
 
 
 @cloud.command("up", short_help="Start an embedded EC2 without instances.")
-@settings_options("region", "users", "machine_ports", "egress", "cached_releases", "unlimited", *AGENTS)
+@settings_options("region", *EC2_OPTIONS, *AGENTS)
 @json_option
 def up(as_json: bool, **given: Any) -> None:
     """Start an empty embedded EC2, leave it running, and print the environment variables that point tools at it.

@@ -11,11 +11,11 @@ from typing import Any, ClassVar
 import click
 
 from nomad_testkit.cli.group import with_own_options
+from nomad_testkit.settings import AGENTS as AGENTS
 from nomad_testkit.settings import Settings, table
 from nomad_testkit.settings.setting import ENV_PREFIX, Setting
 from nomad_testkit.settings.values import shown
 
-AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 _NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
 """Settings whose environment variables are only for pytest."""
 

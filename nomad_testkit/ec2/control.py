@@ -36,7 +36,7 @@ OPERATIONS = (
 
 @dataclass(frozen=True, slots=True)
 class CloudConfig:
-    """All settings that the process of a cloud starts with."""
+    """All settings that the process of a cloud starts with; a setting with ``ec2=True`` arrives under its name."""
 
     state_dir: str
     region: str

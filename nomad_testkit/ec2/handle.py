@@ -103,20 +103,14 @@ class EmbeddedEc2:
         images: Sequence[LocalImage],
         isolation: Isolation | None = None,
         users: Sequence[int] = (),
-        machine_ports: Sequence[int] = (),
-        egress: bool = False,
         sites: Mapping[str, Path] | None = None,
-        unlimited: bool = False,
-        image_store: str = "",
+        **options: Any,
     ) -> EmbeddedEc2:
         """Start a cloud with these images, and hold a lease on it.
 
         Only root, the user behind sudo and the user ids in `users` can reach the cloud and its hosts.
-        Hosts can reach this machine only at its TCP and UDP ports in `machine_ports`.
-        With `egress` they reach all that this machine reaches, but not the machine itself.
-        Each of `sites`, such as ``releases.example.com``, is a folder that they find under this name.
-        With `unlimited` instance types do not limit them.
-        `image_store` is the name by which `image_updates` finds the cloud.
+        Each of `sites`, such as ``releases.example.com``, is a folder that hosts find under this name.
+        `options` are fields of `CloudConfig`, such as `egress`, `machine_ports` and `unlimited`.
         `isolation` defaults to the strongest that this machine supports. Raises Ec2Error with the end of the cloud's
         log if it does not start.
         """
@@ -124,16 +118,12 @@ class EmbeddedEc2:
         if isolation is None:
             layers = {layer for image in resolved for layer in image.layers}
             isolation = Isolation.REDUCED if missing_isolation(*layers) else Isolation.FULL
-        allowed = None if missing_filter() else callers(users, os.environ)
         config = CloudConfig(
             *("", region, -1, {}, resolved, AccessKey.generate(), isolation.value),
-            users=allowed,
-            machine_ports=tuple(machine_ports),
-            egress=egress,
+            users=None if missing_filter() else callers(users, os.environ),
             sites={name: str(folder) for name, folder in (sites or {}).items()},
-            unlimited=unlimited,
-            image_store=image_store,
             pull_variables=pull_variables(os.environ),
+            **options,
         )
         with _life_sign() as life:
             done = subprocess.run(

@@ -11,6 +11,8 @@ import warnings
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS
+
 if TYPE_CHECKING:
     import pytest
 
@@ -20,9 +22,7 @@ WATCHED = ("nomad_settings", "nomad_example", "nomad_target", "nomad_cluster", "
 _FOR_THIS_RUN = ("option", "environment variable")
 """Sources of settings that the user chose for this run. A conftest.py may override those of an ini file."""
 _APPLIED_BY = {
-    "nomad_target": re.compile(
-        r"aws_.*|users|machine_ports|egress|cached_releases|unlimited|(consul|nomad)_(version|binary)"
-    ),
+    "nomad_target": re.compile("|".join(("aws_.*", *EC2_OPTIONS, *AGENTS))),
     "nomad_cluster": re.compile(r"keep|timeout"),
 }
 """The settings that a fixture applies without a trace in its value."""

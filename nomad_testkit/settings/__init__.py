@@ -17,33 +17,6 @@ from nomad_testkit.settings.setting import Setting, format_value, setting_field
 
 TARGETS = ("embedded", "aws")
 
-DEPLOYING = (
-    "target",
-    "region",
-    "ami",
-    "from_ami",
-    "users",
-    "machine_ports",
-    "egress",
-    "cached_releases",
-    "unlimited",
-    "servers",
-    "clients",
-    "other_hosts",
-    "var",
-    "var_file",
-    "provider_version",
-    "allow_outside",
-    "consul_version",
-    "nomad_version",
-    "consul_binary",
-    "nomad_binary",
-    "terraform",
-    "credential",
-    "bootstrap_acls",
-)
-"""How an example is deployed."""
-
 
 @dataclass(frozen=True)
 class Settings:
@@ -77,24 +50,23 @@ class Settings:
         read.users,
         "USER,...",
         "local users who may access the embedded EC2's hosts and API, besides root and the user who ran sudo",
+        ec2=True,
     )
     machine_ports: tuple[int, ...] | None = setting_field(
-        None, read.ports, "PORT,...", "TCP and UDP ports on this machine that embedded hosts may connect to"
+        None, read.ports, "PORT,...", "TCP and UDP ports on this machine that embedded hosts may connect to", ec2=True
     )
     egress: bool = setting_field(
-        False, read.switch, None, "give embedded hosts the same internet access as this machine"
+        False, read.switch, None, "give embedded hosts the same internet access as this machine", ec2=True
     )
     cached_releases: bool = setting_field(
         False,
         read.switch,
         None,
         "serve embedded hosts' Consul and Nomad downloads from releases.hashicorp.com out of the local cache",
+        ec2=True,
     )
     unlimited: bool = setting_field(
-        False,
-        read.switch,
-        None,
-        "do not limit embedded hosts to the memory and CPUs of their instance types",
+        False, read.switch, None, "do not limit embedded hosts to the memory and CPUs of their instance types", ec2=True
     )
     servers: int | None = setting_field(
         None, read.number_from(1), "N", "number of Nomad servers; overrides the example"
@@ -397,3 +369,15 @@ def table() -> tuple[Setting, ...]:
         for item in fields(Settings)
         if item.metadata
     )
+
+
+EC2_OPTIONS = tuple(setting.name for setting in table() if setting.ec2)
+"""The settings that take effect when an embedded EC2 starts, besides its region."""
+AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
+OF_EXAMPLE = (
+    *("ami", "from_ami", "servers", "clients", "other_hosts"),
+    *("var", "var_file", "provider_version", "credential", "bootstrap_acls"),
+)
+"""The settings that fit only one example."""
+DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *OF_EXAMPLE)
+"""How an example is deployed."""

@@ -27,6 +27,8 @@ class Setting:
     help: str
     repeatable: bool = False
     """Whether it is a list of KEY=VALUE, or of values if it is `listed`."""
+    ec2: bool = False
+    """Whether the embedded EC2 starts with it; `CloudConfig` then needs a field of the same name."""
 
     @property
     def listed(self) -> bool:
@@ -64,9 +66,9 @@ class Setting:
         return [part.strip() if self.repeatable else part for part in parts if part.strip()]
 
 
-def setting_field(default: T, parse: read.Parse, metavar: str | None, help: str, *, repeatable: bool = False) -> T:
+def setting_field(default: T, parse: read.Parse, metavar: str | None, help: str, **flags: bool) -> T:
     """Declare a field of `Settings`: its default, and the facts that `table` makes a `Setting` from."""
-    facts = {"parse": parse, "metavar": metavar, "help": help, "repeatable": repeatable}
+    facts = {"parse": parse, "metavar": metavar, "help": help, **flags}
     if isinstance(default, dict):  # a dataclass refuses the default {}
         return field(default_factory=lambda: default, metadata=facts)
     return field(default=default, metadata=facts)

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, cast
 
 from nomad_testkit.errors import Requirement, UsageError
+from nomad_testkit.settings import EC2_OPTIONS
 from nomad_testkit.targets.base import Target
 from nomad_testkit.targets.source import CONNECTED, Source, has_ec2
 
@@ -29,9 +30,6 @@ __all__ = [
     "seconds_to_end",
     "without_stored_ami",
 ]
-
-_AT_START = ("region", "users", "machine_ports", "egress", "cached_releases", "unlimited")
-"""The settings that take effect when an embedded EC2 starts."""
 
 
 def requirements(settings: Settings, *, progress: Progress) -> list[Requirement]:
@@ -68,7 +66,7 @@ def open_target(settings: Settings, *, progress: Progress) -> AbstractContextMan
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     if settings.ami and (home := home_of(settings.ami)) is not None:
-        if given := [settings.source(name) for name in _AT_START if settings.source(name) != "default"]:
+        if given := [settings.sources[name] for name in ("region", *EC2_OPTIONS) if name in settings.sources]:
             progress(
                 f"no effect: {', '.join(given)}. An earlier release built {settings.ami} in an embedded EC2 that is "
                 "running already; build the AMI again to use it with other settings"

@@ -20,6 +20,7 @@ from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError
 from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.runs.run import state_path
+from nomad_testkit.settings import EC2_OPTIONS
 from nomad_testkit.targets.base import OnEc2, console_output, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, imported
 from nomad_testkit.targets.embedded.built_amis import home_of
@@ -90,8 +91,9 @@ class EmbeddedTarget(OnEc2):
         trial.prove_once(cache, below, region=settings.region, progress=progress)
         agents = get_agents(settings, cache=cache, progress=progress)
         own = image_builder.agents_image(cache, below, agents, region=settings.region, progress=progress)
+        options = {name: value for name in EC2_OPTIONS if (value := getattr(settings, name)) is not None}
         sites = {}
-        if settings.cached_releases:
+        if options.pop("cached_releases"):
             sites[RELEASES] = release_mirror(agents, cache=cache, progress=progress)
         progress("starting the embedded EC2")
         stored = imported.imported_images()
@@ -100,14 +102,7 @@ class EmbeddedTarget(OnEc2):
             progress(risk)
         target = cls(
             EmbeddedEc2.start(
-                region=settings.region,
-                images=images,
-                users=settings.users or (),
-                machine_ports=settings.machine_ports or (),
-                egress=settings.egress,
-                sites=sites,
-                unlimited=settings.unlimited,
-                image_store=imported.store_name(),
+                region=settings.region, images=images, sites=sites, image_store=imported.store_name(), **options
             ),
             own_image=own.image_id,
             ami=settings.ami,
