@@ -13,13 +13,13 @@ import logging
 import os
 import signal
 import socket
-import subprocess
 import sys
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit import programs
 from nomad_testkit.ec2.api_failures import LOG_FORMAT
 from nomad_testkit.ec2.control import CloudConfig
 from nomad_testkit.ec2.cpu import cpu_by_owner
@@ -129,7 +129,7 @@ class Supervisor:
 
     def _mount(self) -> None:
         # A separate /run: systemd-nspawn leaves files there, which must disappear with the cloud.
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", str(_RUN)], check=True)
+        programs.run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", _RUN)
         _FOLDER.mkdir()
 
     def _serve(self) -> None:
