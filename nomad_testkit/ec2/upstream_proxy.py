@@ -55,9 +55,11 @@ class UpstreamProxy:
 
     def tunnel(self, host: str, port: int) -> socket.socket:
         """Connect to a host through the proxy. Raise OSError."""
+        if not self.speaks_http:
+            return self._socks_tunnel(host, port)
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect())
-            (self._http_handshake if self.speaks_http else self._socks_handshake)(connection, host, port)
+            self._http_handshake(connection, host, port)
             on_failure.pop_all()
         return connection
 
@@ -66,25 +68,36 @@ class UpstreamProxy:
         connection.sendall(head(f"CONNECT {authority} HTTP/1.1", f"Host: {authority}", *self.headers))
         response = b""
         while not response.endswith((b"\r\n\r\n", b"\n\n")):  # byte by byte: the rest belongs to the tunnel
-            response += _receive(connection, 1)
+            if not (byte := connection.recv(1)):
+                raise ConnectionError("the proxy closed the connection")
+            response += byte
         status = response.decode("latin-1").splitlines()[0].partition(" ")[2]
         if not status.startswith("2"):
             raise ConnectionError(f"the proxy {self.url.hostname} responded {status}")
 
-    def _socks_handshake(self, connection: socket.socket, host: str, port: int) -> None:
-        """Follow RFC 1928, and RFC 1929 for the password."""
-        connection.sendall(b"\x05\x02\x00\x02" if self.url.username else b"\x05\x01\x00")
-        status = _receive(connection, 2)[1]
-        if status == 2:
-            connection.sendall(b"\x01" + b"".join(map(_with_length, self._login)))
-            status = _receive(connection, 2)[1]
-        if status:
-            raise ConnectionError(f"the proxy {self.url.hostname} refused the login")
-        connection.sendall(b"\x05\x01\x00\x03" + _with_length(host) + port.to_bytes(2))
-        _, status, _, address_type = _receive(connection, 4)
-        if status:
-            raise ConnectionError(f"the proxy {self.url.hostname} responded with SOCKS error {status}")
-        _receive(connection, ({1: 4, 4: 16}.get(address_type) or _receive(connection, 1)[0]) + 2)
+    def _socks_tunnel(self, host: str, port: int) -> socket.socket:
+        from python_socks import ProxyError, ProxyType
+        from python_socks.sync import Proxy
+
+        login = map(_AnyText, self._login) if self.url.username else (None, None)
+        address = self.url.hostname or "localhost", self.url.port or _PORTS[self.url.scheme]
+        try:
+            return Proxy(ProxyType.SOCKS5, *address, *login, rdns=True).connect(host, port, TIMEOUT)
+        except ProxyError as error:
+            raise ConnectionError(f"the proxy {self.url.hostname} refused the connection: {error}") from error
+
+
+class _AnyText(str):
+    """A user or password that python-socks sends although it is empty or not ASCII."""
+
+    def __bool__(self) -> bool:
+        return True
+
+    def __len__(self) -> int:
+        return len(self.encode())
+
+    def encode(self, encoding: str = "", errors: str = "") -> bytes:
+        return super().encode()
 
 
 def basic(login: str) -> str:
@@ -117,16 +130,3 @@ def _covers(entry: str, host: str, port: int) -> bool:
     except ValueError:
         domain = entry.removesuffix(f":{port}").lstrip("*.").strip("[]")
         return entry == "*" or f".{host}".endswith(f".{domain}")
-
-
-def _with_length(text: str) -> bytes:
-    return bytes([len(text.encode())]) + text.encode()
-
-
-def _receive(connection: socket.socket, count: int) -> bytes:
-    data = b""
-    while len(data) < count:
-        if not (more := connection.recv(count - len(data))):
-            raise ConnectionError("the proxy closed the connection")
-        data += more
-    return data

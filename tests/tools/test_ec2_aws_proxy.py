@@ -6,7 +6,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from api_lab import AMI, CREDENTIALS, REGION, Lab, cloud_lab
@@ -103,13 +105,14 @@ def test_the_users_proxy_may_speak_tls(bundle: Path, tmp_path: Path, monkeypatch
         assert curl(variables["HTTP_PROXY"], "http://service.invalid") == "content"
 
 
-def test_the_users_proxy_may_speak_socks(bundle: Path) -> None:
-    dialogue = [
-        (b"\x05\x02\x00\x02", b"\x05\x02"),
-        (b"\x01\x02me\x04pass", b"\x01\x00"),
-        (b"\x05\x01\x00\x03\x0fservice.invalid\x00\x50", b"\x05\x00\x00\x01" + bytes(6)),
-        (b"GET / HTTP/1.1\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\ncontent"),
-    ]
+ANONYMOUS = (b"\x05\x01\x00", b"\x05\x00")
+ASKS_FOR_LOGIN = (b"\x05\x02\x00\x02", b"\x05\x02")
+BY_NAME = b"\x05\x01\x00\x03\x0fservice.invalid\x00\x50"
+
+
+@contextmanager
+def socks_server(*dialogue: tuple[bytes, bytes]) -> Iterator[str]:
+    """Yield the address of a server that expects these requests, and gives these responses."""
 
     class Socks(socketserver.StreamRequestHandler):
         def handle(self) -> None:
@@ -119,9 +122,40 @@ def test_the_users_proxy_may_speak_socks(bundle: Path) -> None:
 
     with socketserver.TCPServer(("127.0.0.1", 0), Socks) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
-        environ = {"ALL_PROXY": f"socks5://me:pass@127.0.0.1:{server.server_address[1]}"}
-        with aws_proxy(("127.0.0.1", 1), bundle, environ) as variables:
-            assert curl(variables["HTTP_PROXY"], "http://service.invalid", "--max-time", "60") == "content"
+        yield f"127.0.0.1:{server.server_address[1]}"
+
+
+@pytest.mark.parametrize(
+    ("start", "login"),
+    [
+        ("socks5h://", b""),
+        ("socks5://me:pass@", b"\x01\x02me\x04pass"),
+        ("socks5://me@", b"\x01\x02me\x00"),
+        ("socks5h://me:p%C3%A4%40@", b"\x01\x02me\x04p\xc3\xa4@"),
+    ],
+)
+def test_the_users_proxy_may_speak_socks(start: str, login: bytes, bundle: Path) -> None:
+    with (
+        socks_server(
+            *([ASKS_FOR_LOGIN, (login, b"\x01\x00")] if login else [ANONYMOUS]),
+            (BY_NAME, b"\x05\x00\x00\x04" + bytes(18)),
+            (b"GET / HTTP/1.1\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\ncontent"),
+        ) as address,
+        aws_proxy(("127.0.0.1", 1), bundle, {"ALL_PROXY": start + address}) as variables,
+    ):
+        assert curl(variables["HTTP_PROXY"], "http://service.invalid", "--max-time", "60") == "content"
+
+
+@pytest.mark.parametrize(
+    "responses",
+    [(b"\x01\x01",), (b"\x01",), (b"\x01\x00", b"\x05\x05\x00\x01" + bytes(6))],
+    ids=["login refused", "closed", "host refused"],
+)
+def test_a_socks_error_is_an_os_error_without_the_password(responses: tuple[bytes, ...]) -> None:
+    with socks_server(ASKS_FOR_LOGIN, *zip((b"\x01\x02me\x06s3cret", BY_NAME), responses, strict=False)) as address:
+        with pytest.raises(OSError, match="the proxy") as raised:
+            UpstreamProxy(urlsplit(f"socks5://me:s3cret@{address}")).tunnel("service.invalid", 80)
+        assert "s3cret" not in str(raised.value)
 
 
 @pytest.mark.parametrize(
