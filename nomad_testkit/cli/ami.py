@@ -12,7 +12,7 @@ import click
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
 from nomad_testkit.cli.lookup import opened_target
-from nomad_testkit.cli.options import AGENTS, settings_of, settings_options
+from nomad_testkit.cli.options import AGENTS, repository_files, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
@@ -39,7 +39,7 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
 @click.option(
     "--template",
     type=click.Path(exists=True, path_type=Path),
-    help="A Packer template in HCL2 or JSON, or its directory (default: the bundled nomad-consul-ami).",
+    help="A Packer template in HCL2 or JSON, or its directory (default: nomad_template, or else the bundled one).",
 )
 @click.option("--only", metavar="GLOB", help="The build to run, if the template has several (default: *.debian-12).")
 @click.option(
@@ -72,26 +72,23 @@ def build(
     On the embedded target, the AMI is stored on this machine and is available in every embedded EC2 until
     `nomad-testkit ami delete ID`.
     """
-    from nomad_testkit.amis.build import built
     from nomad_testkit.amis.export import exported
+    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.targets import open_target
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
-    settings = settings_of(given)
+    settings = settings_of(given, ini=(ini := repository_files()))
     if settings.target == EmbeddedTarget.name:  # NOMAD_TESTKIT_AMI could select the cloud of an earlier release
         settings = replace(settings, ami=None)
-    inputs: dict[str, Any] = {
-        "template": template,
-        "only": only or None,
-        "variables": variables,
-        "var_files": var_files,
-    }
+    recipe = Recipe(template) if template else Recipe.of(ini)
+    var_files = (*recipe.var_files, *(file.absolute() for file in var_files))
+    recipe = replace(recipe, only=only or recipe.only, var_files=var_files, variables=variables)
     with (
         ExitStack() as stored,
         left_up() as leave,
         progress() as shown,
         open_target(settings, progress=shown) as target,
-        built(settings, target=target, progress=shown, **inputs) as made,
+        recipe.built(settings, target=target, progress=shown) as made,
     ):
         if isinstance(target, EmbeddedTarget):
             stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=shown))

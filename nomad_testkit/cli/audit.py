@@ -32,7 +32,7 @@ def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_
     The audit is read-only. An error is always a defect; a warning may be intentional. The exit code is 1 if there is an
     error (with --strict, also a warning), or if no rule could be checked.
 
-    Waivers are read from the pytest configuration in the current directory, and custom rules from its conftest.py. The
+    Waivers are read from the pytest configuration and nomad-testkit.ini, and custom rules from conftest.py. The
     files read are listed on standard error.
     """
     from nomad_testkit.plugin.audit_project import load_project

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from nomad_testkit.cli.group import answer, columns, json_option, main, say
+from nomad_testkit.settings.ini_files import INI_ONLY
 
 
 @main.group()
@@ -21,13 +22,18 @@ def show(with_defaults: bool, as_json: bool) -> None:
     An environment variable overrides the ini file, and an option in addopts overrides both. Secrets are not
     shown.
     """
-    from nomad_testkit.plugin.asking import ask_pytest
+    from nomad_testkit.plugin.asking import ask_pytest, configuration
+    from nomad_testkit.plugin.session import ini_files_of
 
-    file, settings, ignored = ask_pytest()
+    ini = ini_files_of(session := configuration())
+    _, settings, ignored = ask_pytest(session)
     for line in ignored:
         say(line)
     rows = [row for row in settings.described() if with_defaults or row["source"] != "default"]
+    for key, (texts, file) in ((key, ini.get(key)) for key in INI_ONLY):
+        rows += [{"name": INI_ONLY[key].name, "value": text, "source": f"{key} in {file.name}"} for text in texts]
+    files = [str(file) for file in ini.files if file.exists()]
     shown = [["SETTING", "VALUE", "SOURCE"], *([row["name"], row["value"], row["source"]] for row in rows)]
     nothing = "no setting differs from its default; `nomad-testkit config show --all` lists the defaults"
-    lines = [*([f"ini file: {file}"] if file is not None else []), columns(shown) if rows else nothing]
-    answer({"ini_file": str(file) if file else None, "settings": rows}, "\n".join(lines), as_json=as_json)
+    lines = [*(f"ini file: {file}" for file in files), columns(shown) if rows else nothing]
+    answer({"ini_file": next(iter(files), None), "settings": rows}, "\n".join(lines), as_json=as_json)

@@ -15,6 +15,7 @@ from nomad_testkit.cli.group import answer, json_option, main
 from nomad_testkit.cli.own_requirement import own_requirement
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
+from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
 
 if TYPE_CHECKING:
     from nomad_testkit.cli.repository_settings import RepositorySettings
@@ -25,15 +26,8 @@ CI = {
 }
 """Each workflow's file in the bundled folders own-tests and nightly, and its place in a repository."""
 _NIGHTLY = "nomad-testkit nightly"
-_PYTEST = {
-    **dict.fromkeys(("pytest.ini", ".pytest.ini", "pytest.toml", ".pytest.toml"), ""),
-    "pyproject.toml": r"\[tool\.pytest",
-    "tox.ini": r"\[pytest\]",
-    "setup.cfg": r"\[tool:pytest\]",
-}
-"""The files from which pytest reads its configuration, if they match their pattern."""
-_OWN_INI, _INCLUDED = "nomad-testkit.ini", ".gitlab/nomad.yml"
-"""The places of the settings and of GitLab's job, if the usual ones are taken."""
+_INCLUDED = ".gitlab/nomad.yml"
+"""The place of GitLab's job, if the usual one is taken."""
 _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
 
@@ -93,18 +87,17 @@ def adopt(folder: Path, found: RepositorySettings, ci: str) -> tuple[list[Path],
     from nomad_testkit.modules.bundle import examples_dir
 
     # A pytest.ini would hide the repository's own configuration of pytest.
-    configured = any(re.search(_PYTEST[name], text) for name, text in _existing(folder, *_PYTEST))
-    ours = [name for name, text in _existing(folder, *_PYTEST) if re.search(r"(?m)^nomad_(example|template)\b", text)]
+    configured = pytest_file(folder)
     files, command = {}, _NIGHTLY
-    if ours:
-        found.notes.append(f"{ours[0]} has settings already, which apply instead of these")
+    if configured and {"nomad_example", "nomad_template"} & (read_keys(configured) or {}).keys():
+        found.notes.append(f"{configured.name} has settings already, which apply instead of these")
     elif configured:
-        files[folder / _OWN_INI], command = found.text(), f"{_NIGHTLY} -- -c {_OWN_INI}"
+        files[folder / OWN_INI], command = found.text(), f"{_NIGHTLY} -- -c {OWN_INI}"
     else:
         files[folder / "pytest.ini"] = found.text()
     if ci != "none":
         name, place = CI[ci]
-        if ci == "gitlab" and any(_NIGHTLY not in text for _, text in _existing(folder, place)):
+        if ci == "gitlab" and _is_taken(folder / place):
             found.notes.append(f"add this to {place}: include: [{{local: {_INCLUDED}}}]")
             place = _INCLUDED
         workflow = (examples_dir() / "nightly" / name).read_text()
@@ -112,10 +105,10 @@ def adopt(folder: Path, found: RepositorySettings, ci: str) -> tuple[list[Path],
     return _write(folder, files), command
 
 
-def _existing(folder: Path, *names: str) -> list[tuple[str, str]]:
-    """Return the names and texts of those of some files that exist."""
+def _is_taken(workflow: Path) -> bool:
+    """Return whether a workflow exists and runs something else."""
     try:
-        return [(name, (folder / name).read_text(errors="replace")) for name in names if (folder / name).is_file()]
+        return workflow.is_file() and _NIGHTLY not in workflow.read_text(errors="replace")
     except OSError as error:
         raise TestkitError(f"{error.filename} cannot be read: {error.strerror}; nothing was written") from error
 

@@ -41,14 +41,14 @@ def nightly(
 ) -> None:
     """Build the project's AMI, run the ami, rollout, audit and cluster suites, and write one report.
 
-    Settings come from pytest's configuration here, such as nomad_example and nomad_template in pytest.ini. The
+    Settings such as nomad_example and nomad_template come from pytest's configuration and nomad-testkit.ini. The
     rollout starts from the AMI of the last night that passed; the first night has none. Only that AMI and tonight's are
     kept. With --ami, nothing is built, kept or deleted.
     """
     from nomad_testkit.amis.keep import NightlyAmis
+    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.plugin.asking import configuration
-    from nomad_testkit.plugin.session import load_settings
-    from nomad_testkit.plugin.template_hooks import recipe_of
+    from nomad_testkit.plugin.session import ini_files_of, load_settings
 
     if name is not None and not _NAME.fullmatch(name):
         raise UsageError(f"--name: found {name!r}, expected 1 to 128 letters, digits, spaces and _.:/=+@-")
@@ -56,7 +56,7 @@ def nightly(
     options = [*_as_options(given), *pytest_options]
     with redirect_stdout(sys.stderr):
         config = configuration("--pyargs", _SUITE, *options)
-    settings, recipe = load_settings(config), recipe_of(config)
+    settings, recipe = load_settings(config), Recipe.of(ini_files_of(config))
     for moot in ("attach", "keep"):
         if getattr(settings, moot):
             raise UsageError(f"{settings.source(moot)}: a nightly run deploys and destroys its clusters; leave it out")

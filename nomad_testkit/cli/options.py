@@ -6,18 +6,20 @@ import math
 import os
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, ClassVar
 
 import click
 
-from nomad_testkit.cli.group import with_own_options
+from nomad_testkit.cli.group import say, with_own_options
 from nomad_testkit.settings import AGENTS as AGENTS
-from nomad_testkit.settings import Settings, table
+from nomad_testkit.settings import OF_EXAMPLE, Settings, table
+from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
 from nomad_testkit.settings.setting import ENV_PREFIX, Setting
 from nomad_testkit.settings.values import shown
 
 _NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
-"""Settings whose environment variables are only for pytest."""
+"""Settings whose environment variables and ini keys are only for pytest."""
 
 
 class _Value(click.ParamType):  # type: ignore[type-arg]
@@ -52,14 +54,27 @@ def settings_options(*names: str) -> Callable[[Callable[..., Any]], Callable[...
     return decorate
 
 
-def settings_of(given: dict[str, Any], *, example: str | None = None) -> Settings:
-    """Load the settings from a command's options and the environment. Raises SettingsError, which names the option."""
+def repository_files() -> IniFiles:
+    """Return the ini files that have settings for the current folder, and report them. Raise SettingsError."""
+    found = IniFiles.find(Path.cwd()).files
+    files = {file: value_of for file, value_of in found.items() if any(map(value_of, KEYS))}
+    refuse_foreign(files, Path.cwd())
+    if files:
+        say(f"settings: read {', '.join(map(str, files))}")
+    return IniFiles(files)
+
+
+def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFiles | None = None) -> Settings:
+    """Load the settings from a command's options, the environment and the ini files. Raise SettingsError."""
+    ini = ini or repository_files()
+    named, file = ini.get("nomad_example")
+    fits = example and all(one == example or (file.parent / one).resolve() == Path(example).resolve() for one in named)
     options: dict[str, Any] = {"nomad_example": example}
     for name, value in given.items():
         texts = list(value) if isinstance(value, tuple) else value
         options[f"nomad_{name}"] = "true" if texts is True else texts or None
     environ = {name: value for name, value in os.environ.items() if name.removeprefix(ENV_PREFIX) not in _NOT_HERE}
-    settings = Settings.load(options=options, environ=environ)
+    settings = ini.settings(options, environ, skip=[*map(str.lower, _NOT_HERE), *(() if fits else OF_EXAMPLE)])
     sources = {name: source.replace("option --nomad-", "option --") for name, source in settings.sources.items()}
     return replace(settings, sources=sources | ({"example": "EXAMPLE"} if example else {}))
 

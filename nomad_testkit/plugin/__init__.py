@@ -9,7 +9,7 @@ import os
 import sys
 from collections.abc import Generator, Sequence
 from contextlib import suppress
-from typing import Any, Literal
+from typing import Any
 
 import pytest
 
@@ -27,6 +27,7 @@ from nomad_testkit.plugin.session import (
     usable_settings,
 )
 from nomad_testkit.settings import Settings, table
+from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
 
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
@@ -40,7 +41,6 @@ PARTS = (
     "nomad_testkit.plugin.pausing",
     "nomad_testkit.plugin.report_hooks",
     "nomad_testkit.plugin.rollout_order",
-    "nomad_testkit.plugin.template_hooks",
     "nomad_testkit.plugin.xdist_hooks",
 )
 """Modules that are plugins too. For each name in `pytest_plugins` pytest would read the entry points of all installed
@@ -72,8 +72,9 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
         if setting.metavar is None:
             how = {"action": "store_const", "const": "true"}
         group.addoption(setting.option, dest=setting.key, default=None, help=setting.description, **how)
-        kind: Literal["linelist", "string"] = "linelist" if setting.repeatable else "string"
-        parser.addini(setting.key, setting.description, type=kind)
+    for key, setting in KEYS.items():
+        meaning = setting.help if key in INI_ONLY else setting.description
+        parser.addini(key, meaning, type="linelist" if setting.repeatable else "string")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -84,9 +85,9 @@ def pytest_configure(config: pytest.Config) -> None:
         config.stash[SETTINGS] = load_settings(config)
     except SettingsError as error:
         config.stash[SETTINGS] = error
-        # An environment variable alone must not stop a run without clusters.
+        # An environment variable or nomad-testkit.ini alone must not stop a run without clusters.
         try:
-            load_settings(config, environ={})
+            load_settings(config, environ={}, with_own=False)
         except SettingsError:
             raise pytest.UsageError(str(error)) from error
 

@@ -9,8 +9,9 @@ import pytest
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.plugin.mistyped import mistyped_keys, mistyped_variables
-from nomad_testkit.plugin.session import load_settings
+from nomad_testkit.plugin.session import ini_files_of, load_settings
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.ini_files import KEYS, read_keys
 
 
 class _Asked:
@@ -24,14 +25,16 @@ class _Asked:
         return 0
 
 
-def ask_pytest() -> tuple[Path | None, Settings, list[str]]:
+def ask_pytest(config: pytest.Config | None = None) -> tuple[Path | None, Settings, list[str]]:
     """Return the file that pytest reads its ini values from, the settings in force, and those that it ignores.
 
     Raises SettingsError, also if pytest refuses its configuration; it has then said why.
     """
-    config = configuration()
+    config = config or configuration()
     file = config.inipath.name if config.inipath else "the ini values"
     ignored = [*mistyped_keys(config._get_unknown_ini_keys(), file), *mistyped_variables(os.environ)]
+    for own in ini_files_of(config).files.keys() - {config.inipath}:
+        ignored += mistyped_keys((read_keys(own) or {}).keys() - KEYS.keys(), own.name)
     return config.inipath, load_settings(config), ignored
 
 

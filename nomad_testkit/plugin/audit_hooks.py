@@ -12,7 +12,8 @@ import pytest
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.plugin import overrides, topologies
 from nomad_testkit.plugin.failures import Explained
-from nomad_testkit.plugin.session import FINDINGS
+from nomad_testkit.plugin.session import FINDINGS, ini_files_of
+from nomad_testkit.settings.ini_files import IniFiles
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.result import Entry
@@ -24,12 +25,6 @@ _TESTS = Path(__file__).resolve().parents[1] / "suite" / "test_audit.py"
 
 class AuditWarning(UserWarning):
     """A finding that does not fail its test, or a waiver that needs attention."""
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the ini key of waivers. It has no option or variable: a waiver is reviewed with the project's code."""
-    meaning = "accepted audit findings, one per line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
-    parser.addini(WAIVERS, meaning, type="linelist")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -59,15 +54,19 @@ def _nomad_waivers(pytestconfig: pytest.Config) -> tuple[Waiver, ...]:
 
 def waivers_of(config: pytest.Config) -> tuple[Waiver, ...]:
     """Return the waivers of the ini file. Raise SettingsError."""
+    return waivers_in(ini_files_of(config))
+
+
+def waivers_in(ini: IniFiles) -> tuple[Waiver, ...]:
+    """Parse a repository's waivers, once its rules are registered. Raise SettingsError."""
     from nomad_testkit.audit import rules
     from nomad_testkit.audit.waivers import SYNTAX, parse_waivers
 
-    source = f"{WAIVERS} in {config.inipath or 'the ini file'}"
     try:
-        lines = config.getini(WAIVERS)
-    except (TypeError, pytest.UsageError) as error:
+        lines, file = ini.get(WAIVERS)
+    except (TypeError, pytest.UsageError) as error:  # pytest refuses the type of a TOML value
         raise SettingsError(f"{error}; expected lines of the form {SYNTAX}") from error
-    return parse_waivers(lines, [one.id for one in rules()], source)
+    return parse_waivers(lines, [one.id for one in rules()], f"{WAIVERS} in {file}")
 
 
 def record(item: pytest.Item, entries: Sequence[Entry], *, failing: Sequence[Entry] = (), why: str = "") -> None:

@@ -10,18 +10,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import pytest
-from _pytest.config.findpaths import locate_config
-
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.plugin.asking import configuration
-from nomad_testkit.plugin.session import load_settings
-from nomad_testkit.settings import Settings
+from nomad_testkit.plugin.session import ini_files_of
+from nomad_testkit.settings import table
+from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, conftests, refuse_foreign
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
 
 _STRICT = "NOMAD_TESTKIT_AUDIT_STRICT"
+_SUITE = ("--pyargs", "nomad_testkit.suite", "-p", "nomad_testkit.plugin")
 _MENTIONED = re.compile(rb"nomad[_-](testkit|audit)")
 
 
@@ -32,7 +31,7 @@ class Project:
     strict: bool
     waivers: tuple[Waiver, ...] = ()
     read: tuple[Path, ...] = ()
-    """The ini file and each conftest.py."""
+    """The ini files and each conftest.py."""
     ignored: tuple[Path, ...] = ()
     """The conftest.py files of a project that does not mention nomad_testkit."""
 
@@ -44,39 +43,25 @@ def load_project() -> Project:
     another user's file is refused.
     """
     here = Path.cwd()
-    environ = {_STRICT: os.environ.get(_STRICT, "")}
+    ini, environ, options = IniFiles.find(here), {_STRICT: os.environ.get(_STRICT, "")}, {}
+    own = [file for file in ini.files if file.name == OWN_INI]
+    # Without a configuration, pytest takes the nearest pyproject.toml for one.
+    likely = (*ini.files, *(folder / "pyproject.toml" for folder in (here, *here.parents)))
+    pytests = [file for file in likely if file not in own and file.is_file()][:1]
+    code = conftests(root := pytests[0].parent if pytests else here, here)
     try:
-        ini = locate_config(here, [here])[1]
-        root = ini.parent if ini else here
-        conftests = _conftests(root, here)
-        files = [*([ini] if ini else []), *conftests]
-        if not any(_MENTIONED.search(file.read_bytes()) for file in files):
-            return Project(Settings.load(environ=environ).audit_strict, ignored=tuple(conftests))
-        _refuse_foreign(files, here)
-    except (OSError, UnicodeError, pytest.UsageError, pytest.fail.Exception) as error:
+        related = any(_MENTIONED.search(file.read_bytes()) for file in (*pytests, *code))
+    except OSError as error:
         raise SettingsError(f"cannot read the pytest configuration of {here}: {error}") from error
-    with redirect_stdout(sys.stderr):  # scripts read standard output
-        config = configuration("--pyargs", "nomad_testkit.suite", f"--confcutdir={root}", "-p", "nomad_testkit.plugin")
-    from nomad_testkit.plugin.audit_hooks import waivers_of  # after pytest has loaded it as a plugin
+    refuse_foreign([*own, *pytests, *code] if related else own, here)
+    read = own
+    if related:
+        with redirect_stdout(sys.stderr):  # scripts read standard output
+            config = configuration(*_SUITE, f"--confcutdir={root}")
+        ini, options = ini_files_of(config), vars(config.option)
+        imported = [Path(name) for name, _ in config.pluginmanager.list_name_plugin() if name.endswith("conftest.py")]
+        read = [*filter(Path.exists, ini.files), *imported]
+    from nomad_testkit.plugin.audit_hooks import waivers_in  # after pytest has loaded it as a plugin
 
-    plugins = [name for name, _ in config.pluginmanager.list_name_plugin()]
-    read = [config.inipath, *(Path(name) for name in plugins if name.endswith("conftest.py"))]
-    return Project(load_settings(config, environ).audit_strict, waivers_of(config), tuple(filter(None, read)))
-
-
-def _conftests(root: Path, here: Path) -> list[Path]:
-    """List the conftest.py files that pytest imports at its start."""
-    above = [folder for folder in reversed(here.parents) if folder.is_relative_to(root)]
-    folders = [*above, here, *sorted(here.glob("test*"))]
-    return [file for folder in folders if os.path.isfile(file := folder / "conftest.py")]  # noqa: PTH113 - never raises
-
-
-def _refuse_foreign(files: list[Path], here: Path) -> None:
-    """Refuse a file that someone else has put into a shared folder, such as /tmp."""
-    trusted = {"0", str(os.getuid()), os.environ.get("SUDO_UID"), str(here.stat().st_uid)}
-    for file in files:
-        if str(owner := file.lstat().st_uid) not in trusted:
-            raise SettingsError(
-                f"{file}: found a file of the user {owner}, expected one of yours or of the owner of {here}, since "
-                "it can run code. Change its owner, or run the audit in another folder"
-            )
+    settings = ini.settings(options, environ, skip=[one.name for one in table() if one.variable != _STRICT])
+    return Project(settings.audit_strict, waivers_in(ini), tuple(read), () if related else tuple(code))

@@ -12,7 +12,7 @@ import pytest
 
 from nomad_testkit.errors import PackerError, PreflightError, UsageError
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.session import ASKED_FOR, FINISHING, join_workers, progress_of, usable_settings
+from nomad_testkit.plugin.session import ASKED_FOR, FINISHING, ini_files_of, join_workers, progress_of, usable_settings
 from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 
 if TYPE_CHECKING:
@@ -132,10 +132,10 @@ def nomad_fault_replay(request: pytest.FixtureRequest, nomad_settings: Settings,
 @pytest.fixture(scope="session")
 def nomad_template(pytestconfig: pytest.Config) -> Path | None:
     """The Packer template for nomad_ami, from the ini key of the same name; None selects the bundled template."""
-    from nomad_testkit.plugin.template_hooks import recipe_of
+    from nomad_testkit.amis.recipe import Recipe
 
     with _refused_without_traceback():
-        return recipe_of(pytestconfig).template
+        return Recipe.of(ini_files_of(pytestconfig)).template
 
 
 @pytest.fixture(scope="session")
@@ -143,11 +143,11 @@ def nomad_ami(
     nomad_settings: Settings, nomad_template: Path | None, nomad_target: Target, pytestconfig: pytest.Config
 ) -> Iterator[str]:
     """The AMI id from --nomad-ami; without it, Packer builds an AMI that is deleted after the session."""
+    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.plugin import xdist_cluster
-    from nomad_testkit.plugin.template_hooks import Recipe, recipe_of
 
     workers, progress = join_workers(pytestconfig), progress_of(pytestconfig)
-    if (recipe := recipe_of(pytestconfig)).template != nomad_template:
+    if (recipe := Recipe.of(ini_files_of(pytestconfig))).template != nomad_template:
         recipe = Recipe(nomad_template)
     with (
         _refused_without_traceback(),

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from nomad_testkit.errors import did_you_mean
 from nomad_testkit.settings import table
+from nomad_testkit.settings.ini_files import KEYS
 
 PREFIX = "NOMAD_TESTKIT_"
 OTHERS = frozenset({"CACHE", "COMPLETE", "MIRROR", "RELEASES_KEY", "RELEASES_URL", "STATE"})
@@ -35,9 +36,8 @@ def mistyped_keys(unknown: Iterable[str], file: str) -> Iterator[str]:
     >>> list(mistyped_keys(["NOMAD_CLIENTS", "asyncio_mode"], "tox.ini"))
     ['found NOMAD_CLIENTS in tox.ini, which is ignored; did you mean nomad_clients?']
     """
-    known = [setting.key for setting in table()]
     for key in sorted(unknown):
         plain = key.lower().lstrip("-").replace("-", "_").replace("nomad_testkit_", "nomad_")
         if plain.startswith("nomad"):
-            hint = f"; did you mean {plain}?" if plain in known else did_you_mean(plain, known)
+            hint = f"; did you mean {plain}?" if plain in KEYS else did_you_mean(plain, KEYS)
             yield f"found {key} in {file}, which is ignored{hint}"

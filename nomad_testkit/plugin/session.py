@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, TextIO
 import pytest
 
 from nomad_testkit.errors import SettingsError
-from nomad_testkit.settings import Settings, table
+from nomad_testkit.settings import Settings
+from nomad_testkit.settings.ini_files import IniFiles, own_ini, read_keys
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -35,14 +36,18 @@ LINES = "nomad_testkit"
 """The key of the channel for progress in a worker's input, and of the lines left for the end in its output."""
 
 
-def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ) -> Settings:
-    """Combine the options, the environment and the ini file of a session. Raises SettingsError."""
-    settings = Settings.load(
-        options={setting.key: config.getoption(setting.key) for setting in table()},
-        ini={setting.key: config.getini(setting.key) for setting in table()},
-        ini_file=config.inipath or "the ini file",
-        environ=environ,
-    )
+def ini_files_of(config: pytest.Config, *, with_own: bool = True) -> IniFiles:
+    """Return pytest's file as pytest has read it, and nomad-testkit.ini unless -c names a file. Raise SettingsError."""
+    files: dict[Path, Callable[[str], object]] = {config.inipath or Path.cwd() / "the ini file": config.getini}
+    here = start if (start := config.invocation_params.dir).is_relative_to(config.rootpath) else config.rootpath
+    if with_own and not config.option.inifilename and (own := own_ini(here, config.inipath)):
+        files[own] = (read_keys(own) or {}).get
+    return IniFiles(files)
+
+
+def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ, *, with_own: bool = True) -> Settings:
+    """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
+    settings = ini_files_of(config, with_own=with_own).settings(vars(config.option), environ)
     if settings.example and Path(settings.example).is_dir():
         from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 

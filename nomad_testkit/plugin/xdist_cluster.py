@@ -15,10 +15,10 @@ from nomad_testkit.interrupts import termination_raises, time_limit
 from nomad_testkit.runs.tags import seconds_left
 
 if TYPE_CHECKING:
+    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.plugin.template_hooks import Recipe
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets import Target

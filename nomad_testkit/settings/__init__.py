@@ -13,7 +13,8 @@ from typing import Any
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import values as read
-from nomad_testkit.settings.setting import Setting, format_value, setting_field
+from nomad_testkit.settings.setting import Setting as Setting
+from nomad_testkit.settings.setting import format_value, setting_field
 
 TARGETS = ("embedded", "aws")
 
@@ -227,29 +228,30 @@ class Settings:
         environ: Mapping[str, str] | None = None,
         ini: Mapping[str, str | Sequence[str] | None] | None = None,
         ini_file: str | Path = "the ini file",
+        ini_files: Mapping[str, Path] | None = None,
     ) -> Settings:
         """Combine options, environment and ini, in this order of precedence; an empty value counts as missing.
 
         The keys of `options` and `ini` are the user's, such as ``nomad_target``. A relative path in ini is relative to
-        the folder of `ini_file`. A repeatable setting is combined key by key. Raise SettingsError, with every invalid
-        value, even an overridden one.
+        the folder of `ini_file`, or of the key's file in `ini_files`. A repeatable setting is combined key by key.
+        Raise SettingsError, with every invalid value, even an overridden one.
         """
-        ini_file = Path(ini_file)
         chosen: dict[str, tuple[Any, str, int]] = {}
         """By name, such as ``region`` or ``var num_clients``: the value, its source, and the source's place."""
         wrong: list[str] = []
         for setting in table():
+            file = Path((ini_files or {}).get(setting.key, ini_file))
             given = (
                 (f"option {setting.option}", (options or {}).get(setting.key)),
                 (f"environment variable {setting.variable}", (environ or {}).get(setting.variable)),
-                (f"{setting.key} in {ini_file.name}", (ini or {}).get(setting.key)),
+                (f"{setting.key} in {file.name}", (ini or {}).get(setting.key)),
             )
             for rank, (source, texts) in enumerate(given):
                 parsed: dict[str, Any] = {}
                 for text in setting.texts(texts):
                     try:
                         if source == given[-1][0]:
-                            text = _seen_from(ini_file.parent, setting, text)
+                            text = _seen_from(file.parent, setting, text)
                         value = setting.parse(text)
                     except read.Wrong as right:
                         wrong.append(f"{source}: found {read.shown(text)}, expected {right}")

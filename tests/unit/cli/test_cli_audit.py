@@ -67,6 +67,7 @@ def test_json_has_findings_and_the_state_of_waivers(project: Path) -> None:
     ("name", "text", "options", "status"),
     [
         ("pytest.ini", f"[pytest]\nnomad_audit_waivers = {WAIVER}", (), 0),
+        ("nomad-testkit.ini", f"[pytest]\nnomad_audit_waivers = {WAIVER}", (), 0),
         ("setup.cfg", f"[tool:pytest]\nnomad_audit_waivers =\n  {WAIVER}", (), 0),
         ("tox.ini", f"[pytest]\nnomad_audit_waivers = {WAIVER}", ("--strict",), 1),
         ("tox.ini", f"[pytest]\nnomad_audit_waivers = {WAIVER}\nnomad_audit_strict = true", (), 1),
@@ -119,6 +120,12 @@ def test_an_unrelated_project_is_not_imported(project: Path) -> None:
     result = call("audit", "--list")
     assert (result.exit_code, (project / "imported").exists()) == (0, False)
     assert result.stderr.startswith("not read, since the project does not mention nomad_testkit")
+
+
+def test_the_own_ini_file_applies_without_importing_an_unrelated_project(project: Path) -> None:
+    (project / "conftest.py").write_text("raise SystemExit")
+    (project / "nomad-testkit.ini").write_text("[pytest]\nnomad_audit_waivers = own-error: Intended.")
+    assert "nomad-testkit.ini: cannot use 1 of the waivers" in call("audit", "--list").stderr
 
 
 def test_a_file_of_another_user_is_refused(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,8 +14,8 @@ from moto_account import launch, moto_account, snapshots
 
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
+from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.cli import nightly
-from nomad_testkit.plugin.template_hooks import Recipe
 from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.aws import patience

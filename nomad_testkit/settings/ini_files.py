@@ -1,0 +1,131 @@
+"""Find and read a repository's settings: those in pytest's configuration file, then those in nomad-testkit.ini."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.errors import SettingsError
+from nomad_testkit.settings import Setting, Settings, table
+
+OWN_INI = "nomad-testkit.ini"
+_ALWAYS = ("pytest.toml", ".pytest.toml", "pytest.ini", ".pytest.ini")
+"""The files that pytest chooses even if they have no section for it."""
+_PYTEST = (*_ALWAYS, "pyproject.toml", "tox.ini", "setup.cfg")
+
+INI_ONLY = {
+    f"nomad_{name}": Setting(name, None, str, "TEXT", help, repeatable="one per line" in help)
+    for name, help in {
+        "template": "Packer template of the project's AMI: a file or directory",
+        "template_only": "glob that selects the build, if nomad_template has several",
+        "template_var_file": "variable files for nomad_template, one per line",
+        "template_cwd": "directory in which Packer runs, if nomad_template has paths relative to it",
+        "audit_waivers": "accepted audit findings, one per line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON",
+    }.items()
+}
+"""The keys without an option or environment variable: they are reviewed with the project's code."""
+KEYS = {setting.key: setting for setting in table()} | INI_ONLY
+
+
+@dataclass(frozen=True, slots=True)
+class IniFiles:
+    """The files with a repository's settings. Each key comes from the first file that sets it."""
+
+    files: Mapping[Path, Callable[[str], object]]
+    """For each file, the function that returns the value of a key."""
+
+    @classmethod
+    def find(cls, folder: Path) -> IniFiles:
+        """Read the files that apply in a folder, without running any of its code. Raise SettingsError."""
+        found = next(filter(None, map(pytest_file, (folder, *folder.parents))), None)
+        own = own_ini(folder, found)
+        return cls({file: (read_keys(file) or {}).get for file in (found, own) if file})
+
+    def get(self, key: str) -> tuple[list[str], Path]:
+        """Return the values of a key and their file; no values if it is not set. Raise SettingsError."""
+        for file, value_of in self.files.items():
+            value = value_of(key) or []
+            if isinstance(value, str):
+                value = value.splitlines() if KEYS[key].repeatable else [value]
+            if not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
+                raise SettingsError(f"{key} in {file.name}: expected a string or a list of strings")
+            if texts := KEYS[key].texts(value):
+                return texts, file
+        return [], Path("the ini file")
+
+    def paths(self, key: str, *, folders: bool = False) -> list[Path]:
+        """Return the paths of a key, which are relative to its file. Raise SettingsError if one does not exist."""
+        texts, file = self.get(key)
+        for text in texts:
+            if not (os.path.isdir if folders else os.path.exists)(file.parent / text):
+                expected = f"an existing {'directory' if folders else 'path'} relative to {file.parent}"
+                raise SettingsError(f"{key} in {file.name}: found {text!r}, expected {expected}")
+        return [file.parent / text for text in texts]
+
+    def settings(self, options: Mapping[str, Any], environ: Mapping[str, str], skip: Collection[str] = ()) -> Settings:
+        """Combine options, the environment and these files, whose settings in `skip` are not read."""
+        found = {setting.key: self.get(setting.key) for setting in table() if setting.name not in skip}
+        ini, files = ({key: pair[part] for key, pair in found.items()} for part in (0, 1))
+        return Settings.load(options=options, environ=environ, ini=ini, ini_files=files)
+
+
+def pytest_file(folder: Path) -> Path | None:
+    """Return the file of a folder from which pytest would read its configuration."""
+    files = [folder / name for name in _PYTEST if os.path.isfile(folder / name)]  # noqa: PTH113 - never raises
+    return next((file for file in files if read_keys(file) is not None or file.name in _ALWAYS), None)
+
+
+def own_ini(folder: Path, pytests: Path | None) -> Path | None:
+    """Return the nearest nomad-testkit.ini in or above a folder, but none above pytest's own file."""
+    places = [one for one in (folder, *folder.parents) if pytests is None or one.is_relative_to(pytests.parent)]
+    return next(filter(os.path.isfile, (place / OWN_INI for place in places)), None)
+
+
+def read_keys(file: Path) -> dict[str, object] | None:
+    """Return the keys of a file's section for pytest, or None without one.
+
+    Raise SettingsError if the file is broken, unless it has nothing to do with Nomad.
+    """
+    import tomllib
+
+    import iniconfig
+
+    data = b""
+    try:
+        text = (data := file.read_bytes()).decode("utf-8-sig")
+        if file.suffix == ".toml":
+            keys = tomllib.loads(text)
+            keys = (keys if file.name in _ALWAYS else keys.get("tool", {})).get("pytest")
+            keys = keys.get("ini_options", keys) if keys else None
+        else:
+            keys = iniconfig.IniConfig(file, text).sections.get("tool:pytest" if file.suffix == ".cfg" else "pytest")
+        if keys is not None:
+            return {key: value if isinstance(value, list | dict) else str(value) for key, value in keys.items()}
+        if file.name == OWN_INI:
+            raise ValueError("expected the section [pytest]")
+    except (OSError, ValueError, AttributeError, iniconfig.ParseError) as error:
+        if file.name == OWN_INI or b"nomad_" in data:
+            why = f"line {error.lineno + 1}: {error.msg}" if isinstance(error, iniconfig.ParseError) else error
+            raise SettingsError(f"cannot read {file}: {why}") from error
+    return None
+
+
+def conftests(root: Path, here: Path) -> list[Path]:
+    """List the conftest.py files that pytest imports at its start; they register a project's audit rules."""
+    above = [folder for folder in reversed(here.parents) if folder.is_relative_to(root)]
+    folders = [*above, here, *sorted(here.glob("test*"))]
+    return list(filter(os.path.isfile, (folder / "conftest.py" for folder in folders)))
+
+
+def refuse_foreign(files: Iterable[Path], here: Path) -> None:
+    """Refuse a file that someone else has put into a shared folder, such as /tmp."""
+    trusted = {"0", str(os.getuid()), os.environ.get("SUDO_UID"), str(here.stat().st_uid)}
+    for file in files:
+        if str(owner := file.lstat().st_uid) not in trusted:
+            raise SettingsError(
+                f"{file}: found a file of the user {owner}, expected one of yours or of the owner of {here}, since "
+                "it can run code. Change its owner, or run the command in another folder"
+            )
