@@ -35,9 +35,7 @@ class Recipe:
     @contextmanager
     def built(self, settings: Settings, *, target: Target, progress: Progress) -> Iterator[build.BuiltAmi]:
         """Build the AMI and yield it; see `build.built`."""
-        paths: dict[str, Any] = {
-            name: value.absolute() for name, value in vars(settings).items() if isinstance(value, Path)
-        }
+        paths: dict[str, Any] = {key: one.absolute() for key, one in vars(settings).items() if isinstance(one, Path)}
         inputs = {name: getattr(self, name) for name in ("template", "only", "variables", "var_files")}
         building = build.built(replace(settings, **paths), target=target, progress=progress, **inputs)
         with ExitStack() as stack:

@@ -12,12 +12,13 @@ import click
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
 from nomad_testkit.cli.lookup import opened_target
-from nomad_testkit.cli.options import AGENTS, repository_files, settings_of, settings_options
+from nomad_testkit.cli.options import SettingValue, repository_files, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings import EC2_OPTIONS, values
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS
+from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.targets.embedded.built_amis import built_amis
 
 
@@ -139,16 +140,9 @@ def _every_ami() -> list[str]:
     return [*built_amis(), *(image.ami_id for image in imported_images())]
 
 
-def _ami_id(ctx: click.Context, param: click.Parameter, value: str) -> str:
-    try:
-        return str(values.AMI(value))
-    except ValueError as expected:
-        raise click.BadParameter(f"found {values.shown(value)}, expected {expected}", ctx, param) from None
-
-
 @ami.command(short_help="Show what differs between two AMIs.")
-@click.argument("old", callback=_ami_id, shell_complete=completing(_every_ami))
-@click.argument("new", callback=_ami_id, shell_complete=completing(_every_ami))
+@click.argument("old", type=SettingValue(KEYS["nomad_ami"]), shell_complete=completing(_every_ami))
+@click.argument("new", type=SettingValue(KEYS["nomad_ami"]), shell_complete=completing(_every_ami))
 @click.option("--all", "whole", is_flag=True, help="Show every difference, not only what fits on one screen.")
 @click.option("--user", default="admin", show_default=True, help="The login, unless an AMI was imported with its own.")
 @click.option("--old-user", metavar="TEXT", help="The login to OLD, if it is another.")

@@ -35,7 +35,7 @@ def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_
     Waivers are read from the pytest configuration and nomad-testkit.ini, and custom rules from conftest.py. The
     files read are listed on standard error.
     """
-    from nomad_testkit.plugin.audit_project import load_project
+    from nomad_testkit.plugin.asking import load_project
 
     project = load_project()
     if project.read:

@@ -18,7 +18,7 @@ from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
 
 if TYPE_CHECKING:
-    from nomad_testkit.cli.repository_settings import RepositorySettings
+    from nomad_testkit.cli.repository import RepositorySettings
 
 CI = {
     "github": ("github-actions.yml", ".github/workflows/nomad.yml"),
@@ -61,7 +61,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
     If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
-    from nomad_testkit.cli.repository_settings import RepositorySettings
+    from nomad_testkit.cli.repository import RepositorySettings
 
     chosen = click.get_current_context().get_parameter_source("example") != click.core.ParameterSource.DEFAULT
     found = None if chosen else RepositorySettings.find(folder.resolve())

@@ -13,16 +13,15 @@ import click
 
 from nomad_testkit.cli.group import say, with_own_options
 from nomad_testkit.settings import AGENTS as AGENTS
-from nomad_testkit.settings import OF_EXAMPLE, Settings, table
+from nomad_testkit.settings import ENV_PREFIX, OF_EXAMPLE, Setting, Settings, table
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
-from nomad_testkit.settings.setting import ENV_PREFIX, Setting
 from nomad_testkit.settings.values import shown
 
 _NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
 """Settings whose environment variables and ini keys are only for pytest."""
 
 
-class _Value(click.ParamType):  # type: ignore[type-arg]
+class SettingValue(click.ParamType):  # type: ignore[type-arg]
     """The text of a setting's value, checked here so that an error names the option."""
 
     def __init__(self, setting: Setting) -> None:
@@ -42,11 +41,8 @@ def settings_options(*names: str) -> Callable[[Callable[..., Any]], Callable[...
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         rows = [row for row in table() if row.name in names or row.name.startswith("aws_")]
         for setting in reversed(rows):
-            kind: dict[str, Any] = {"multiple": True} if setting.repeatable else {}
-            if setting.metavar is None:
-                kind |= {"is_flag": True}
-            else:
-                kind |= {"metavar": setting.metavar, "type": _Value(setting)}
+            kind: dict[str, Any] = {"metavar": setting.metavar, "type": SettingValue(setting)}
+            kind = {**kind, "multiple": setting.repeatable} if setting.metavar else {"is_flag": True}
             help = f"{setting.help[0].upper()}{with_own_options(setting.help[1:])}. Environment: {setting.variable}."
             function = click.option(f"--{setting.name.replace('_', '-')}", setting.name, help=help, **kind)(function)
         return function

@@ -57,23 +57,19 @@ class UpstreamProxy:
         """Connect to a host through the proxy. Raise OSError."""
         if not self.speaks_http:
             return self._socks_tunnel(host, port)
+        authority, response = f"[{host}]:{port}" if ":" in host else f"{host}:{port}", b""
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect())
-            self._http_handshake(connection, host, port)
+            connection.sendall(head(f"CONNECT {authority} HTTP/1.1", f"Host: {authority}", *self.headers))
+            while not response.endswith((b"\r\n\r\n", b"\n\n")):  # byte by byte: the rest belongs to the tunnel
+                if not (byte := connection.recv(1)):
+                    raise ConnectionError("the proxy closed the connection")
+                response += byte
+            status = response.decode("latin-1").splitlines()[0].partition(" ")[2]
+            if not status.startswith("2"):
+                raise ConnectionError(f"the proxy {self.url.hostname} responded {status}")
             on_failure.pop_all()
         return connection
-
-    def _http_handshake(self, connection: socket.socket, host: str, port: int) -> None:
-        authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        connection.sendall(head(f"CONNECT {authority} HTTP/1.1", f"Host: {authority}", *self.headers))
-        response = b""
-        while not response.endswith((b"\r\n\r\n", b"\n\n")):  # byte by byte: the rest belongs to the tunnel
-            if not (byte := connection.recv(1)):
-                raise ConnectionError("the proxy closed the connection")
-            response += byte
-        status = response.decode("latin-1").splitlines()[0].partition(" ")[2]
-        if not status.startswith("2"):
-            raise ConnectionError(f"the proxy {self.url.hostname} responded {status}")
 
     def _socks_tunnel(self, host: str, port: int) -> socket.socket:
         from python_socks import ProxyError, ProxyType

@@ -15,7 +15,6 @@ import pytest
 
 from nomad_testkit.errors import PreflightError, SettingsError, TestkitError, UsageError
 from nomad_testkit.plugin import overrides, topologies
-from nomad_testkit.plugin.mistyped import mistyped_variables
 from nomad_testkit.plugin.session import (
     ASKED_FOR,
     CLUSTER_FIXTURES,
@@ -26,7 +25,7 @@ from nomad_testkit.plugin.session import (
     load_settings,
     usable_settings,
 )
-from nomad_testkit.settings import Settings, table
+from nomad_testkit.settings import Settings, mistyped_variables, table
 from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
 
 _FIXTURES = "nomad_testkit.plugin.fixtures"

@@ -6,17 +6,91 @@ A repeatable setting, such as ``--nomad-var``, has one value a line in ini, and 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, MISSING, dataclass, field, fields
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import values as read
-from nomad_testkit.settings.setting import Setting as Setting
-from nomad_testkit.settings.setting import format_value, setting_field
 
 TARGETS = ("embedded", "aws")
+T = TypeVar("T")
+ENV_PREFIX = "NOMAD_TESTKIT_"
+SEPARATOR = ";"
+"""Separates the values of a repeatable setting in its environment variable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One row of the table."""
+
+    name: str
+    """The name of the field; users write it with the prefix ``nomad_``."""
+    default: Any
+    parse: read.Parse
+    metavar: str | None
+    """None for a switch, which takes no value."""
+    help: str
+    repeatable: bool = False
+    """Whether it is a list of KEY=VALUE, or of values if it is `listed`."""
+    ec2: bool = False
+    """Whether the embedded EC2 starts with it; `CloudConfig` then needs a field of the same name."""
+
+    @property
+    def listed(self) -> bool:
+        """Whether it is repeatable, and its values have an order instead of keys."""
+        return self.repeatable and isinstance(self.default, tuple)
+
+    @property
+    def key(self) -> str:
+        """The ini key."""
+        return f"nomad_{self.name}"
+
+    @property
+    def option(self) -> str:
+        """The command line option."""
+        return "--" + self.key.replace("_", "-")
+
+    @property
+    def variable(self) -> str:
+        """The environment variable."""
+        return ENV_PREFIX + self.name.upper()
+
+    @property
+    def description(self) -> str:
+        """The help text, with the default and the other ways to set it."""
+        default, several = "none" if self.repeatable else format_value(self.default), ("", "")
+        if self.repeatable:
+            several = (f" separated by '{SEPARATOR}'", " one per line")
+        return f"{self.help} (default: {default}; environment {self.variable}{several[0]}, ini {self.key}{several[1]})"
+
+    def texts(self, given: str | Sequence[str] | None) -> list[str]:
+        """Split the given text into single values; empty ones are dropped."""
+        parts = [given] if isinstance(given, str) else list(given or ())
+        if self.repeatable and isinstance(given, str):
+            parts = given.split(SEPARATOR)
+        return [part.strip() if self.repeatable else part for part in parts if part.strip()]
+
+
+def setting_field(default: T, parse: read.Parse, metavar: str | None, help: str, **flags: bool) -> T:
+    """Declare a field of `Settings`: its default, and the facts that `table` makes a `Setting` from."""
+    facts = {"parse": parse, "metavar": metavar, "help": help, **flags}
+    if isinstance(default, dict):  # a dataclass refuses the default {}
+        return field(default_factory=lambda: default, metadata=facts)
+    return field(default=default, metadata=facts)
+
+
+def format_value(value: object) -> str:
+    """Return a value as users write it."""
+    if isinstance(value, bool):
+        return "on" if value else "off"
+    if isinstance(value, float):
+        return f"{value:g}"
+    if isinstance(value, tuple):
+        return ",".join(map(str, value)) or "none"
+    return "none" if value is None else str(value)
 
 
 @dataclass(frozen=True)
@@ -383,3 +457,20 @@ OF_EXAMPLE = (
 """The settings that fit only one example."""
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *OF_EXAMPLE)
 """How an example is deployed."""
+
+
+OTHERS = frozenset({"CACHE", "COMPLETE", "MIRROR", "RELEASES_KEY", "RELEASES_URL", "STATE"})
+"""Variables that are no settings, without the prefix."""
+
+
+def mistyped_variables(names: Iterable[str]) -> Iterator[str]:
+    """Say which environment variables are ignored, with the settings that may be meant.
+
+    >>> list(mistyped_variables([ENV_PREFIX + "CLIENT", ENV_PREFIX + "CLIENTS", "NOMAD_ADDR"]))
+    ['found NOMAD_TESTKIT_CLIENT, which is ignored; did you mean NOMAD_TESTKIT_CLIENTS?']
+    """
+    known = OTHERS.union(setting.variable.removeprefix(ENV_PREFIX) for setting in table())
+    for name in sorted(names):
+        if name.startswith(ENV_PREFIX) and (rest := name.removeprefix(ENV_PREFIX)) not in known:
+            hint = re.sub(" mean | or ", rf"\g<0>{ENV_PREFIX}", did_you_mean(rest, known))
+            yield f"found {name}, which is ignored{hint}"

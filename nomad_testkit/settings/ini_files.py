@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import Setting, Settings, table
 
 OWN_INI = "nomad-testkit.ini"
@@ -129,3 +129,16 @@ def refuse_foreign(files: Iterable[Path], here: Path) -> None:
                 f"{file}: found a file of the user {owner}, expected one of yours or of the owner of {here}, since "
                 "it can run code. Change its owner, or run the command in another folder"
             )
+
+
+def mistyped_keys(unknown: Iterable[str], file: str) -> Iterator[str]:
+    """Report those of an ini file's unknown keys that look like settings.
+
+    >>> list(mistyped_keys(["NOMAD_CLIENTS", "asyncio_mode"], "tox.ini"))
+    ['found NOMAD_CLIENTS in tox.ini, which is ignored; did you mean nomad_clients?']
+    """
+    for key in sorted(unknown):
+        plain = key.lower().lstrip("-").replace("-", "_").replace("nomad_testkit_", "nomad_")
+        if plain.startswith("nomad"):
+            hint = f"; did you mean {plain}?" if plain in KEYS else did_you_mean(plain, KEYS)
+            yield f"found {key} in {file}, which is ignored{hint}"

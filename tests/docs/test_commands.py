@@ -25,8 +25,7 @@ from nomad_testkit.downloads.agents import get_agents
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.settings import Settings
-from nomad_testkit.settings.setting import ENV_PREFIX
+from nomad_testkit.settings import ENV_PREFIX, Settings
 from nomad_testkit.targets.embedded import image_builder
 
 log = logging.getLogger(__name__)

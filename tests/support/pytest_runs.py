@@ -15,7 +15,7 @@ import pytest
 from eventually import SECONDS
 
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings.setting import ENV_PREFIX
+from nomad_testkit.settings import ENV_PREFIX
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 T = TypeVar("T")

@@ -15,7 +15,7 @@ from nomad_testkit.cli.bench.machine_state import MachineState
 from nomad_testkit.deployment.lifecycle import forget_dead
 from nomad_testkit.errors import TeardownError, WaitTimeout
 from nomad_testkit.events import Progress
-from nomad_testkit.settings.setting import ENV_PREFIX
+from nomad_testkit.settings import ENV_PREFIX
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 GONE_SECONDS = 120.0

@@ -6,16 +6,15 @@ from pathlib import Path
 import pytest
 
 import nomad_testkit
-from nomad_testkit.plugin.mistyped import OTHERS, PREFIX, mistyped_variables
-from nomad_testkit.settings import table
+from nomad_testkit.settings import ENV_PREFIX, OTHERS, mistyped_variables, table
 
 
 def test_every_variable_that_the_package_reads_is_known() -> None:
     files = Path(nomad_testkit.__file__).parent.rglob("*.py")
-    read = {name for path in files for name in re.findall(rf'"{PREFIX}([A-Z_]+)"', path.read_text())}
-    settings = {setting.variable.removeprefix(PREFIX) for setting in table()}
+    read = {name for path in files for name in re.findall(rf'"{ENV_PREFIX}([A-Z_]+)"', path.read_text())}
+    settings = {setting.variable.removeprefix(ENV_PREFIX) for setting in table()}
     assert read - settings == OTHERS - {"COMPLETE"}  # click makes the name of that
-    assert list(mistyped_variables(PREFIX + name for name in (*OTHERS, *settings))) == []
+    assert list(mistyped_variables(ENV_PREFIX + name for name in (*OTHERS, *settings))) == []
 
 
 def test_only_a_run_with_our_fixtures_shows_the_defaults(pytester: pytest.Pytester) -> None:
