@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
-from nomad_testkit.cli.options import AGENTS, settings_of, settings_options
+from nomad_testkit.cli.options import settings_of, settings_options
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings import EC2_OPTIONS
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS
 from nomad_testkit.targets.base import find_instances
 
 if TYPE_CHECKING:

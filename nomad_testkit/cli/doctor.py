@@ -5,19 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from nomad_testkit import programs, setup
 from nomad_testkit.cli.group import FAILED, answer, json_option, main, say, with_own_options
-from nomad_testkit.cli.options import AGENTS, settings_of, settings_options
+from nomad_testkit.cli.options import settings_of, settings_options
 from nomad_testkit.errors import FOUND, LATER, MISSING, PreflightError, Requirement
 from nomad_testkit.files.disk_space import writable_folder
+from nomad_testkit.settings import AGENTS, Settings
 from nomad_testkit.targets import requirements
-
-if TYPE_CHECKING:
-    from nomad_testkit.settings import Settings
 
 _OPTIONAL = {"packer": "`nomad-testkit ami build`, and tests of AMIs", "ssh": "`nomad-testkit ssh`"}
 """Programs that only some commands need."""

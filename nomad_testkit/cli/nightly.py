@@ -46,9 +46,8 @@ def nightly(
     kept. With --ami, nothing is built, kept or deleted.
     """
     from nomad_testkit.amis.keep import NightlyAmis
-    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.plugin.asking import configuration
-    from nomad_testkit.plugin.session import ini_files_of, load_settings
+    from nomad_testkit.plugin.session import load_settings, recipe_of
 
     if name is not None and not _NAME.fullmatch(name):
         raise UsageError(f"--name: found {name!r}, expected 1 to 128 letters, digits, spaces and _.:/=+@-")
@@ -56,7 +55,7 @@ def nightly(
     options = [*_as_options(given), *pytest_options]
     with redirect_stdout(sys.stderr):
         config = configuration("--pyargs", _SUITE, *options)
-    settings, recipe = load_settings(config), Recipe.of(ini_files_of(config))
+    settings, recipe = load_settings(config), recipe_of(config)
     for moot in ("attach", "keep"):
         if getattr(settings, moot):
             raise UsageError(f"{settings.source(moot)}: a nightly run deploys and destroys its clusters; leave it out")

@@ -65,10 +65,8 @@ def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFi
     ini = ini or repository_files()
     named, file = ini.get("nomad_example")
     fits = example and all(one == example or (file.parent / one).resolve() == Path(example).resolve() for one in named)
-    options: dict[str, Any] = {"nomad_example": example}
-    for name, value in given.items():
-        texts = list(value) if isinstance(value, tuple) else value
-        options[f"nomad_{name}"] = "true" if texts is True else texts or None
+    options = {f"nomad_{name}": "true" if value is True else value or None for name, value in given.items()}
+    options["nomad_example"] = example
     environ = {name: value for name, value in os.environ.items() if name.removeprefix(ENV_PREFIX) not in _NOT_HERE}
     settings = ini.settings(options, environ, skip=[*map(str.lower, _NOT_HERE), *(() if fits else OF_EXAMPLE)])
     sources = {name: source.replace("option --nomad-", "option --") for name, source in settings.sources.items()}

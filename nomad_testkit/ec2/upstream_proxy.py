@@ -75,10 +75,10 @@ class UpstreamProxy:
         from python_socks import ProxyError, ProxyType
         from python_socks.sync import Proxy
 
-        login = map(_AnyText, self._login) if self.url.username else (None, None)
+        user, password = map(_AnyText, self._login) if self.url.username else (None, None)
         address = self.url.hostname or "localhost", self.url.port or _PORTS[self.url.scheme]
         try:
-            return Proxy(ProxyType.SOCKS5, *address, *login, rdns=True).connect(host, port, TIMEOUT)
+            return Proxy(ProxyType.SOCKS5, *address, user, password, rdns=True).connect(host, port, TIMEOUT)
         except ProxyError as error:
             raise ConnectionError(f"the proxy {self.url.hostname} refused the connection: {error}") from error
 

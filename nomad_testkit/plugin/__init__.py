@@ -9,7 +9,7 @@ import os
 import sys
 from collections.abc import Generator, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 
@@ -72,8 +72,8 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
             how = {"action": "store_const", "const": "true"}
         group.addoption(setting.option, dest=setting.key, default=None, help=setting.description, **how)
     for key, setting in KEYS.items():
-        meaning = setting.help if key in INI_ONLY else setting.description
-        parser.addini(key, meaning, type="linelist" if setting.repeatable else "string")
+        kind: Literal["linelist", "string"] = "linelist" if setting.repeatable else "string"
+        parser.addini(key, setting.help if key in INI_ONLY else setting.description, type=kind)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -95,7 +95,7 @@ def load_project() -> Project:
         ini, options = ini_files_of(config), vars(config.option)
         imported = [Path(name) for name, _ in config.pluginmanager.list_name_plugin() if name.endswith("conftest.py")]
         read = [*filter(Path.exists, ini.files), *imported]
-    from nomad_testkit.plugin.audit_hooks import waivers_in  # after pytest has loaded it as a plugin
+    from nomad_testkit.plugin.audit_hooks import waivers_of  # after pytest has loaded it as a plugin
 
     settings = ini.settings(options, environ, skip=[one.name for one in table() if one.variable != _STRICT])
-    return Project(settings.audit_strict, waivers_in(ini), tuple(read), () if related else tuple(code))
+    return Project(settings.audit_strict, waivers_of(ini), tuple(read), () if related else tuple(code))

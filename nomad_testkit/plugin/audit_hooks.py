@@ -52,18 +52,13 @@ def _nomad_waivers(pytestconfig: pytest.Config) -> tuple[Waiver, ...]:
     return waivers_of(pytestconfig)
 
 
-def waivers_of(config: pytest.Config) -> tuple[Waiver, ...]:
-    """Return the waivers of the ini file. Raise SettingsError."""
-    return waivers_in(ini_files_of(config))
-
-
-def waivers_in(ini: IniFiles) -> tuple[Waiver, ...]:
-    """Parse a repository's waivers, once its rules are registered. Raise SettingsError."""
+def waivers_of(config: pytest.Config | IniFiles) -> tuple[Waiver, ...]:
+    """Return the waivers of a session or of ini files, once their rules are registered. Raise SettingsError."""
     from nomad_testkit.audit import rules
     from nomad_testkit.audit.waivers import SYNTAX, parse_waivers
 
     try:
-        lines, file = ini.get(WAIVERS)
+        lines, file = (config if isinstance(config, IniFiles) else ini_files_of(config)).get(WAIVERS)
     except (TypeError, pytest.UsageError) as error:  # pytest refuses the type of a TOML value
         raise SettingsError(f"{error}; expected lines of the form {SYNTAX}") from error
     return parse_waivers(lines, [one.id for one in rules()], f"{WAIVERS} in {file}")

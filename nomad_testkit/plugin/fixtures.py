@@ -12,7 +12,7 @@ import pytest
 
 from nomad_testkit.errors import PackerError, PreflightError, UsageError
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.session import ASKED_FOR, FINISHING, ini_files_of, join_workers, progress_of, usable_settings
+from nomad_testkit.plugin.session import ASKED_FOR, FINISHING, join_workers, progress_of, recipe_of, usable_settings
 from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 
 if TYPE_CHECKING:
@@ -132,10 +132,8 @@ def nomad_fault_replay(request: pytest.FixtureRequest, nomad_settings: Settings,
 @pytest.fixture(scope="session")
 def nomad_template(pytestconfig: pytest.Config) -> Path | None:
     """The Packer template for nomad_ami, from the ini key of the same name; None selects the bundled template."""
-    from nomad_testkit.amis.recipe import Recipe
-
     with _refused_without_traceback():
-        return Recipe.of(ini_files_of(pytestconfig)).template
+        return recipe_of(pytestconfig).template
 
 
 @pytest.fixture(scope="session")
@@ -147,7 +145,7 @@ def nomad_ami(
     from nomad_testkit.plugin import xdist_cluster
 
     workers, progress = join_workers(pytestconfig), progress_of(pytestconfig)
-    if (recipe := Recipe.of(ini_files_of(pytestconfig))).template != nomad_template:
+    if (recipe := recipe_of(pytestconfig)).template != nomad_template:
         recipe = Recipe(nomad_template)
     with (
         _refused_without_traceback(),

@@ -11,12 +11,10 @@ import warnings
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.settings import AGENTS, EC2_OPTIONS
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS, Settings
 
 if TYPE_CHECKING:
     import pytest
-
-    from nomad_testkit.settings import Settings
 
 WATCHED = ("nomad_settings", "nomad_example", "nomad_target", "nomad_cluster", "nomad_ami", "nomad_fault_seed")
 _FOR_THIS_RUN = ("option", "environment variable")

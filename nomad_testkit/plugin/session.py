@@ -17,6 +17,7 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles, own_ini, read_keys
 
 if TYPE_CHECKING:
+    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.events import Progress
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
 
@@ -53,6 +54,13 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
 
         return with_region(with_sensitive(settings))
     return settings
+
+
+def recipe_of(config: pytest.Config) -> Recipe:
+    """Return how the project's AMI is built. Raise SettingsError."""
+    from nomad_testkit.amis.recipe import Recipe
+
+    return Recipe.of(ini_files_of(config))
 
 
 def usable_settings(config: pytest.Config) -> Settings:

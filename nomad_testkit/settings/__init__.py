@@ -7,7 +7,7 @@ A repeatable setting, such as ``--nomad-var``, has one value a line in ini, and 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, MISSING, dataclass, field, fields
 from pathlib import Path
 from typing import Any, TypeVar
@@ -153,10 +153,7 @@ class Settings:
         {}, read.VARIABLE, "KEY=VALUE", "set an example variable; repeatable", repeatable=True
     )
     timeout: float = setting_field(
-        300.0,
-        read.seconds,
-        "SECONDS",
-        "timeout for a cluster to become ready; Terraform examples default to 900",
+        300.0, read.seconds, "SECONDS", "timeout for a cluster to become ready; Terraform examples default to 900"
     )
     election_timeout: float = setting_field(
         30.0, read.seconds, "SECONDS", "timeout for a leader election in fault tests"
@@ -198,10 +195,7 @@ class Settings:
         None, read.program, "FILE", "Nomad binary to use instead of downloading or building one"
     )
     terraform: Path | None = setting_field(
-        None,
-        read.program,
-        "FILE",
-        "Terraform or OpenTofu binary to use instead of the one in PATH",
+        None, read.program, "FILE", "Terraform or OpenTofu binary to use instead of the one in PATH"
     )
     aws_account: str | None = setting_field(
         None, read.ACCOUNT, "ID", "the only AWS account that the aws target may deploy to"
@@ -242,10 +236,7 @@ class Settings:
     sensitive: frozenset[str] = field(default=frozenset(), compare=False)
     """The example's sensitive variables, whose values are hidden."""
     record: Path | None = setting_field(
-        None,
-        read.folder,
-        "FOLDER",
-        "record AWS API requests and responses in this directory, without secrets",
+        None, read.folder, "FOLDER", "record AWS API requests and responses in this directory, without secrets"
     )
     # Earlier releases take the fields above by position, so new ones go below.
     _: KW_ONLY
@@ -301,20 +292,19 @@ class Settings:
         options: Mapping[str, str | Sequence[str] | None] | None = None,
         environ: Mapping[str, str] | None = None,
         ini: Mapping[str, str | Sequence[str] | None] | None = None,
-        ini_file: str | Path = "the ini file",
-        ini_files: Mapping[str, Path] | None = None,
+        ini_file: str | Path | Callable[[str], Path] = "the ini file",
     ) -> Settings:
         """Combine options, environment and ini, in this order of precedence; an empty value counts as missing.
 
         The keys of `options` and `ini` are the user's, such as ``nomad_target``. A relative path in ini is relative to
-        the folder of `ini_file`, or of the key's file in `ini_files`. A repeatable setting is combined key by key.
+        the folder of `ini_file`, which may be a function of the key. A repeatable setting is combined key by key.
         Raise SettingsError, with every invalid value, even an overridden one.
         """
         chosen: dict[str, tuple[Any, str, int]] = {}
         """By name, such as ``region`` or ``var num_clients``: the value, its source, and the source's place."""
         wrong: list[str] = []
         for setting in table():
-            file = Path((ini_files or {}).get(setting.key, ini_file))
+            file = Path(ini_file(setting.key) if callable(ini_file) else ini_file)
             given = (
                 (f"option {setting.option}", (options or {}).get(setting.key)),
                 (f"environment variable {setting.variable}", (environ or {}).get(setting.variable)),

@@ -41,8 +41,7 @@ class IniFiles:
     def find(cls, folder: Path) -> IniFiles:
         """Read the files that apply in a folder, without running any of its code. Raise SettingsError."""
         found = next(filter(None, map(pytest_file, (folder, *folder.parents))), None)
-        own = own_ini(folder, found)
-        return cls({file: (read_keys(file) or {}).get for file in (found, own) if file})
+        return cls({file: (read_keys(file) or {}).get for file in (found, own_ini(folder, found)) if file})
 
     def get(self, key: str) -> tuple[list[str], Path]:
         """Return the values of a key and their file; no values if it is not set. Raise SettingsError."""
@@ -67,9 +66,9 @@ class IniFiles:
 
     def settings(self, options: Mapping[str, Any], environ: Mapping[str, str], skip: Collection[str] = ()) -> Settings:
         """Combine options, the environment and these files, whose settings in `skip` are not read."""
-        found = {setting.key: self.get(setting.key) for setting in table() if setting.name not in skip}
-        ini, files = ({key: pair[part] for key, pair in found.items()} for part in (0, 1))
-        return Settings.load(options=options, environ=environ, ini=ini, ini_files=files)
+        found = {one.key: ([], Path()) if one.name in skip else self.get(one.key) for one in table()}
+        ini = {key: texts for key, (texts, _) in found.items()}
+        return Settings.load(options=options, environ=environ, ini=ini, ini_file=lambda key: found[key][1])
 
 
 def pytest_file(folder: Path) -> Path | None:
@@ -97,7 +96,7 @@ def read_keys(file: Path) -> dict[str, object] | None:
     try:
         text = (data := file.read_bytes()).decode("utf-8-sig")
         if file.suffix == ".toml":
-            keys = tomllib.loads(text)
+            keys: Any = tomllib.loads(text)
             keys = (keys if file.name in _ALWAYS else keys.get("tool", {})).get("pytest")
             keys = keys.get("ini_options", keys) if keys else None
         else:

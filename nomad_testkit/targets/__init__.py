@@ -10,14 +10,13 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, cast
 
 from nomad_testkit.errors import Requirement, UsageError
-from nomad_testkit.settings import EC2_OPTIONS
+from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.base import Target
 from nomad_testkit.targets.source import CONNECTED, Source, has_ec2
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.settings import Settings
 
 __all__ = [
     "Source",

@@ -20,7 +20,7 @@ from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError
 from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.settings import EC2_OPTIONS
+from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.base import OnEc2, console_output, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, imported
 from nomad_testkit.targets.embedded.built_amis import home_of
@@ -28,7 +28,6 @@ from nomad_testkit.targets.embedded.built_amis import home_of
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.settings import Settings
     from nomad_testkit.targets.base import Capacity, LaunchRequest
     from nomad_testkit.targets.network import Instance, Network
 

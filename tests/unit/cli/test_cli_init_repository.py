@@ -7,7 +7,7 @@ import pytest
 from command_line import call, json_answer
 
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.plugin.session import ini_files_of, load_settings
+from nomad_testkit.plugin.session import load_settings, recipe_of
 
 HOSTS = 'resource "aws_instance" "nomad" {}\n'
 PACKER = 'source "amazon-ebs" "node" {}\nbuild {\n  provisioner "shell" {\n    script = "install.sh"\n  }\n}\n'
@@ -31,7 +31,7 @@ def test_pytest_reads_back_what_was_found(odd: str, pytester: pytest.Pytester) -
     assert json_answer("init")["files"] == [".github/workflows/nomad.yml", "pytest.ini", "requirements.txt"]
     config = pytester.parseconfig()
     assert Path(load_settings(config).example or "") == root / odd
-    assert Recipe.of(ini_files_of(config)) == Recipe(root / odd / "node.pkr.hcl", cwd=root / odd)
+    assert recipe_of(config) == Recipe(root / odd / "node.pkr.hcl", cwd=root / odd)
 
 
 @pytest.mark.parametrize(
