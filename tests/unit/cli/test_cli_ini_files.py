@@ -137,7 +137,7 @@ def test_a_broken_file_stops_nothing_that_does_not_need_it(root: Path, pytester:
     assert options.settings_of({}) == Settings()
     (root / "pyproject.toml").unlink()
     (root / OWN).write_text("[pytest]\nnomad_var_file = gone")
-    (root / "below" / "test_own.py").write_text("def test_own(): pass")
+    (root / "below" / "test_without_cluster.py").write_text("def test_own(): pass")
     pytester.runpytest().assert_outcomes(passed=1)
 
 
