@@ -12,12 +12,13 @@ import click
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
 from nomad_testkit.cli.lookup import opened_target
-from nomad_testkit.cli.options import AGENTS, settings_of, settings_options
+from nomad_testkit.cli.options import SettingValue, repository_files, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings import values
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS
+from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.targets.embedded.imported import built_amis
 
 
@@ -39,7 +40,7 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
 @click.option(
     "--template",
     type=click.Path(exists=True, path_type=Path),
-    help="A Packer template in HCL2 or JSON, or its directory (default: the bundled nomad-consul-ami).",
+    help="A Packer template in HCL2 or JSON, or its directory (default: nomad_template, or else the bundled one).",
 )
 @click.option("--only", metavar="GLOB", help="The build to run, if the template has several (default: *.debian-12).")
 @click.option(
@@ -57,9 +58,7 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="Read template variables from an HCL2 or JSON file; can be repeated.",
 )
-@settings_options(
-    "target", "region", "machine_ports", "egress", "cached_releases", "unlimited", "allow_outside", *AGENTS
-)
+@settings_options("target", "region", "allow_outside", *EC2_OPTIONS, *AGENTS)
 @json_option
 def build(
     template: Path | None,
@@ -74,26 +73,23 @@ def build(
     On the embedded target, the AMI is stored on this machine and is available in every embedded EC2 until
     `nomad-testkit ami delete ID`.
     """
-    from nomad_testkit.amis.build import built
     from nomad_testkit.amis.export import exported
+    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.targets import open_target
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
-    settings = settings_of(given)
+    settings = settings_of(given, ini=(ini := repository_files()))
     if settings.target == EmbeddedTarget.name:  # NOMAD_TESTKIT_AMI could select the cloud of an earlier release
         settings = replace(settings, ami=None)
-    inputs: dict[str, Any] = {
-        "template": template,
-        "only": only or None,
-        "variables": variables,
-        "var_files": var_files,
-    }
+    recipe = Recipe(template) if template else Recipe.of(ini)
+    var_files = (*recipe.var_files, *(file.absolute() for file in var_files))
+    recipe = replace(recipe, only=only or recipe.only, var_files=var_files, variables=variables)
     with (
         ExitStack() as stored,
         left_up() as leave,
         progress() as shown,
         open_target(settings, progress=shown) as target,
-        built(settings, target=target, progress=shown, **inputs) as made,
+        recipe.built(settings, target=target, progress=shown) as made,
     ):
         if isinstance(target, EmbeddedTarget):
             stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=shown))
@@ -144,16 +140,9 @@ def _every_ami() -> list[str]:
     return [*built_amis(), *(image.ami_id for image in imported_images())]
 
 
-def _ami_id(ctx: click.Context, param: click.Parameter, value: str) -> str:
-    try:
-        return str(values.AMI(value))
-    except ValueError as expected:
-        raise click.BadParameter(f"found {values.shown(value)}, expected {expected}", ctx, param) from None
-
-
 @ami.command(short_help="Show what differs between two AMIs.")
-@click.argument("old", callback=_ami_id, shell_complete=completing(_every_ami))
-@click.argument("new", callback=_ami_id, shell_complete=completing(_every_ami))
+@click.argument("old", type=SettingValue(KEYS["nomad_ami"]), shell_complete=completing(_every_ami))
+@click.argument("new", type=SettingValue(KEYS["nomad_ami"]), shell_complete=completing(_every_ami))
 @click.option("--all", "whole", is_flag=True, help="Show every difference, not only what fits on one screen.")
 @click.option("--user", default="admin", show_default=True, help="The login, unless an AMI was imported with its own.")
 @click.option("--old-user", metavar="TEXT", help="The login to OLD, if it is another.")

@@ -41,14 +41,13 @@ def nightly(
 ) -> None:
     """Build the project's AMI, run the ami, rollout, audit and cluster suites, and write one report.
 
-    Settings come from pytest's configuration here, such as nomad_example and nomad_template in pytest.ini. The
+    Settings such as nomad_example and nomad_template come from pytest's configuration and nomad-testkit.ini. The
     rollout starts from the AMI of the last night that passed; the first night has none. Only that AMI and tonight's are
     kept. With --ami, nothing is built, kept or deleted.
     """
     from nomad_testkit.amis.keep import NightlyAmis
     from nomad_testkit.plugin.asking import configuration
-    from nomad_testkit.plugin.session import load_settings
-    from nomad_testkit.plugin.template_hooks import recipe_of
+    from nomad_testkit.plugin.session import load_settings, recipe_of
 
     if name is not None and not _NAME.fullmatch(name):
         raise UsageError(f"--name: found {name!r}, expected 1 to 128 letters, digits, spaces and _.:/=+@-")

@@ -6,21 +6,22 @@ import math
 import os
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, ClassVar
 
 import click
 
-from nomad_testkit.cli.group import with_own_options
-from nomad_testkit.settings import Settings, table
-from nomad_testkit.settings.setting import ENV_PREFIX, Setting
+from nomad_testkit.cli.group import say, with_own_options
+from nomad_testkit.settings import AGENTS as AGENTS
+from nomad_testkit.settings import ENV_PREFIX, OF_EXAMPLE, Setting, Settings, table
+from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
 from nomad_testkit.settings.values import shown
 
-AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 _NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
-"""Settings whose environment variables are only for pytest."""
+"""Settings whose environment variables and ini keys are only for pytest."""
 
 
-class _Value(click.ParamType):  # type: ignore[type-arg]
+class SettingValue(click.ParamType):  # type: ignore[type-arg]
     """The text of a setting's value, checked here so that an error names the option."""
 
     def __init__(self, setting: Setting) -> None:
@@ -40,11 +41,8 @@ def settings_options(*names: str) -> Callable[[Callable[..., Any]], Callable[...
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         rows = [row for row in table() if row.name in names or row.name.startswith("aws_")]
         for setting in reversed(rows):
-            kind: dict[str, Any] = {"multiple": True} if setting.repeatable else {}
-            if setting.metavar is None:
-                kind |= {"is_flag": True}
-            else:
-                kind |= {"metavar": setting.metavar, "type": _Value(setting)}
+            kind: dict[str, Any] = {"metavar": setting.metavar, "type": SettingValue(setting)}
+            kind = {**kind, "multiple": setting.repeatable} if setting.metavar else {"is_flag": True}
             help = f"{setting.help[0].upper()}{with_own_options(setting.help[1:])}. Environment: {setting.variable}."
             function = click.option(f"--{setting.name.replace('_', '-')}", setting.name, help=help, **kind)(function)
         return function
@@ -52,14 +50,25 @@ def settings_options(*names: str) -> Callable[[Callable[..., Any]], Callable[...
     return decorate
 
 
-def settings_of(given: dict[str, Any], *, example: str | None = None) -> Settings:
-    """Load the settings from a command's options and the environment. Raises SettingsError, which names the option."""
-    options: dict[str, Any] = {"nomad_example": example}
-    for name, value in given.items():
-        texts = list(value) if isinstance(value, tuple) else value
-        options[f"nomad_{name}"] = "true" if texts is True else texts or None
+def repository_files() -> IniFiles:
+    """Return the ini files that have settings for the current folder, and report them. Raise SettingsError."""
+    found = IniFiles.find(Path.cwd()).files
+    files = {file: value_of for file, value_of in found.items() if any(map(value_of, KEYS))}
+    refuse_foreign(files, Path.cwd())
+    if files:
+        say(f"settings: read {', '.join(map(str, files))}")
+    return IniFiles(files)
+
+
+def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFiles | None = None) -> Settings:
+    """Load the settings from a command's options, the environment and the ini files. Raise SettingsError."""
+    ini = ini or repository_files()
+    named, file = ini.get("nomad_example")
+    fits = example and all(one == example or (file.parent / one).resolve() == Path(example).resolve() for one in named)
+    options = {f"nomad_{name}": "true" if value is True else value or None for name, value in given.items()}
+    options["nomad_example"] = example
     environ = {name: value for name, value in os.environ.items() if name.removeprefix(ENV_PREFIX) not in _NOT_HERE}
-    settings = Settings.load(options=options, environ=environ)
+    settings = ini.settings(options, environ, skip=[*map(str.lower, _NOT_HERE), *(() if fits else OF_EXAMPLE)])
     sources = {name: source.replace("option --nomad-", "option --") for name, source in settings.sources.items()}
     return replace(settings, sources=sources | ({"example": "EXAMPLE"} if example else {}))
 

@@ -11,18 +11,16 @@ import warnings
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS, Settings
+
 if TYPE_CHECKING:
     import pytest
-
-    from nomad_testkit.settings import Settings
 
 WATCHED = ("nomad_settings", "nomad_example", "nomad_target", "nomad_cluster", "nomad_ami", "nomad_fault_seed")
 _FOR_THIS_RUN = ("option", "environment variable")
 """Sources of settings that the user chose for this run. A conftest.py may override those of an ini file."""
 _APPLIED_BY = {
-    "nomad_target": re.compile(
-        r"aws_.*|users|machine_ports|egress|cached_releases|unlimited|(consul|nomad)_(version|binary)"
-    ),
+    "nomad_target": re.compile("|".join(("aws_.*", *EC2_OPTIONS, *AGENTS))),
     "nomad_cluster": re.compile(r"keep|timeout"),
 }
 """The settings that a fixture applies without a trace in its value."""

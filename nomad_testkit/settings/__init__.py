@@ -6,43 +6,91 @@ A repeatable setting, such as ``--nomad-var``, has one value a line in ini, and 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, MISSING, dataclass, field, fields
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import values as read
-from nomad_testkit.settings.setting import Setting, format_value, setting_field
 
 TARGETS = ("embedded", "aws")
+T = TypeVar("T")
+ENV_PREFIX = "NOMAD_TESTKIT_"
+SEPARATOR = ";"
+"""Separates the values of a repeatable setting in its environment variable."""
 
-DEPLOYING = (
-    "target",
-    "region",
-    "ami",
-    "from_ami",
-    "users",
-    "machine_ports",
-    "egress",
-    "cached_releases",
-    "unlimited",
-    "servers",
-    "clients",
-    "other_hosts",
-    "var",
-    "var_file",
-    "provider_version",
-    "allow_outside",
-    "consul_version",
-    "nomad_version",
-    "consul_binary",
-    "nomad_binary",
-    "terraform",
-    "credential",
-    "bootstrap_acls",
-)
-"""How an example is deployed."""
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One row of the table."""
+
+    name: str
+    """The name of the field; users write it with the prefix ``nomad_``."""
+    default: Any
+    parse: read.Parse
+    metavar: str | None
+    """None for a switch, which takes no value."""
+    help: str
+    repeatable: bool = False
+    """Whether it is a list of KEY=VALUE, or of values if it is `listed`."""
+    ec2: bool = False
+    """Whether the embedded EC2 starts with it; `CloudConfig` then needs a field of the same name."""
+
+    @property
+    def listed(self) -> bool:
+        """Whether it is repeatable, and its values have an order instead of keys."""
+        return self.repeatable and isinstance(self.default, tuple)
+
+    @property
+    def key(self) -> str:
+        """The ini key."""
+        return f"nomad_{self.name}"
+
+    @property
+    def option(self) -> str:
+        """The command line option."""
+        return "--" + self.key.replace("_", "-")
+
+    @property
+    def variable(self) -> str:
+        """The environment variable."""
+        return ENV_PREFIX + self.name.upper()
+
+    @property
+    def description(self) -> str:
+        """The help text, with the default and the other ways to set it."""
+        default, several = "none" if self.repeatable else format_value(self.default), ("", "")
+        if self.repeatable:
+            several = (f" separated by '{SEPARATOR}'", " one per line")
+        return f"{self.help} (default: {default}; environment {self.variable}{several[0]}, ini {self.key}{several[1]})"
+
+    def texts(self, given: str | Sequence[str] | None) -> list[str]:
+        """Split the given text into single values; empty ones are dropped."""
+        parts = [given] if isinstance(given, str) else list(given or ())
+        if self.repeatable and isinstance(given, str):
+            parts = given.split(SEPARATOR)
+        return [part.strip() if self.repeatable else part for part in parts if part.strip()]
+
+
+def setting_field(default: T, parse: read.Parse, metavar: str | None, help: str, **flags: bool) -> T:
+    """Declare a field of `Settings`: its default, and the facts that `table` makes a `Setting` from."""
+    facts = {"parse": parse, "metavar": metavar, "help": help, **flags}
+    if isinstance(default, dict):  # a dataclass refuses the default {}
+        return field(default_factory=lambda: default, metadata=facts)
+    return field(default=default, metadata=facts)
+
+
+def format_value(value: object) -> str:
+    """Return a value as users write it."""
+    if isinstance(value, bool):
+        return "on" if value else "off"
+    if isinstance(value, float):
+        return f"{value:g}"
+    if isinstance(value, tuple):
+        return ",".join(map(str, value)) or "none"
+    return "none" if value is None else str(value)
 
 
 @dataclass(frozen=True)
@@ -77,24 +125,23 @@ class Settings:
         read.users,
         "USER,...",
         "local users who may access the embedded EC2's hosts and API, besides root and the user who ran sudo",
+        ec2=True,
     )
     machine_ports: tuple[int, ...] | None = setting_field(
-        None, read.ports, "PORT,...", "TCP and UDP ports on this machine that embedded hosts may connect to"
+        None, read.ports, "PORT,...", "TCP and UDP ports on this machine that embedded hosts may connect to", ec2=True
     )
     egress: bool = setting_field(
-        False, read.switch, None, "give embedded hosts the same internet access as this machine"
+        False, read.switch, None, "give embedded hosts the same internet access as this machine", ec2=True
     )
     cached_releases: bool = setting_field(
         False,
         read.switch,
         None,
         "serve embedded hosts' Consul and Nomad downloads from releases.hashicorp.com out of the local cache",
+        ec2=True,
     )
     unlimited: bool = setting_field(
-        False,
-        read.switch,
-        None,
-        "do not limit embedded hosts to the memory and CPUs of their instance types",
+        False, read.switch, None, "do not limit embedded hosts to the memory and CPUs of their instance types", ec2=True
     )
     servers: int | None = setting_field(
         None, read.number_from(1), "N", "number of Nomad servers; overrides the example"
@@ -106,10 +153,7 @@ class Settings:
         {}, read.VARIABLE, "KEY=VALUE", "set an example variable; repeatable", repeatable=True
     )
     timeout: float = setting_field(
-        300.0,
-        read.seconds,
-        "SECONDS",
-        "timeout for a cluster to become ready; Terraform examples default to 900",
+        300.0, read.seconds, "SECONDS", "timeout for a cluster to become ready; Terraform examples default to 900"
     )
     election_timeout: float = setting_field(
         30.0, read.seconds, "SECONDS", "timeout for a leader election in fault tests"
@@ -151,10 +195,7 @@ class Settings:
         None, read.program, "FILE", "Nomad binary to use instead of downloading or building one"
     )
     terraform: Path | None = setting_field(
-        None,
-        read.program,
-        "FILE",
-        "Terraform or OpenTofu binary to use instead of the one in PATH",
+        None, read.program, "FILE", "Terraform or OpenTofu binary to use instead of the one in PATH"
     )
     aws_account: str | None = setting_field(
         None, read.ACCOUNT, "ID", "the only AWS account that the aws target may deploy to"
@@ -195,10 +236,7 @@ class Settings:
     sensitive: frozenset[str] = field(default=frozenset(), compare=False)
     """The example's sensitive variables, whose values are hidden."""
     record: Path | None = setting_field(
-        None,
-        read.folder,
-        "FOLDER",
-        "record AWS API requests and responses in this directory, without secrets",
+        None, read.folder, "FOLDER", "record AWS API requests and responses in this directory, without secrets"
     )
     # Earlier releases take the fields above by position, so new ones go below.
     _: KW_ONLY
@@ -254,30 +292,30 @@ class Settings:
         options: Mapping[str, str | Sequence[str] | None] | None = None,
         environ: Mapping[str, str] | None = None,
         ini: Mapping[str, str | Sequence[str] | None] | None = None,
-        ini_file: str | Path = "the ini file",
+        ini_file: str | Path | Callable[[str], Path] = "the ini file",
     ) -> Settings:
         """Combine options, environment and ini, in this order of precedence; an empty value counts as missing.
 
         The keys of `options` and `ini` are the user's, such as ``nomad_target``. A relative path in ini is relative to
-        the folder of `ini_file`. A repeatable setting is combined key by key. Raise SettingsError, with every invalid
-        value, even an overridden one.
+        the folder of `ini_file`, which may be a function of the key. A repeatable setting is combined key by key.
+        Raise SettingsError, with every invalid value, even an overridden one.
         """
-        ini_file = Path(ini_file)
         chosen: dict[str, tuple[Any, str, int]] = {}
         """By name, such as ``region`` or ``var num_clients``: the value, its source, and the source's place."""
         wrong: list[str] = []
         for setting in table():
+            file = Path(ini_file(setting.key) if callable(ini_file) else ini_file)
             given = (
                 (f"option {setting.option}", (options or {}).get(setting.key)),
                 (f"environment variable {setting.variable}", (environ or {}).get(setting.variable)),
-                (f"{setting.key} in {ini_file.name}", (ini or {}).get(setting.key)),
+                (f"{setting.key} in {file.name}", (ini or {}).get(setting.key)),
             )
             for rank, (source, texts) in enumerate(given):
                 parsed: dict[str, Any] = {}
                 for text in setting.texts(texts):
                     try:
                         if source == given[-1][0]:
-                            text = _seen_from(ini_file.parent, setting, text)
+                            text = _seen_from(file.parent, setting, text)
                         value = setting.parse(text)
                     except read.Wrong as right:
                         wrong.append(f"{source}: found {read.shown(text)}, expected {right}")
@@ -397,3 +435,32 @@ def table() -> tuple[Setting, ...]:
         for item in fields(Settings)
         if item.metadata
     )
+
+
+EC2_OPTIONS = tuple(setting.name for setting in table() if setting.ec2)
+"""The settings that take effect when an embedded EC2 starts, besides its region."""
+AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
+OF_EXAMPLE = (
+    *("ami", "from_ami", "servers", "clients", "other_hosts"),
+    *("var", "var_file", "provider_version", "credential", "bootstrap_acls"),
+)
+"""The settings that fit only one example."""
+DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *OF_EXAMPLE)
+"""How an example is deployed."""
+
+
+OTHERS = frozenset({"CACHE", "COMPLETE", "MIRROR", "RELEASES_KEY", "RELEASES_URL", "STATE"})
+"""Variables that are no settings, without the prefix."""
+
+
+def mistyped_variables(names: Iterable[str]) -> Iterator[str]:
+    """Say which environment variables are ignored, with the settings that may be meant.
+
+    >>> list(mistyped_variables([ENV_PREFIX + "CLIENT", ENV_PREFIX + "CLIENTS", "NOMAD_ADDR"]))
+    ['found NOMAD_TESTKIT_CLIENT, which is ignored; did you mean NOMAD_TESTKIT_CLIENTS?']
+    """
+    known = OTHERS.union(setting.variable.removeprefix(ENV_PREFIX) for setting in table())
+    for name in sorted(names):
+        if name.startswith(ENV_PREFIX) and (rest := name.removeprefix(ENV_PREFIX)) not in known:
+            hint = re.sub(" mean | or ", rf"\g<0>{ENV_PREFIX}", did_you_mean(rest, known))
+            yield f"found {name}, which is ignored{hint}"

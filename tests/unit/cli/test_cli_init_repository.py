@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from command_line import call, json_answer
 
-from nomad_testkit.plugin.session import load_settings
-from nomad_testkit.plugin.template_hooks import Recipe, recipe_of
+from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.plugin.session import load_settings, recipe_of
 
 HOSTS = 'resource "aws_instance" "nomad" {}\n'
 PACKER = 'source "amazon-ebs" "node" {}\nbuild {\n  provisioner "shell" {\n    script = "install.sh"\n  }\n}\n'
