@@ -68,6 +68,11 @@ def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFi
     options = {f"nomad_{name}": "true" if value is True else value or None for name, value in given.items()}
     options["nomad_example"] = example
     environ = {name: value for name, value in os.environ.items() if name.removeprefix(ENV_PREFIX) not in _NOT_HERE}
+    # A file alone never sends a command to an AWS account, and its settings for one do not fit the embedded target.
+    targets, file = ini.get("nomad_target")
+    if "aws" in targets and (given.get("target") or environ.get(f"{ENV_PREFIX}TARGET")) != "aws":
+        say(f"the settings in {file} are for AWS, and apply only with --target aws")
+        ini = IniFiles({})
     settings = ini.settings(options, environ, skip=[*map(str.lower, _NOT_HERE), *(() if fits else OF_EXAMPLE)])
     sources = {name: source.replace("option --nomad-", "option --") for name, source in settings.sources.items()}
     return replace(settings, sources=sources | ({"example": "EXAMPLE"} if example else {}))

@@ -112,6 +112,13 @@ def test_the_settings_of_an_example_apply_to_no_other(example: str | None, clien
     assert (settings.clients, settings.egress) == (clients, True)
 
 
+@pytest.mark.parametrize(("option", "expected"), [(None, ("embedded", False)), ("aws", ("aws", True))])
+def test_a_file_alone_sends_no_command_to_aws(option: str | None, expected: tuple[object, ...], root: Path) -> None:
+    (root / OWN).write_text("[pytest]\nnomad_target = aws\nnomad_region = eu-west-1")
+    settings = options.settings_of({"target": option})
+    assert (settings.target, settings.region == "eu-west-1") == expected
+
+
 @pytest.mark.parametrize(
     ("name", "text", "error"),
     [
