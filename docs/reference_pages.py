@@ -176,7 +176,9 @@ def _settings() -> str:
         "Write the values of a repeatable setting on separate lines of the ini file, or separated by `;` in the "
         "environment variable. Relative paths in the ini file are relative to its directory. The "
         "`nomad-testkit` commands that deploy take the same options without the prefix, such as `--clients`, and read "
-        "the same environment variables.",
+        "the same environment variables and ini keys. A key comes from pytest's configuration file, or else from "
+        "`nomad-testkit.ini`. If that file sets `nomad_target = aws`, these commands use its settings only with "
+        "`--target aws`.",
         _table(["option, ini key, environment variable", "default", "description"], rows),
         "The `nomad_template` keys exist only in the ini file; see [nightly runs](../how-to/nightly.md).",
         "## Other environment variables",
