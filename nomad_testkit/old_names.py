@@ -1,6 +1,6 @@
 """Names of earlier releases. They work in every later one, with a DeprecationWarning that names their successors.
 
-This is the only module that knows them: modules and names by tables, members of classes by bases of those classes.
+Only this module knows them: modules and names by old_names.txt, members of classes by bases of those classes.
 CONTRIBUTING.md says how to rename something public.
 """
 
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import cache, wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec
@@ -21,116 +21,10 @@ from nomad_testkit import errors
 CallableT = TypeVar("CallableT", bound=Callable[..., Any])
 
 _PACKAGE = __name__.partition(".")[0]
-
-
-def _table(rows: Mapping[tuple[str, str], str]) -> dict[str, str]:
-    """Expand rows of an old place, a new place, and what has moved between them; ``a=b`` was renamed too.
-
-    >>> _table({("images", "downloads"): "cache disk=image"})
-    {'images.cache': 'downloads.cache', 'images.disk': 'downloads.image'}
-    """
-    pairs = [(old, new, name.split("=")) for (old, new), names in rows.items() for name in names.split()]
-    return {f"{old}.{name[0]}".lstrip("."): f"{new}.{name[-1]}".lstrip(".") for old, new, name in pairs}
-
-
-_TERRAFORM = "provision.terraform"
-MODULES = _table({
-    ("", ""): "images=downloads nodes=agents",
-    ("", "agents"): "clients",
-    ("", "amis"): "inspection",
-    ("", "cluster"): "host run_secrets=secrets timeline",
-    ("", "deployment"): "lifecycle",
-    ("", "downloads"): "agents cache",
-    ("", "ec2.vpc"): "certificates",
-    ("", "examples"): "example_settings=settings login_key",
-    ("", "faults"): "leader_watch linearizability workload",
-    ("", "modules"): "bundle",
-    ("", "ssh"): "ssh_channels=channels ssh_keys=keys",
-    ("", "targets"): "model=network",
-    ("checks", "cluster"): "base=check",
-    ("clients", "agents"): "access=credentials",
-    ("cluster.clients", "agents"): "access=credentials",
-    ("nodes.clients", "agents"): "access=credentials",
-    ("targets.connected", "targets.connected"): "access=listing",
-    ("checks", "jobs"): "needs=demands",
-    ("cluster", "agents"): "agents=agent clients",
-    ("cluster", "agents.clients"): "references",
-    ("cluster", "cluster"): "discovery=groups",
-    ("cluster", "jobs"): "job_copies=copies job_files=files job_parsing=parsing jobs=job local_nomad probe_image "
-    "probe_jobs=probes",
-    ("cluster", "provision.existing"): "left_jobs",
-    ("deployment", ""): "interrupts provisioners=provision",
-    ("deployment", "amis"): "ami_diff=diff amis=build nightly_amis=keep template_inputs=packer.inputs",
-    ("deployment", "deployment"): "api_evidence=evidence",
-    ("deployment", "provision"): "apply plan=modules.plan retried_calls survey=modules.survey tag_in_use terraform",
-    ("deployment", "sweep"): "deletion inventory=resources lost_runs sweep=destroy",
-    ("deployment", f"{_TERRAFORM}.hosts"): "role_discovery",
-    ("deployment.provisioners", "provision"): "existing=existing.provisioner modules=modules.provisioner "
-    "terraform=terraform.provisioner",
-    ("deployment.terraform", f"{_TERRAFORM}.changes"): "quorum_guard reapply regrouping rollout_watch second_plan "
-    "settling",
-    ("deployment.terraform", f"{_TERRAFORM}.config"): "providers",
-    ("deployment.terraform", f"{_TERRAFORM}.guards"): "account_guard=account preflight proxy_guard=proxy "
-    "tag_guard=tags",
-    ("deployment.terraform", f"{_TERRAFORM}.hosts"): "adoption certificates credential_sources credentials groups "
-    "login roles tokens",
-    ("deployment.terraform", f"{_TERRAFORM}.variables"): "choices values",
-    ("examples", ""): "hcl=files.hcl repository=cli.repository",
-    ("examples", _TERRAFORM): "outside=guards.outside terraform=example terraform_tool=tool",
-    ("examples", f"{_TERRAFORM}.config"): "cluster_outputs configuration module_tree origins regions",
-    ("examples", f"{_TERRAFORM}.variables"): "inputs tfvars",
-    ("images", ""): "disk=ec2.machines.disk_image packer=amis.packer.program",
-    ("modules", ""): "auto_scaling_group=provision.modules.auto_scaling_group network=targets.network",
-    ("nodes", ""): "agents=agents.agent job_services=jobs.services references=agents.clients.references",
-    ("operations", "operations"): "whole=health",
-    ("operations", "operations.http_traffic"): "traffic_arguments=arguments traffic_discovery=discovery "
-    "traffic_flow=flow traffic_results=results traffic_routes=routes traffic_sample=sample traffic_senders=senders",
-    ("operations", "operations.rollout"): "baseline launch_templates losses new_hosts rehearsals replacement",
-    ("runs", ""): f"expiry=runs.tags terraform_secrets={_TERRAFORM}.secrets",
-    ("targets.embedded", "amis"): "export",
-})  # fmt: skip
-"""Modules that have moved, with their submodules."""
-
-NAMES = _table({
-    ("agents", "downloads.agents"): "Agent AgentName Source get_agent identify preflight",
-    ("checks", "checks"): "Place=HostRef",
-    ("clients.access", "agents.credentials"): "ApiAccess=Credentials",
-    ("cluster.clients.access", "agents.credentials"): "ApiAccess=Credentials",
-    ("nodes.clients.access", "agents.credentials"): "ApiAccess=Credentials",
-    ("targets.connected.access", "agents.access"): "MemberAccess=Access",
-    ("targets.connected.source", "targets.connected.apis"): "ClientT Endpoint",
-    ("checks.base", "cluster.check"): "Place=HostRef places=host_refs",
-    ("checks.healing", "checks.deployments"): "DeploymentState=Deployment",
-    ("cluster", "cluster.cluster"): "Cluster",
-    ("cluster.left_jobs", "jobs.owner"): "OWNER",
-    ("deployment.apply", f"{_TERRAFORM}.applied"): "Applied",
-    ("deployment.lifecycle", "deployment.teardown"): "destroy forget_dead forget_lost how_to_reach new_run",
-    ("lifecycle", "deployment.teardown"): "destroy forget_dead forget_lost how_to_reach new_run",
-    ("deployment.provisioners", "provision"): "Existing=existing.provisioner.Existing Provisioner=base.Provisioner "
-    "Modules=modules.provisioner.Modules Terraform=terraform.provisioner.Terraform",
-    ("deployment.tag_in_use", f"{_TERRAFORM}.guards.auto_join"): "terraform_tags",
-    ("downloads", "downloads.retries"): "ATTEMPTS STALL_SECONDS StallWatch run_download was_interrupted",
-    ("errors", "errors"): "Missing=Requirement",
-    ("example_settings", "examples.example.Example"): "changed=with_settings",
-    ("examples", "examples"): "Example=example.Example Roles=roles.Roles Sizes=roles.AgentCounts",
-    ("examples.settings", "examples.example.Example"): "changed=with_settings",
-    ("examples.settings", f"{_TERRAFORM}.settings"): "with_region with_sensitive",
-    ("jobs", "jobs.job"): "Job Json STOP_WITHIN parse prepare submitted",
-    ("linearizability", "faults.linearizability"): "History=OperationHistory Step=FaultStep",
-    ("linearizability.history", "faults.linearizability"): "History=OperationHistory",
-    ("linearizability.sequence", "faults.linearizability"): "Step=FaultStep",
-    ("modules.steps", "runs.tags"): "AUTO_SCALING_GROUP EXPIRES_TAG GROUP_TAG IMAGE INSTANCE INSTANCE_PROFILE KEY_PAIR "
-    "LAUNCH_TEMPLATE NEVER ROLE RUN_ID_LENGTH RUN_TAG SECURITY_GROUP SNAPSHOT VOLUME checked_run_id tag_list "
-    "tag_specification tag_value",
-    ("operations", "operations"): "require_whole=require_healthy",
-    ("operations.rollout", "operations.rollout.rolling"): "require_image roll stages",
-    ("operations.whole", "operations"): "require_whole=require_healthy",
-    ("run_secrets", "cluster.secrets"): "gossip_key=new_gossip_key",
-    ("targets.embedded.imported", "amis.importing"): "import_image",
-    ("targets.source", "targets.base"): "OnEc2 group_of has_ec2 instances",
-})  # fmt: skip
-"""Names that have changed, or moved without their module."""
-
+_LINES = Path(__file__).with_suffix(".txt").read_text().splitlines()
+_PAIRS = [line.split() for line in _LINES if line and not line.startswith("#")]
+MODULES = {old: new for old, new in _PAIRS if ":" not in old}
+NAMES = {old.replace(":", "."): new for old, new in _PAIRS if ":" in old}
 NEED_NAMES = {"terraform": "reapply"}
 """Needs that were named after a provisioner. They do not warn, since they stand in markers."""
 

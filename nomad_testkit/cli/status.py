@@ -67,7 +67,7 @@ def describe_run(run: Run) -> dict[str, Any]:
         return _found(run, {}, UNREADABLE) | {"meaning": str(error), "down": [str(error)]}
     facts = _found(run, description, _state(run, description))
     if facts["target"] == "embedded":
-        from nomad_testkit.provision.terraform.recorded import recorded_in
+        from nomad_testkit.provision.terraform.stand_in import recorded_in
 
         facts["only_recorded"] = recorded_in(run.folder)
     try:
@@ -153,7 +153,7 @@ def _text(run: dict[str, Any]) -> str:
     if not run["hosts"]:
         return head
     from nomad_testkit.faults.recovery import FoundFault
-    from nomad_testkit.provision.terraform.recorded import summary
+    from nomad_testkit.provision.terraform.stand_in import summary
 
     rows = [["HOST", "STATE", "AGENTS", "ADDRESS", "PRIVATE IP", "INSTANCE", "ZONE"]]
     for host in run["hosts"]:

@@ -126,7 +126,7 @@ class EmbeddedEc2:
             **options,
         )
         with _life_sign() as life:
-            done = subprocess.run(
+            done = subprocess.run(  # noqa: TID251 - it inherits a descriptor
                 [*_delegated_scope(), sys.executable, "-m", "nomad_testkit.ec2.warden", str(life)],
                 input=config.to_json(),
                 capture_output=True,

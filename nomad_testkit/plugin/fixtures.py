@@ -18,7 +18,8 @@ from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from nomad_testkit.agents.clients import ConsulClient, NomadClient
+    from nomad_testkit.agents.clients.consul import ConsulClient
+    from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.examples.example import Example

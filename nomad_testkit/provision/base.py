@@ -103,8 +103,6 @@ class Provisioner(ABC):
     def destroy(self, progress: Progress) -> list[str]:
         """Destroy what the run has created, prove it, and list it. Raise TestkitError if something is left."""
 
-    # -- optional
-
     @classmethod
     def seconds(cls, settings: Settings) -> float:
         """Return the time limit of a deployment."""

@@ -44,7 +44,7 @@ import logging
 import pytest
 
 from nomad_testkit.checks import AllocationsRunning, AutopilotHealthy, NodesReady, UnitsActive
-from nomad_testkit.agents.clients import NomadClient
+from nomad_testkit.agents.clients.nomad import NomadClient
 
 
 def test_a_check_fails(nomad_cluster):

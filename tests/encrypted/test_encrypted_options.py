@@ -5,7 +5,7 @@ import ssl
 import pytest
 
 from nomad_testkit import Cluster, Host
-from nomad_testkit.agents.clients import ConsulClient
+from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.credentials import CONSUL_HTTP_PORT, CONSUL_HTTPS_PORT
 from nomad_testkit.checks import BatchCompleted
 from nomad_testkit.cluster.secrets import CA, CONSUL_AGENT, CONSUL_NOMAD, KIT_CERT, KIT_KEY, RunSecrets

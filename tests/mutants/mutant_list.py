@@ -58,7 +58,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("checks/drivers.py", "checks_system_jobs"): [("SameDrivers.observe", "host.instance.image_id", '""')],
     ("checks/causes.py", "checks_causes"): [("_explained", "job.original_id != job.id", "False")],
-    ("nodes/clients/structs.py", "checks_zero_values"): [("_decoded", "shape() if value is None else value", "value")],
+    ("agents/clients/structs.py", "checks_zero_values"): [("_decoded", "shape() if value is None else value", "value")],
     ("jobs/job.py", "kept_ids"): [
         ("_register_new", "only_new=True", "only_new=False"),
         ("Job._is_own", "and _submission(current) == submission", ""),
@@ -102,7 +102,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_differing", "len(values) > 1", "len(values) > 2"),
         ("AdvertisedAddresses.judge", "if not claims:", "if False:"),
     ],
-    ("nodes/clients/session.py", "clients_agents"): [("AgentClient._read", '"true") != "true"', '"true") == "0"')],
+    ("agents/clients/session.py", "clients_agents"): [("AgentClient._read", '"true") != "true"', '"true") == "0"')],
     # Refused before anything is made
     ("provision/tag_in_use.py", "tag_in_use"): [
         ("", '"stopping", "stopped")', ")"),
@@ -128,10 +128,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_Maker.metadata_options", "self.module.metadata_http_tokens", '""'),
         ("_Maker.inbound", "(*module.allowed_inbound_security_group_ids, group)", "(group,)"),
     ],
-    ("provision/modules/plan.py", "deploy_plan"): [
-        ("key_pair_step", "RUN_TAG: run_id, ", ""),
-        ("plan", "*inbound_cidrs", ""),
-    ],
+    ("provision/modules/plan.py", "deploy_plan"): [("plan", "*inbound_cidrs", "")],
+    ("provision/apply.py", "deploy_plan"): [("key_pair_step", "RUN_TAG: run_id, ", "")],
     ("provision/apply.py", "deploy_sweep::test_every_throttled_call_is_made_again"): [
         ("_apply", "if not_yet or is_throttled(error):", "if not_yet:")
     ],

@@ -11,7 +11,7 @@ from fault_lab import cluster_of
 from kv_stores import MemoryServer, MemoryStore
 from recording_host import RecordingHost
 
-from nomad_testkit.agents.clients import ConsulClient
+from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.faults import Fault, Faults
 from nomad_testkit.faults.linearizability import Done, FaultStep, check_kv, kv_clients, sequence
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

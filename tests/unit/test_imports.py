@@ -11,6 +11,7 @@ import pytest
 import release_surface
 
 import nomad_testkit
+from nomad_testkit.extensions import PROVISIONERS
 
 PACKAGE = Path(nomad_testkit.__file__).parent
 
@@ -122,6 +123,17 @@ def test_a_module_imports_only_what_it_may(path: Path) -> None:
     part = part_of(dotted(path))
     found = imports_of(path.read_text(), for_types=part != "")
     assert [f"{path}:{line}: {why}" for line, imported in found if (why := objection(part, imported))] == []
+
+
+@pytest.mark.parametrize(
+    "path", [path for path in modules() if part_of(dotted(path)) in ("deployment", "provision")], ids=dotted
+)
+def test_provisioners_are_peers_that_the_lifecycle_does_not_name(path: Path) -> None:
+    folders = {f"nomad_testkit.provision.{folder.parent.name}" for folder in PACKAGE.glob("provision/*/provisioner.py")}
+    assert len(folders) == len(PROVISIONERS)
+    own = "provision.existing" if dotted(path) == "deployment.connect" else ".".join(dotted(path).split(".")[:2])
+    used = {".".join(name.split(".")[:3]) for _, name in imports_of(path.read_text())}
+    assert used & folders <= {f"nomad_testkit.{own}"}
 
 
 def test_no_modules_import_each_other() -> None:

@@ -8,11 +8,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from nomad_testkit import Cluster, old_names
-from nomad_testkit.agents.clients import ConsulClient, NomadClient
+from nomad_testkit import Cluster, Example, old_names
+from nomad_testkit.agents.clients.consul import ConsulClient
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import Answer, HostRef
+from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.faults.linearizability import Done, FaultStep
 from nomad_testkit.jobs.job import Job
+from nomad_testkit.provision.terraform.example import TerraformExample
 
 HERE = HostRef("i-1", "172.31.0.4", "127.31.0.4")
 DONE = Done(FaultStep("stop", 0, 1, 1), "stop consul", 1, 2, 3, 4)
@@ -47,9 +50,16 @@ def test_what_never_was_is_not_found(name: str) -> None:
 def test_every_old_name_has_a_successor() -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
+        for old in old_names.MODULES:
+            __import__(f"nomad_testkit.{old}")
         for old in old_names.NAMES:
             module, _, name = f"nomad_testkit.{old}".rpartition(".")
             assert getattr(__import__(module, fromlist=["x"]), name) is not None
+
+
+@pytest.mark.parametrize("need", ["reapply", "terraform"])
+def test_the_need_that_was_named_after_terraform_still_works(need: str) -> None:
+    assert [bool(unmet(Mock(example=kind), need)) for kind in (Example, TerraformExample)] == [True, False]
 
 
 @pytest.mark.parametrize(

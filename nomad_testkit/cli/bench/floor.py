@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from nomad_testkit.agents.clients import NomadClient
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.ec2.vpc.network import HostLink, route_hosts
 from nomad_testkit.errors import AgentApiError, TestkitError

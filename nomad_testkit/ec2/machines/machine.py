@@ -235,7 +235,7 @@ class Machine:
         if not self.base:  # the program systemd-run of the host would have this process's capabilities
             raise MachineError("commands need hosts with their own user ids, which this machine does not support")
         unit = ["systemd-run", "--quiet", "--pipe", "--wait", "--collect", f"--property=RuntimeMaxSec={timeout:.0f}"]
-        done = subprocess.run(
+        done = subprocess.run(  # noqa: TID251 - the output keeps its line ends
             ["nsenter", f"--target={leader}", "--all", *unit, "/bin/sh", "-c", script],
             stdin=subprocess.DEVNULL,
             capture_output=True,

@@ -7,6 +7,7 @@ state are tagged once they exist.
 from __future__ import annotations
 
 import json
+import logging
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -33,26 +34,35 @@ from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
+from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
-from nomad_testkit.provision.terraform.recorded import report_recorded
-from nomad_testkit.provision.terraform.stand_in import choose_stand_in, reporting_stand_in, stand_in_variables
-from nomad_testkit.provision.terraform.state import Applied
+from nomad_testkit.provision.terraform.stand_in import (
+    choose_stand_in,
+    report_recorded,
+    reporting_stand_in,
+    stand_in_variables,
+)
+from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.state_bucket import delete_state, state_kept
-from nomad_testkit.provision.terraform.strays import terminate_strays
 from nomad_testkit.provision.terraform.tool import Tool, checked, find_tool
 from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.provision.terraform.variables.choices import choices_of
 from nomad_testkit.provision.terraform.variables.values import Values, key_pair_name
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.tags import RUN_TAG
-from nomad_testkit.targets.base import Target, instances
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
+from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.targets.base import Target, find_instances, instances
 from nomad_testkit.wait import Deadline
 
 DESTROY_SECONDS = 1800.0
 """For a destroy: an auto scaling group alone may take ten minutes on AWS."""
 KIND = "Terraform state"
 """The kind of Terraform's entry in a run's journal."""
+logger = logging.getLogger(__name__)
+
+_ACCOUNTED_FOR = {GROUP_TAG, "aws:autoscaling:groupName"}
+"""Tags of the hosts of a finished apply, and of those that their auto scaling group terminates."""
 
 
 def apply_terraform(example: TerraformExample, context: Context, *, deadline: Deadline, progress: Progress) -> Applied:
@@ -337,3 +347,59 @@ def _override_images(workspace: Workspace, values: Values, context: Context) -> 
 
 def _write_override(folder: Path, name: str, document: Mapping[str, Any]) -> None:
     write_private(folder / f"{GENERATED}{name}_override.tf.json", json.dumps(document, indent=1))
+
+
+def terminate_strays(workspace: Workspace, runner: Runner, target: Target, run_id: str) -> list[str]:
+    """Terminate the run's instances that are neither in the state nor in a group, and return their descriptions.
+
+    A killed provider leaves them, and `destroy` would retry the deletion of their security groups and subnets until its
+    time-out. Never raise: `destroy` and the sweep report what is left.
+    """
+    try:
+        state = workspace.state(runner)
+        known = {resource.values.get("id") for resource in state.resources}
+        if not known:
+            return []
+        groups = _delete_groups(state, target, run_id)
+        ec2 = target.client("ec2")
+        filters = {f"tag:{RUN_TAG}": [run_id], "instance-state-name": ["pending", "running", "stopping", "stopped"]}
+        strays = [
+            instance_id
+            for instance_id, instance in find_instances(ec2, filters).items()
+            if instance_id not in known and _ACCOUNTED_FOR.isdisjoint(tag["Key"] for tag in instance["Tags"])
+        ]
+        if strays:
+            ec2.terminate_instances(InstanceIds=strays, SkipOsShutdown=True)
+    except (TerraformError, ValueError, KeyError, *AWS_ERRORS) as error:
+        logger.debug("instances of %s that are not in its state are left to the sweep: %s", run_id, error)
+        return []
+    return [f"{what}, which was not in the state" for what in (*groups, *(f"instance {name}" for name in strays))]
+
+
+def _delete_groups(state: State, target: Target, run_id: str) -> list[str]:
+    """Delete the auto scaling groups that use the run's launch templates or configurations, with their instances.
+
+    A group enters the state only once its instances run, and has no default tags. After `destroy`, nothing leads to it.
+    """
+    tagged = [{"Name": f"tag:{RUN_TAG}", "Values": [run_id]}]
+    ec2, autoscaling = target.client("ec2"), target.client("autoscaling")
+    own = {one["LaunchTemplateId"] for one in ec2.describe_launch_templates(Filters=tagged)["LaunchTemplates"]}
+    # An imported one has other users, so only the tag counts; a launch configuration cannot have it.
+    names = [one.values.get("id") for one in state.of_type("aws_launch_configuration")]
+    configurations = autoscaling.describe_launch_configurations(LaunchConfigurationNames=names) if names else {}
+    started = datetime.strptime(run_id.split("-")[1], "%Y%m%d").replace(tzinfo=UTC)
+    launches = configurations.get("LaunchConfigurations", ())
+    new = {one["LaunchConfigurationName"] for one in launches if one["CreatedTime"] >= started}
+    recorded = {one.values.get("id") for one in state.of_type("aws_autoscaling_group")}
+    pages = autoscaling.get_paginator("describe_auto_scaling_groups").paginate() if own or new else ()
+    strays = [
+        group["AutoScalingGroupName"]
+        for page in pages
+        for group in page["AutoScalingGroups"]
+        if group["AutoScalingGroupName"] not in recorded
+        if group.get("LaunchConfigurationName") in new
+        or own.intersection(strings_in([group.get("LaunchTemplate"), group.get("MixedInstancesPolicy")]))
+    ]
+    for name in strays:
+        autoscaling.delete_auto_scaling_group(AutoScalingGroupName=name, ForceDelete=True)
+    return [f"auto scaling group {name}" for name in strays]

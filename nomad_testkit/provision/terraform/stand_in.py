@@ -1,25 +1,30 @@
-"""On the embedded target, let the image under test stand in for the AMIs of a configuration that only AWS has."""
+"""What the embedded target substitutes: an image for the AMIs that only AWS has, and resources that it only records."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.ec2.aws_services import only_recorded
 from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, StandIn
-from nomad_testkit.errors import DeployError
+from nomad_testkit.errors import DeployError, TestkitError
+from nomad_testkit.events import Progress
 from nomad_testkit.files.hcl import parse, unquoted
 from nomad_testkit.files.private import write_private
 from nomad_testkit.provision.terraform.config.configuration import files
 from nomad_testkit.provision.terraform.config.providers import PREFIX, aws_providers
+from nomad_testkit.provision.terraform.state import State
+from nomad_testkit.provision.terraform.workspace import STATE, Workspace
+from nomad_testkit.targets.base import Target
 
 if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
     from nomad_testkit.examples.example import Example
-    from nomad_testkit.provision.terraform.workspace import Workspace
-    from nomad_testkit.targets.base import Target
+
 
 OVERRIDE = f"{PREFIX}ami_override.tf"
 _IMAGE = "stand-in"
@@ -126,3 +131,34 @@ def _source(value: Any, native: bool) -> str:
     if text.startswith("${") and text.endswith("}") and (native or text.count("${") == 1):
         return text[2:-1]
     return text if native else json.dumps(text)
+
+
+def recorded(state: State) -> list[str]:
+    """List the addresses of the resources that have no effect in the embedded cloud."""
+    return [resource.address for resource in state.resources if only_recorded(resource.type)]
+
+
+def recorded_in(run_folder: Path) -> list[str]:
+    """Return `recorded` for a run on the embedded target; empty if it has no state, or an encrypted one."""
+    try:
+        workspace = Workspace.load(run_folder)
+        return recorded(State.parse((workspace.directory / STATE).read_text())) if workspace else []
+    except (OSError, ValueError, KeyError, TestkitError):
+        return []
+
+
+def summary(addresses: Sequence[str]) -> str:
+    """Describe such resources in one line; those of one `count` or `for_each` are counted.
+
+    >>> summary(["aws_efs_file_system.data", "aws_efs_mount_target.data[0]", "aws_efs_mount_target.data[1]"])
+    'only recorded, not tested: aws_efs_file_system.data, aws_efs_mount_target.data (2)'
+    """
+    counts = Counter(re.sub(r'\[(\d+|"(\\.|[^"\\])*")\]', "", address) for address in addresses)
+    names = (name if count == 1 else f"{name} ({count})" for name, count in counts.items())
+    return f"only recorded, not tested: {', '.join(names)}"
+
+
+def report_recorded(state: State, target: Target, progress: Progress) -> None:
+    """Report the resources of an applied state that were only recorded; on AWS, all are real."""
+    if target.name == "embedded" and (addresses := recorded(state)):
+        progress(summary(addresses))

@@ -74,7 +74,8 @@ class OpenSsh(SshConnection):
         given: dict[str, Any] = {"stdin": subprocess.DEVNULL} if stdin is None else {"input": stdin.read()}
         given_up = Deadline.after(self.patience)
         try:
-            done = subprocess.run([*self._command(), line], capture_output=True, timeout=timeout, check=False, **given)
+            words = [*self._command(), line]
+            done = subprocess.run(words, capture_output=True, timeout=timeout, check=False, **given)  # noqa: TID251 - bytes
         except subprocess.TimeoutExpired as error:
             raise HostError(f"{self.name}: `{command}` did not end within {timeout:.0f} s") from error
         if done.returncode == _SSH_FAILED:

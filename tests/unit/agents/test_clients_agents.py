@@ -13,8 +13,9 @@ import requests
 from consul import base
 from local_server import QuietHandler, serving
 
-from nomad_testkit.agents.clients import ConsulClient, NomadClient
+from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.clients.dns import ask
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.agents.clients.session import describe_request_error
 from nomad_testkit.errors import AgentApiError, UsageError
 

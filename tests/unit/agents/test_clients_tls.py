@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from local_server import QuietHandler, serving
 
-from nomad_testkit.agents.clients import ConsulClient, NomadClient
+from nomad_testkit.agents.clients.consul import ConsulClient
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 from nomad_testkit.errors import AgentApiError
 

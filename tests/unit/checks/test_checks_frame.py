@@ -14,7 +14,7 @@ from verdicts import Scripted
 
 import nomad_testkit.checks
 import nomad_testkit.operations  # it has checks too
-from nomad_testkit.agents.clients import NomadClient
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import (
     AllocationsRunning,
     Check,

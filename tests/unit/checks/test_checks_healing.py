@@ -6,7 +6,7 @@ import pytest
 from recording_host import RecordingHost
 from verdicts import broken, pending
 
-from nomad_testkit.agents.clients import NomadClient
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import Check
 from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.healing import (

@@ -4,14 +4,14 @@ from contextlib import suppress
 
 import pytest
 
-from nomad_testkit.ec2.machines import machine as greeting
+from nomad_testkit.ec2.machines import machine
 from nomad_testkit.ec2.machines.machine import Greeting
 from nomad_testkit.wait import Deadline, Ok, wait_until
 
 
 def test_a_busy_sshd_gets_no_second_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(greeting, "_LOOK", 0.01)
-    monkeypatch.setattr(greeting, "_PATIENCE", 600.0)
+    monkeypatch.setattr(machine, "_LOOK", 0.01)
+    monkeypatch.setattr(machine, "_PATIENCE", 600.0)
     with socket.create_server(("127.0.0.1", 0)) as sshd, Greeting(*sshd.getsockname()) as wanted:
         seen = [wanted.probe() for _ in range(20)]
         assert not any(isinstance(answer, Ok) for answer in seen)
@@ -25,8 +25,8 @@ def test_a_busy_sshd_gets_no_second_connection(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_connection_that_is_lost_or_silent_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(greeting, "_LOOK", 0.01)
-    monkeypatch.setattr(greeting, "_PATIENCE", 0.01)
+    monkeypatch.setattr(machine, "_LOOK", 0.01)
+    monkeypatch.setattr(machine, "_PATIENCE", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as sshd, Greeting(*sshd.getsockname()) as wanted:
 
         def serve() -> None:

@@ -14,7 +14,7 @@ from kv_lab import CHECK, QUICK, Lab, without_pauses  # noqa: F401
 from kv_stores import Interrupted, MemoryStore
 from local_server import QuietHandler, serving
 
-from nomad_testkit.agents.clients import ConsulClient
+from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.errors import AgentApiError, CheckFailed, FaultError, UsageError, WaitTimeout
 from nomad_testkit.faults import Fault
 from nomad_testkit.faults.linearizability import FaultStep, sequence, steps

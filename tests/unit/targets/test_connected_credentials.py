@@ -13,7 +13,7 @@ import pytest
 from eventually import eventually
 from scripted_agent import ScriptedAgent, scripted_agent
 
-from nomad_testkit.agents.clients import NomadClient
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.agents.clients.transport import POOL_SIZE
 from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.errors import AgentApiError, WrongCluster

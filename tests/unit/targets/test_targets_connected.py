@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from local_server import QuietHandler, serving
 
-from nomad_testkit.agents.clients import ConsulClient
+from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.errors import AgentApiError, Lacking, NeedsSsh, SettingsError
 from nomad_testkit.ssh import NoSsh
 from nomad_testkit.targets.base import has_ec2

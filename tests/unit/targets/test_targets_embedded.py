@@ -19,8 +19,7 @@ from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import DeployError, PreflightError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
-from nomad_testkit.targets.embedded import capacity, image_builder, target
-from nomad_testkit.targets.embedded import imported as built_amis
+from nomad_testkit.targets.embedded import capacity, image_builder, imported, target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget, preflight
 
 
@@ -178,7 +177,7 @@ def test_an_unknown_ami_is_explained() -> None:
 
 
 def test_options_that_the_cloud_of_an_earlier_build_cannot_take_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(built_amis, "home_of", lambda ami: {"name": "embedded"})
+    monkeypatch.setattr(imported, "home_of", lambda ami: {"name": "embedded"})
     said: list[str] = []
     options = {"nomad_ami": AMI, "nomad_machine_ports": "5000", "nomad_egress": "true"}
     open_target(Settings.load(options=options, environ={}), progress=said.append)

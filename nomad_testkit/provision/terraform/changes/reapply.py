@@ -56,9 +56,8 @@ from nomad_testkit.provision.terraform.hosts.groups import Group, holders
 from nomad_testkit.provision.terraform.hosts.login import with_login
 from nomad_testkit.provision.terraform.hosts.role_discovery import RoleDiscovery, is_bastion
 from nomad_testkit.provision.terraform.messages import Output
-from nomad_testkit.provision.terraform.recorded import report_recorded
 from nomad_testkit.provision.terraform.secrets import FOLDER
-from nomad_testkit.provision.terraform.stand_in import stand_in_of
+from nomad_testkit.provision.terraform.stand_in import report_recorded, stand_in_of
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.state_bucket import state_kept
 from nomad_testkit.provision.terraform.tool import checked

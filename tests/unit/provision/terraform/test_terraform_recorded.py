@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.provision.terraform.recorded import report_recorded
+from nomad_testkit.provision.terraform.stand_in import report_recorded
 from nomad_testkit.provision.terraform.state import Resource, State
 
 ACTING = ("aws_instance", "aws_security_group_rule", "aws_iam_role_policy", "aws_secretsmanager_secret", "random_id")

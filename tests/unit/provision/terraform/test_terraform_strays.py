@@ -6,8 +6,8 @@ from typing import Any
 from api_lab import AMI, Lab
 
 from nomad_testkit.errors import TerraformError
+from nomad_testkit.provision.terraform.deploy import terminate_strays
 from nomad_testkit.provision.terraform.state import Resource, State
-from nomad_testkit.provision.terraform.strays import terminate_strays
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_list
 from nomad_testkit.targets.base import find_instances
 
