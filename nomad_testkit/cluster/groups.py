@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import group_of, instances
 from nomad_testkit.wait import Clock
 
@@ -109,6 +108,8 @@ class LaunchFailures:
 
     def why(self, lacking: Collection[str], *, now: bool = False) -> str:
         """Return the last failure of each of these groups for a message, beginning with ``; ``; empty without one."""
+        from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+
         if not lacking:
             return ""
         if now or self._clock() >= self._next:

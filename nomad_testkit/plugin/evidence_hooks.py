@@ -15,7 +15,6 @@ import pytest
 from nomad_testkit.errors import TestkitError, full_message, headline
 from nomad_testkit.plugin import failures
 from nomad_testkit.plugin.session import WORKERS, redacted, usable_settings
-from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -156,6 +155,7 @@ def folder_name(nodeid: str) -> str:
 def _collect(item: pytest.Item, cluster: Cluster, error: BaseException) -> Path:
     from nomad_testkit.deployment import evidence
     from nomad_testkit.runs.run import Run
+    from nomad_testkit.targets.base import as_target
 
     settings = usable_settings(item.config)
     folder = settings.artifacts / cluster.run_id / folder_name(item.nodeid)

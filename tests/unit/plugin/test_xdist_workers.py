@@ -13,7 +13,7 @@ from eventually import eventually
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.deployment import lifecycle
+from nomad_testkit.deployment import teardown
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.plugin import xdist_cluster
 from nomad_testkit.plugin.xdist_workers import WorkerGroup, expect_worker
@@ -224,7 +224,7 @@ def test_a_run_that_is_inherited_is_destroyed_unless_it_is_kept(
 ) -> None:
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path))
     run, gone = Run.new(), list[str]()
-    monkeypatch.setattr(lifecycle, "destroy", lambda one, **_: gone.append(one.run_id))
+    monkeypatch.setattr(teardown, "destroy", lambda one, **_: gone.append(one.run_id))
     description: dict[str, Any] = {"run_id": run.run_id if known else "nt-20260314-ffffff"}
     xdist_cluster._inherit(description, settings=Settings(keep=keep), opened=Mock(), progress=print)
     assert gone == [run.run_id] * destroyed
