@@ -26,7 +26,7 @@ import click
 import pytest
 import release_surface
 
-from nomad_testkit import Cluster, Example, Settings
+from nomad_testkit import Cluster, Example, Settings, audit
 from nomad_testkit.cli import main
 from nomad_testkit.report.history.store import RunHistory
 from nomad_testkit.runs.run import Run
@@ -54,6 +54,13 @@ def _old_names_warn() -> Iterator[None]:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         yield
+
+
+@pytest.fixture(autouse=True)
+def _own_rules_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Old programs register audit rules, which other tests of this process would count."""
+    registry = import_module("nomad_testkit.audit.rule")
+    monkeypatch.setattr(registry, "_RULES", {one.id: one for one in audit.rules()})
 
 
 @cache
