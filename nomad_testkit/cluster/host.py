@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nomad_testkit.agents.access import Access
+from nomad_testkit.agents.access import AccessPath
 from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, Agent, AgentName
 from nomad_testkit.agents.inventory import Inventory, with_port
 from nomad_testkit.errors import CommandFailed, HostError
@@ -79,13 +79,13 @@ class Host(OldHost):
         key_path: Path,
         ssh_port: int = 22,
         secrets: RunSecrets | None = None,
-        access: Access | None = None,
+        access: AccessPath | None = None,
         agents: Iterable[Agent] = (),
     ) -> None:
         self.instance, self.address, self._secrets, self._moves = instance, address, secrets, access is None
         self.ssh = access.ssh if access else self._connection(ssh_user, key_path, ssh_port)
         api, login = (secrets.access_to(instance), secrets.login) if secrets else (None, None)
-        self._access = access or Access(self.ssh, api, agents, is_local=bool(login and login.warden_pid))
+        self._access = access or AccessPath(self.ssh, api, agents, is_local=bool(login and login.warden_pid))
         self._inventory: Inventory = getattr(self._access, "inventory", None) or Inventory()
         self.rename("")
         self._lock = threading.Lock()

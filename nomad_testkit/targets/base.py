@@ -15,10 +15,10 @@ from nomad_testkit.targets.network import Instance, Network, Subnet
 from nomad_testkit.targets.source import Source
 
 if TYPE_CHECKING:
-    from nomad_testkit.agents.access import Access
+    from nomad_testkit.agents.access import AccessPath
 
 if TYPE_CHECKING:
-    from nomad_testkit.agents.access import Access
+    from nomad_testkit.agents.access import AccessPath
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -272,7 +272,7 @@ class OnEc2(ABC):
         """Find the instances of a run by their tags, terminated ones too."""
         return instances(self.client, run_id, terminated=True)
 
-    def access(self, instance: Instance) -> Access | None:
+    def access(self, instance: Instance) -> AccessPath | None:
         """Return None: the run has a key and secrets of its own."""
         return None
 

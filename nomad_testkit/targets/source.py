@@ -9,7 +9,7 @@ from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.targets.network import Instance
 
 if TYPE_CHECKING:
-    from nomad_testkit.agents.access import Access
+    from nomad_testkit.agents.access import AccessPath
 
 
 CONNECTED = "connected"
@@ -40,7 +40,7 @@ class Source(Protocol):
         """Return the address at which this machine reaches an instance."""
         ...
 
-    def access(self, instance: Instance) -> Access | None:
+    def access(self, instance: Instance) -> AccessPath | None:
         """Return how to reach an instance's agents and its shell; None if the run's own key and secrets do."""
         ...
 

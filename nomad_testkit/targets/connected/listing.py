@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 from urllib.parse import urlsplit
 
-from nomad_testkit.agents.access import Access
+from nomad_testkit.agents.access import AccessPath
 from nomad_testkit.agents.agent import AGENTS, AgentName, node_name
 from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.clients.nomad import NomadClient
@@ -90,11 +90,11 @@ class MemberListing:
         """Return what Raft calls the server of an agent here; empty for a client."""
         return self._source.member(self._name).rpc.get(agent, "")
 
-    def nomad(self, access: Access) -> NomadClient:
+    def nomad(self, access: AccessPath) -> NomadClient:
         """Create a client of the host's Nomad agent."""
         return self._client(access, "nomad", self._source.nomad, self._source.nomad_at, SharedNomadClient)
 
-    def consul(self, access: Access, **how: Any) -> ConsulClient:
+    def consul(self, access: AccessPath, **how: Any) -> ConsulClient:
         """Create a client of the host's Consul agent; `how` may contain its `timeout`."""
         common = self._source.consul
         if common is None:
@@ -103,7 +103,12 @@ class MemberListing:
         return self._client(access, "consul", common, create, SharedConsulClient)
 
     def _client(
-        self, access: Access, agent: AgentName, common: ClientT, create: Callable[..., ClientT], shared: type[ClientT]
+        self,
+        access: AccessPath,
+        agent: AgentName,
+        common: ClientT,
+        create: Callable[..., ClientT],
+        shared: type[ClientT],
     ) -> ClientT:
         """Create a client of the agent's own address, if it can be reached, or else a shared one of the cluster's."""
         source, member = self._source, self._source.member(self._name)
@@ -118,7 +123,7 @@ class MemberListing:
         client.member, client.through_shell = member, partial(self._own_facts, access, member, agent)
         return client
 
-    def _own_facts(self, access: Access, member: Member, agent: AgentName) -> dict[str, Any] | None:
+    def _own_facts(self, access: AccessPath, member: Member, agent: AgentName) -> dict[str, Any] | None:
         """Return GET /v1/agent/self through the shell; None without one, and on another team's host."""
         if not member.roles & {"nomad_servers", "nomad_clients"}:
             return None

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Any, ClassVar
 
-from nomad_testkit.agents.access import Access
+from nomad_testkit.agents.access import AccessPath
 from nomad_testkit.old_names import OldConnectedSource, provide_old_names
 from nomad_testkit.ssh import NoSsh
 from nomad_testkit.targets.connected.apis import ClusterApis
@@ -46,11 +46,11 @@ class ConnectedSource(ClusterApis, OldConnectedSource):
         """Return the address that the host's agents advertise, whether or not it answers from here."""
         return instance.private_ip
 
-    def access(self, instance: Instance) -> Access:
+    def access(self, instance: Instance) -> AccessPath:
         """Return how to reach the host's agents, and its shell if the user has access."""
         name, config = instance.instance_id, self.connection.ssh_config
         shell = NoSsh(name) if config is None else OpenSsh(name, instance.private_ip, config)
-        return Access(shell, listing=MemberListing(self, name))
+        return AccessPath(shell, listing=MemberListing(self, name))
 
     def describe(self) -> Mapping[str, Any]:
         """Return the connection, without secrets."""

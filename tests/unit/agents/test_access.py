@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.agents.access import DIRECT, SHELL, Access
+from nomad_testkit.agents.access import DIRECT, SHELL, AccessPath
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.installation import SCRIPT
 from nomad_testkit.errors import AgentApiError
@@ -69,7 +69,7 @@ class Shell(SshConnection):
 )
 def test_the_route(port: int, address: str, bound: str, before: str, route: str | None) -> None:
     shell = Shell(port, bound)
-    access = Access(shell, agents=[Agent("consul", http_port=port, route=before)])
+    access = AccessPath(shell, agents=[Agent("consul", http_port=port, route=before)])
     client = access.consul(address)
     if route is None:
         with pytest.raises(AgentApiError, match="connection refused"):
@@ -83,7 +83,7 @@ def test_the_route(port: int, address: str, bound: str, before: str, route: str 
 def test_a_port_that_has_moved_is_found(port: int) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        access = Access(Shell(port, EVERYWHERE), agents=[Agent("consul", http_port=closed.getsockname()[1])])
+        access = AccessPath(Shell(port, EVERYWHERE), agents=[Agent("consul", http_port=closed.getsockname()[1])])
         client = access.consul("127.0.0.1")
         assert client.leader() == "10.0.0.1:8300"
     client.close()
