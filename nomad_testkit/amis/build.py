@@ -89,7 +89,7 @@ def built(
     `template` is any Packer template, by default the bundled one; `only` is a glob that selects one of several builds.
     `variables` and `var_files` are Packer's -var and -var-file. With the setting `keep` nothing is deleted.
 
-    In an AWS account, a copy of the template is built, with the run's name and tags; see `deployment.templates`.
+    In an AWS account, a copy of the template is built, with the run's name and tags; see `amis.packer`.
 
     Raise PreflightError if Packer is missing, UsageError for a wrong variable, no choice among several builds or
     missing consent, PackerError with Packer's output if it rejects the template (before anything is created) or the

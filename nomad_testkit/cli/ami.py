@@ -186,11 +186,8 @@ def _facts(ami_id: str, run: Run) -> dict[str, str]:
     target = str(run.description()["target"].get("name"))
     try:
         with opened_target(run) as opened:
-            images = (
-                as_target(opened)
-                .client("ec2")
-                .describe_images(Filters=[{"Name": "image-id", "Values": [ami_id]}])["Images"]
-            )
+            ec2 = as_target(opened).client("ec2")
+            images = ec2.describe_images(Filters=[{"Name": "image-id", "Values": [ami_id]}])["Images"]
     except Ec2Error:
         images = []  # its EC2 has ended
     except TestkitError as error:

@@ -305,7 +305,7 @@ class Cluster(OldCluster):
 
     @contextmanager
     def submitted(self, job: str | Path, **overrides: Any) -> Iterator[Job]:
-        """Run a job for the duration of a `with` block; see `jobs.submitted` for the options."""
+        """Run a job for the duration of a `with` block; see `jobs.job.submitted` for the options."""
         from nomad_testkit.jobs.job import submitted
 
         server = self._leading("nomad")

@@ -73,8 +73,8 @@ def connected_run(name: str) -> Run | None:
 
 def _undo_faults(run: Run) -> None:
     """Undo what killed tests have left before the name may stand for another cluster. Raises FaultError."""
-    record = run.description()
-    with attach_target(record["target"]) as target, closing(Cluster.from_description(record, target=target)) as cluster:
+    facts = run.description()
+    with attach_target(facts["target"]) as target, closing(Cluster.from_description(facts, target=target)) as cluster:
         faults = recover(cluster)
     for fault in faults:
         logger.warning("%s: %s", run, fault)
