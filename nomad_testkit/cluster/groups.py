@@ -9,19 +9,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
-from nomad_testkit.targets.base import group_of, instances
+from nomad_testkit.targets.base import group_of
 from nomad_testkit.wait import Clock
 
-__all__ = [
-    "group_activities",
-    "group_names",
-    "group_of",
-    "instances",
-    "largest_sizes",
-    "names_alone",
-    "scaling_groups",
-    "with_names",
-]
 logger = logging.getLogger(__name__)
 
 INTERVAL = 10.0

@@ -15,13 +15,12 @@ from typing import Any
 
 from nomad_testkit.agents.access import SHELL
 from nomad_testkit.agents.agent import RPC_PORTS, Agent
-from nomad_testkit.cluster.groups import group_of
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.modules import ports
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
-from nomad_testkit.targets.base import find_instances
+from nomad_testkit.targets.base import find_instances, group_of
 
 logger = logging.getLogger(__name__)
 

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from nomad_testkit.agents.agent import AGENTS, healthy_drivers
-from nomad_testkit.cluster.groups import group_of, scaling_groups
+from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.errors import UsageError, did_you_mean
 from nomad_testkit.old_names import NEED_NAMES
-from nomad_testkit.targets.base import has_ec2
+from nomad_testkit.targets.base import group_of, has_ec2
 
 DRIVER = "driver:"
 """Followed by a task driver's name, the need for a ready client on which that driver is healthy."""

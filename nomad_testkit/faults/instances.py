@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import instances
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
 from nomad_testkit.errors import HostError, Lacking
@@ -16,7 +15,7 @@ from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_unsure
-from nomad_testkit.targets.base import as_target
+from nomad_testkit.targets.base import as_target, instances
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:

@@ -148,7 +148,7 @@ def describe_failure(error: Exception) -> str:
 
 def is_terminated(cluster: Cluster, host: Host) -> bool:
     """Return whether a host's instance is terminated, which leaves nothing to undo on it (DescribeInstances)."""
-    from nomad_testkit.cluster.groups import instances
+    from nomad_testkit.targets.base import instances
 
     if not cluster.has("ec2"):
         return False

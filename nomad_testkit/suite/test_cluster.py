@@ -34,9 +34,9 @@ from nomad_testkit.checks import (
     Spread,
     UnitsActive,
 )
-from nomad_testkit.cluster.groups import group_of
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
 from nomad_testkit.targets import as_target
+from nomad_testkit.targets.base import group_of
 
 if TYPE_CHECKING:
     from pathlib import Path

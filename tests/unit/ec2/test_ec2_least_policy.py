@@ -12,7 +12,7 @@ from api_lab import AMI, PUBLIC_KEY, Lab, cloud_lab, refused
 from aws_user import settings_for
 from seen_calls import busy_example
 
-from nomad_testkit.cluster.groups import group_activities, instances
+from nomad_testkit.cluster.groups import group_activities
 from nomad_testkit.cluster.missing_rules import missing_rules
 from nomad_testkit.ec2.api import authorization
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate
@@ -26,7 +26,7 @@ from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.policy import policy_file
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import Target, instances
 from nomad_testkit.wait import Deadline
 
 POLICY = json.loads(policy_file().read_text())

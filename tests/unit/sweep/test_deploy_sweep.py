@@ -20,12 +20,12 @@ from moto_account import (
     tag_list,
 )
 
-from nomad_testkit.cluster.groups import instances
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
 from nomad_testkit.provision.apply import Plan, apply
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.targets.aws.errors import retry_transient
+from nomad_testkit.targets.base import instances
 from nomad_testkit.wait import Deadline
 
 LOST = ReadTimeoutError(endpoint_url="https://ec2.invalid")

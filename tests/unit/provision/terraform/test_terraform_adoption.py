@@ -19,7 +19,6 @@ from configurations import write
 from seen_calls import noting
 
 from nomad_testkit import Example
-from nomad_testkit.cluster.groups import instances
 from nomad_testkit.errors import DeployError, TeardownError, UsageError
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
@@ -31,7 +30,7 @@ from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.aws.policy import seen_calls
-from nomad_testkit.targets.base import default_network
+from nomad_testkit.targets.base import default_network, instances
 from nomad_testkit.wait import Deadline
 
 NUMBERS = itertools.count(100000)
