@@ -93,9 +93,9 @@ def test_signatures_are_a_readers_and_their_types_are_linked(site: Path) -> None
             text = html.unescape(re.sub(r"<[^>]+>", "", signature))
             assert re.findall(r"<\w[^>]*>|~[a-z]\w*\.|\bobject at 0x", text) == [], (path.name, text)
     objects = (site / "reference/objects.html").read_text()
-    for name in ("Settings", "targets.Target", "cluster.host.UnitState", "ssh.CommandResult", "wait.Deadline"):
+    for name in ("Settings", "targets.Target", "cluster.host.UnitState", "ssh.CommandResult", "Deadline"):
         assert f'id="nomad_testkit.{name}"' in objects
-    for name in ("cluster.host.UnitState", "ssh.CommandResult", "wait.Deadline"):
+    for name in ("cluster.host.UnitState", "ssh.CommandResult", "Deadline"):
         assert f'title="nomad_testkit.{name}"' in objects, f"no signature links {name}"
 
 
