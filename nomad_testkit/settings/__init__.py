@@ -238,8 +238,6 @@ class Settings:
     record: Path | None = setting_field(
         None, read.folder, "FOLDER", "record AWS API requests and responses in this directory, without secrets"
     )
-    # Earlier releases take the fields above by position, so new ones go below.
-    _: KW_ONLY
     aws_jump_host: str | None = setting_field(
         None,
         read.matching(r"(ssh://)?([\w.][\w.-]*@)?\w[\w.-]*(?(1)(:\d+)?)", "[USER@]HOST, or ssh://[USER@]HOST:PORT"),
@@ -278,6 +276,7 @@ class Settings:
     )
     audit_strict: bool = setting_field(False, read.switch, None, "treat audit warnings as errors")
     from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that rollout tests start from")
+    _: KW_ONLY  # fields that are newer than 0.4 come below
 
     def __post_init__(self) -> None:
         if self.var:

@@ -125,8 +125,8 @@ def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     assert broken == {}
 
 
-def test_settings_after_those_of_0_3_are_keyword_only() -> None:
-    assert [field.name for field in dataclasses.fields(Settings) if not field.kw_only][-1] == "record"
+def test_settings_after_those_of_0_4_are_keyword_only() -> None:
+    assert [field.name for field in dataclasses.fields(Settings) if not field.kw_only][-1] == "from_ami"
 
 
 @pytest.mark.parametrize("release", RELEASES)
