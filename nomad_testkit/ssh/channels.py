@@ -7,7 +7,7 @@ import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary
 
 from nomad_testkit.wait import Deadline
@@ -17,12 +17,35 @@ if TYPE_CHECKING:
 
 _CHUNK = 128 * 1024
 _CONNECTED = b"+"
+_CHANNEL_CLOSE = 97  # RFC 4254
 _opening: WeakKeyDictionary[paramiko.Transport, threading.Lock] = WeakKeyDictionary()
 _opening_lock = threading.Lock()
 
 
 class RelayedSocket(socket.socket):
     """A tunnel that takes one of sshd's few sessions, and so must not be kept open while it is idle."""
+
+
+class _UntilClosed:
+    """The transport as one channel uses it: nothing is sent after the channel's close.
+
+    paramiko builds a message under the channel's lock and sends it afterwards, so its own reply to sshd's close can
+    overtake the end of a short command's input. sshd then drops the whole connection, with all other commands.
+    """
+
+    def __init__(self, transport: paramiko.Transport) -> None:
+        self._transport: Any = transport
+        self._sending = threading.Lock()
+        self._closed = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def _send_user_message(self, message: paramiko.Message) -> None:
+        with self._sending:
+            if not self._closed:
+                self._closed = message.asbytes()[0] == _CHANNEL_CLOSE
+                self._transport._send_user_message(message)
 
 
 def open_channel(
@@ -32,7 +55,9 @@ def open_channel(
     with _opening_lock:
         lock = _opening.setdefault(transport, threading.Lock())
     with lock:
-        return transport.open_channel(kind, to, to and ("127.0.0.1", 0), timeout=timeout)
+        channel = transport.open_channel(kind, to, to and ("127.0.0.1", 0), timeout=timeout)
+    channel.transport = cast("paramiko.Transport", _UntilClosed(transport))
+    return channel
 
 
 def open_tunnel(
@@ -77,7 +102,6 @@ def _as_socket(channel: paramiko.Channel, closed: Callable[[], None] = lambda: N
 
     def send() -> None:
         _copy(ours, channel, ours)
-        # Only the writer closes the channel: a message that follows its close makes sshd drop the whole connection.
         close_channel(channel)
         ours.close()
         closed()

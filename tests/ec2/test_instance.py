@@ -7,9 +7,11 @@ import socket
 from pathlib import Path
 from typing import Any
 
+import paramiko
 import pytest
 from botocore.exceptions import ClientError
 from ec2_box import Box, Launch, metadata
+from eventually import eventually
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import HostError
@@ -22,6 +24,21 @@ def test_it_runs_systemd_and_cloud_init(box: Box) -> None:
     assert box.run("cat /run/user-data-ran").strip() == "user data ran"
     assert box.run("cloud-init status").strip() == "status: done"
     assert box.run("systemctl --failed --no-legend") == ""
+
+
+def test_a_command_that_exits_before_the_end_of_its_input_keeps_the_connection(
+    box: Box, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def overtaken(channel: Any) -> None:  # what a thread switch does on a busy machine
+        with channel.lock:
+            message = channel._send_eof()
+        eventually("sshd to close the channel", lambda: channel.closed, bool)
+        channel.transport.global_request("keepalive@openssh.com")  # returns after the reply to that close
+        if message is not None:
+            channel.transport._send_user_message(message)
+
+    monkeypatch.setattr(paramiko.Channel, "shutdown_write", overtaken)
+    assert len({box.ssh.run("sleep 0.1; echo $SSH_CONNECTION").stdout for _ in range(3)}) == 1
 
 
 def test_cloud_init_knows_the_whole_metadata_over_few_connections(box: Box) -> None:
