@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 
 from nomad_testkit.agents.agent import AGENTS, serf_status
 from nomad_testkit.checks.per_agent import agents_of, hosts_of, own_hosts
+from nomad_testkit.cluster.agent_logs import last_errors, with_errors
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.cluster.matching import HostIndex, Row
@@ -32,6 +33,8 @@ class UnitsView:
     journals: tuple[tuple[str, str], ...]
     restarts_before: Mapping[str, int] = field(default_factory=dict)
     """Each unit's number of restarts at the last look, if there was one."""
+    errors: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The own errors of each agent that has failed or crashes, the likeliest cause first."""
 
 
 def _observe(host: Host, units: tuple[str, ...]) -> UnitsView:
@@ -39,7 +42,13 @@ def _observe(host: Host, units: tuple[str, ...]) -> UnitsView:
     before = dict(_restarts.get(host, {}))
     _restarts[host] = before | {state.unit: state.restarts for state in states}
     failed = [state.unit for state in states if state.failed]
-    return UnitsView(states, tuple((unit, host.journal(unit, JOURNAL_LINES)) for unit in failed), before)
+    crashed = {state.unit for state in states if state.result != "success" or _crashes(state, before.get(state.unit))}
+    errors: dict[str, Sequence[str]] = {agent: last_errors(host, agent) for agent in AGENTS if agent in crashed}
+    return UnitsView(states, tuple((unit, host.journal(unit, JOURNAL_LINES)) for unit in failed), before, errors)
+
+
+def _crashes(state: UnitState, before: int | None) -> bool:
+    return state.restarts > 0 and (state.active != "active" or _unsteady(state, before) is not None)
 
 
 def _told(host: Host, unit: str, agents: Mapping[str, Row]) -> UnitState:
@@ -114,13 +123,14 @@ class UnitsActive(Check[tuple[Answer[UnitsView], ...]]):
         for answer in observed:
             journals, before = dict(answer.value.journals), answer.value.restarts_before
             for state in answer.value.states:
+                errors = answer.value.errors.get(state.unit, ())
+                cause = f": {errors[0]}" if errors else ""
                 if state.failed:
-                    journal = journals.get(state.unit, "")
-                    failed.append(f"{answer.host}: {state}; its journal ends:\n{journal}")
+                    failed.append(f"{answer.host}: {with_errors(state, errors, journals.get(state.unit, ''))}")
                 elif state.active != "active":
-                    waiting.append(f"{answer.host}: {state}")
+                    waiting.append(f"{answer.host}: {state}{cause}")
                 elif unsteady := _unsteady(state, before.get(state.unit)):
-                    waiting.append(f"{answer.host}: {unsteady}")
+                    waiting.append(f"{answer.host}: {unsteady}{cause}")
                 elif state.restarts:
                     restarted.append(f"{answer.host}: {state}")
         if failed:

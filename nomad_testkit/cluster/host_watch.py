@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster import node_ids
+from nomad_testkit.cluster.agent_logs import last_errors, with_errors
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError, TestkitError
 from nomad_testkit.redaction import redact
@@ -221,8 +222,8 @@ def explain(host: Host) -> str:
     parts: list[str] = []
     try:
         parts += [
-            f"{state}; its journal ends:\n{_indented(last_failure(host.journal(state.unit, 500)))}"
-            for state in host.unit_states(*agent_units(host).values())
+            with_errors(state, last_errors(host, agent), _indented(last_failure(host.journal(state.unit, 500))))
+            for agent, state in zip(AGENTS, host.unit_states(*agent_units(host).values()), strict=True)
             if state.failed or state.restarts or state.result != "success"
         ]
         if host.unit_state(USER_DATA_UNIT).failed:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units
+from nomad_testkit.cluster.log_lines import FOLLOWS, VARYING
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.redaction import redact
@@ -21,14 +22,10 @@ BOUND_SECONDS = 15.0
 """For all hosts together: a hanging host must not delay the error."""
 LOG_LINES, WARNINGS, CONSOLE_LINES = 3, 3, 6
 _WIDTH = 200
-_CAUSES = r"[Tt]oo many open files|[Ff]ailed to start|UnauthorizedOperation|AccessDenied"
+_CAUSES = r"[Tt]oo many open files|[Ff]ailed to start|UnauthorizedOperation|AccessDenied|^==> .*([Ee]rror|[Ff]ail)"
 """What is an error in any line, such as the second of one that Consul breaks."""
 _LOUD = rf"\[(WARN|ERROR)\]|{_CAUSES}"
 _ERROR = re.compile(rf"\[ERROR\]|{_CAUSES}")
-_FOLLOWS = re.compile(
-    r"[Nn]o (cluster )?leader|[Nn]o known Consul servers|[Nn]o servers|lost leadership|[Cc]heck is now critical"
-)
-"""Warnings that follow from other errors; of use only if nothing else is logged."""
 _FORBIDDEN = re.compile(
     r"(UnauthorizedOperation|AccessDenied)\b[^\n]*?:assumed-role/([^/\s]+)/\S+ "
     r"is not authorized to perform: ([\w-]+:\w+)"
@@ -36,8 +33,6 @@ _FORBIDDEN = re.compile(
 """How AWS words what a host's role may not do, in whatever line a program has put that."""
 _PART = "\x1e"
 """ASCII's record separator, which no log contains."""
-_OWN = re.compile(r"\bi-[0-9a-f]{8,}\b|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\d+")
-"""Text that differs between hosts, and between two times on one host."""
 
 
 def _script(host: Host) -> str:
@@ -78,7 +73,7 @@ def stuck_hosts(hosts: Sequence[tuple[str, Host]], target: Target) -> str:
     alike: dict[str, list[tuple[str, list[str]]]] = {}
     for name, host in hosts:
         lines = said.get(name, [f"no answer within {BOUND_SECONDS:.0f} s"])
-        key = "\n".join(_OWN.sub("#", line) for line in lines)
+        key = "\n".join(VARYING.sub("#", line) for line in lines)
         alike.setdefault(key, []).append((f"{name} ({host.instance_id}, {host.address})", lines))
     parts = []
     for same in alike.values():
@@ -128,7 +123,7 @@ def likely_causes(warnings: Sequence[str]) -> list[str]:
 
     def rank(place: int) -> tuple[bool, bool, int]:
         line = lines[place]
-        return bool(_FOLLOWS.search(line)), not _ERROR.search(line), -place
+        return bool(FOLLOWS.search(line)), not _ERROR.search(line), -place
 
     return [lines[place] for place in sorted(sorted(range(len(lines)), key=rank)[:WARNINGS])]
 
@@ -137,7 +132,7 @@ def _distinct(text: Sequence[str]) -> list[str]:
     """Return the lines that differ in more than numbers, each at its last occurrence."""
     last: dict[str, str] = {}
     for line in text:
-        key = _OWN.sub("#", line)
+        key = VARYING.sub("#", line)
         last.pop(key, None)
         last[key] = line.strip()
     return list(last.values())

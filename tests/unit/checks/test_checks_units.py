@@ -10,7 +10,7 @@ from verdicts import pending
 
 from nomad_testkit.checks import UnitsActive
 from nomad_testkit.checks.units import UnitsView
-from nomad_testkit.cluster.check import Answer, HostRef
+from nomad_testkit.cluster.check import Answer, HostRef, brief, seen_in
 from nomad_testkit.cluster.host import UnitState
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -72,3 +72,9 @@ def test_a_unit_that_systemd_gave_up_on_is_broken_with_the_end_of_its_journal() 
         f"{HERE}: consul is failed (failed), result exit-code, exit status 1, restarted 5 times; "
         f"its journal ends:\n{refused}"
     )
+
+
+@pytest.mark.parametrize("state", [FAILED, UnitState("consul", "activating", "auto-restart", "exit-code", 1, 2)])
+def test_the_agents_error_is_on_the_first_line(state: UnitState) -> None:
+    view = UnitsView((state,), (("consul", "Failed to start"),), errors={"consul": ["==> no data_dir", "[WARN] more"]})
+    assert brief(seen_in(UnitsActive().judge((Answer(HERE, view),)))) == f"{HERE}: {state}: ==> no data_dir"
