@@ -255,6 +255,8 @@ class SameNodes(Check[NodeIds]):
     before: NodeIds
     hosts: tuple[Host, ...]
 
+    needs_fresh_evidence = True  # the servers remember a dead agent's id
+
     def __hash__(self) -> int:
         return hash(self.hosts)
 

@@ -29,8 +29,8 @@ from nomad_testkit.cli.lookup import (
 )
 from nomad_testkit.cli.options import Age, Whole
 from nomad_testkit.cli.watching import LOOK_SECONDS
-from nomad_testkit.cluster.agent_logs import new_lines
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
+from nomad_testkit.cluster.log_stream import new_lines
 from nomad_testkit.errors import AgentApiError, NeedsAccess, TestkitError, UsageError
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.base import as_target, instances

@@ -1,26 +1,21 @@
-"""An agent's log: its last errors, read over SSH, and its new lines, which its API sends without SSH."""
+"""An agent's log since its host booted, read over SSH."""
 
 from __future__ import annotations
 
 import logging
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import option_values, without_values
-from nomad_testkit.cluster.log_lines import errors_in, from_file, from_journal
-from nomad_testkit.cluster.state import found_on
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.cluster.log_lines import Message, errors_in, from_file, from_journal
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
 
 logger = logging.getLogger(__name__)
 
-LEVEL = "debug"
-"""At ``info`` an idle agent logs nothing for minutes."""
 READ_SECONDS = 15.0
 _LINES, _BYTES = 1000, 1 << 17
 _PART = "\x1e"
@@ -58,6 +53,17 @@ def log_files_function(host: Host, agent: AgentName) -> str:
     )
 
 
+def logged(host: Host, agent: AgentName) -> list[Message]:
+    """Return an agent's last messages since its host booted, from its journal and its files. Raises HostError."""
+    read = _OUTPUT.format(unit=shlex.join(host.units(agent)), lines=_LINES, bytes=_BYTES)
+    output = host.run(log_files_function(host, agent) + read, sudo=True, check=False, timeout=READ_SECONDS).stdout
+    boot, journal, *files = without_values(output).split(_PART)
+    found = from_journal(journal)
+    for written, _, text in (file.partition("\n") for file in files):
+        found += [message for message in from_file(text, float(written)) if message.at >= float(boot.strip() or 0)]
+    return sorted(found, key=lambda message: message.at)
+
+
 def last_errors(host: Host, agent: AgentName) -> list[str]:
     """Return up to three of an agent's own errors since its host booted, the likeliest cause first. Never raises.
 
@@ -65,13 +71,7 @@ def last_errors(host: Host, agent: AgentName) -> list[str]:
     and appears once. Warnings count unless a newer error exists. The list is empty if the host cannot be read.
     """
     try:
-        read = _OUTPUT.format(unit=shlex.join(host.units(agent)), lines=_LINES, bytes=_BYTES)
-        output = host.run(log_files_function(host, agent) + read, sudo=True, check=False, timeout=READ_SECONDS).stdout
-        boot, journal, *files = without_values(output).split(_PART)
-        logged = from_journal(journal)
-        for written, _, text in (file.partition("\n") for file in files):
-            logged += [message for message in from_file(text, float(written)) if message.at >= float(boot.strip() or 0)]
-        return errors_in(sorted(logged, key=lambda message: message.at))
+        return errors_in(logged(host, agent))
     except Exception as error:  # it must not hide the failure that it explains
         logger.debug("the log of %s on %s cannot be read: %s", agent, host, error)
         return []
@@ -87,23 +87,3 @@ def with_errors(state: object, errors: Sequence[str], journal: str) -> str:
     head = f"{state}: {errors[0]}" if errors else str(state)
     others = "".join(f"\n    {error}" for error in errors[1:])
     return f"{head}{others}\nits journal ends:\n{journal}" if others else f"{head}; its journal ends:\n{journal}"
-
-
-def new_lines(cluster: Cluster, host: Host, agent: AgentName, *, seconds: float | None = None) -> Iterator[str]:
-    """Yield the lines that an agent on a host logs from now on; with `seconds`, only for about so long.
-
-    A server forwards the question to any Nomad agent, but Consul's have to be asked themselves. Raises NeedsAccess for
-    one that does not answer from here, and AgentApiError.
-    """
-    if agent == "consul":
-        host.consul.agent()  # behind a load balancer another agent would answer
-        yield from host.consul.monitor({"loglevel": LEVEL}, seconds=seconds)
-        return
-    nomad = cluster.nomad
-    if node := found_on(host, nomad.nodes()):
-        which = {"node_id": node["ID"]}
-    elif server := found_on(host, nomad.members()):
-        which = {"server_id": server["Name"]}
-    else:
-        raise TestkitError(f"Nomad's servers know no agent on {host}")
-    yield from nomad.monitor({"log_level": LEVEL, "plain": "true", **which}, seconds=seconds)

@@ -128,6 +128,11 @@ class Check(ABC, Generic[ObservationT]):
     """Whether the check is about how nomad_testkit deploys, so that a connected cluster need not pass it."""
 
     @property
+    def needs_fresh_evidence(self) -> bool:
+        """Whether `require` judges it only after the agents that a fault or an operation touched have responded."""
+        return type(self).__module__.startswith("nomad_testkit.") and not self.survives_lost_hosts
+
+    @property
     def required_agents(self) -> tuple[AgentName, ...]:
         """The agents without which a cluster cannot be asked."""
         return ()
@@ -227,7 +232,8 @@ def require(
 ) -> None:
     """Wait until all checks hold at the same time; `within` is in seconds.
 
-    `on_pending` gets each change of what was seen.
+    `on_pending` gets each change of what was seen. After a fault or an operation, the agents that it touched have to
+    respond first: until then the servers may still report the state from before.
 
     Raises CheckFailed at the deadline, or as soon as one check can no longer hold. The message says for each failed
     check what was wanted, what was seen on which host, and after how many seconds and tries. Checks that cannot be made
@@ -241,7 +247,9 @@ def require(
     started, began, now = deadline.clock(), time.time(), time.monotonic
     asked_at = now()
     names = getattr(cluster, "names", {})
-    failing: dict[Check[Any], Pending | Broken] = {}
+    doubts = any(check.needs_fresh_evidence for check in checks)
+    first: Sequence[Check[Any]] = getattr(cluster, "fresh_evidence", tuple)() if doubts else ()
+    failing: dict[Check[Any], Pending | Broken] = dict.fromkeys(first, Pending("not asked yet"))
     held: dict[Check[Any], tuple[str, float]] = {}
     unseen: dict[Check[Any], NotLookedAt] = {}
     tries = 0
@@ -274,7 +282,7 @@ def require(
         return Pending(seen)
 
     def tell() -> None:
-        for check in dict.fromkeys(checks):
+        for check in dict.fromkeys([one for one in first if one in failing] or checks):
             verdict = failing.get(check) or unseen.get(check)
             seen, seconds = held.get(check) or (seen_in(verdict) if verdict else "", now() - asked_at)
             facts = (run_of(cluster), name_of(check), check.wanted, seen, check in held, began, seconds, tries)
@@ -290,7 +298,7 @@ def require(
         raise CheckFailed(f"{names_alone(cause)}\n{rest}") from None
     finally:
         emit(WaitEvent(run_of(cluster), "", 0.0))
-    if not held:
+    if not held.keys() - first:
         raise NothingLookedAt("; ".join(f"{check}: {seen_in(verdict)}" for check, verdict in unseen.items()))
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from nomad_testkit.agents.agent import Agent, AgentName
+from nomad_testkit.cluster.disturbances import Disturbances
 from nomad_testkit.cluster.groups import group_names, largest_sizes
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
@@ -74,6 +75,7 @@ class Cluster(OldCluster):
     other_groups: Sequence[str] = field(default=(), repr=False)
     """The groups of a Terraform configuration that are not part of the cluster, such as a bastion."""
 
+    disturbances: Disturbances = field(default_factory=Disturbances, init=False, repr=False, compare=False)
     _ssh_ports: dict[str, int] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -196,6 +198,12 @@ class Cluster(OldCluster):
 
         __tracebackhide__ = True  # pytest then shows the test's own line
         require(self, *checks, within=within)
+
+    def fresh_evidence(self) -> Sequence[Check[Any]]:
+        """Return what has to pass before the servers' view can be trusted; nothing unless hosts were disturbed."""
+        from nomad_testkit.cluster.responses import AgentsRespond
+
+        return [AgentsRespond()] if self.disturbances.pending() else []
 
     def refresh(self) -> None:
         """Update `hosts` to the instances that run now: an auto scaling group may have replaced some."""

@@ -20,6 +20,8 @@ logger = logging.getLogger(__name__)
 def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iterator[None]:
     """Record the block as a step that changes `hosts`, with the cluster's hosts before and after it.
 
+    Afterwards `require` waits for a response from these hosts' agents.
+
     >>> with step(cluster, f"replace {server}", server):  # doctest: +SKIP
     ...     ...
     """
@@ -33,6 +35,7 @@ def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iter
             yield
             event = replace(event, failed=False)
         finally:
+            cluster.disturbances.touch(hosts)
             emit(replace(event, ended=time.time()))
             note_hosts(cluster)
 

@@ -34,7 +34,7 @@ class Fault:
     """What is done, such as ``kill nomad on i-0a1b``."""
     _make: Callable[[Repairs], None]
     """Makes the fault, and adds each repair before what it undoes."""
-    repairs: Repairs = field(default_factory=Repairs)
+    repairs: Repairs = field(default_factory=lambda: Repairs(of_fault=True))
     run_id: str = ""
     """The run of the cluster."""
     _began: float | None = None

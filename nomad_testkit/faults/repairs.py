@@ -71,8 +71,9 @@ class Repairs:
     The context manager raises FaultError if a step fails, or adds that as a note to the error of its block.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, of_fault: bool = False) -> None:
         self._left: list[Repair] = []
+        self._of_fault = of_fault
 
     def __enter__(self) -> Repairs:
         return self
@@ -97,12 +98,17 @@ class Repairs:
         """
         journal = FaultJournal.of(cluster)
         key = journal.record(undo.name, what, [host.instance_id for host in hosts], facts)
+        end = cluster.disturbances.fault() if self._of_fault else lambda: None
 
         def run() -> None:
-            if instead is None:
-                undo(cluster, hosts, **facts)
-            else:
-                instead()
+            try:
+                if instead is None:
+                    undo(cluster, hosts, **facts)
+                else:
+                    instead()
+            finally:
+                cluster.disturbances.touch(hosts)
+                end()
             journal.undone(key)
 
         self.add(what, run)

@@ -87,6 +87,7 @@ def restore(cluster: Cluster, backup: Backup) -> None:
     _bring_keys(cluster, backup)
     for agent in cluster.agents:
         await_leader(cluster, agent).api(agent).restore_snapshot(getattr(backup, agent))
+    cluster.disturbances.touch(cluster.own_hosts)  # the servers now know what the snapshots say
     wait = partial(wait_until, deadline=Deadline.after(WITHIN), where=cluster.run_id)
     if cluster.has("nomad"):
         wait("Nomad to know its own clients alone", lambda: _purge(cluster, own))
@@ -138,6 +139,7 @@ def _bring_keys(cluster: Cluster, backup: Backup) -> None:
             server.run(f"chown --reference={shlex.quote(folder)} {shlex.quote(path)}", sudo=True)
         logger.info("%s: restarting nomad, which reads its keys when it starts", server)
         server.run(f"systemctl restart {shlex.quote(server.unit_of('nomad'))}", sudo=True, timeout=WITHIN)
+        cluster.disturbances.touch([server])
         require_healthy(cluster)
 
 

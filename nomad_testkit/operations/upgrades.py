@@ -121,6 +121,7 @@ def _one(
         checks += client_checks(cluster)
     with step(cluster, f"upgrade {agent.name} on {host}", host):
         _replace_program(agent, host, old[host])
+        cluster.disturbances.touch([host])
         cluster.require(*checks, within=WITHIN)
     host.discover()  # `host.agents` has the version
     if between is not None:

@@ -2,7 +2,7 @@
 
     pytest -m faults
 
-These tests have a cluster of each topology to themselves, which has to be healthy before each test.
+These tests have a cluster of each topology to themselves, which has to be healthy before and after each test.
 """
 
 from __future__ import annotations
@@ -73,8 +73,10 @@ def nomad_cluster(
 
 
 @pytest.fixture
-def healthy(nomad_cluster: Cluster, heal: float) -> None:
-    """Wait until the cluster has healed from the test before."""
+def healthy(nomad_cluster: Cluster, heal: float) -> Iterator[None]:
+    """Require a healthy cluster before each test, and after it: a host that stays broken is that test's failure."""
+    require_health(nomad_cluster, heal)
+    yield
     require_health(nomad_cluster, heal)
 
 

@@ -12,9 +12,9 @@ from eventually import SECONDS
 from local_server import QuietHandler, serving
 
 from nomad_testkit.agents.clients.nomad import NomadClient
-from nomad_testkit.cluster.agent_logs import new_lines
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.log_stream import new_lines
 from nomad_testkit.errors import AgentApiError, NeedsAccess, TestkitError
 
 HOST = cast(Host, SimpleNamespace(instance_id="client-1", private_ip="10.0.0.1", address="10.0.0.1", consul=Mock()))

@@ -1,0 +1,46 @@
+"""Which hosts a fault or an operation has touched, and whose agents have not responded since."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Mapping
+from itertools import count
+
+from nomad_testkit.cluster.host import Host
+
+
+class Disturbances:
+    """What this process has done to one cluster. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._numbers = count()
+        self._faults: set[int] = set()
+        self._touched: dict[str, int] = {}
+
+    def touch(self, hosts: Iterable[Host]) -> None:
+        """Record that what the servers know of some hosts may be out of date."""
+        with self._lock:
+            self._touched |= dict.fromkeys((host.instance_id for host in hosts), next(self._numbers))
+
+    def fault(self) -> Callable[[], None]:
+        """Record a fault that lasts until the returned function is called."""
+        with self._lock:
+            self._faults.add(number := next(self._numbers))
+        return lambda: self._faults.discard(number)
+
+    def pending(self) -> Mapping[str, int]:
+        """Return the ids of the touched hosts, for `settle`; none during a fault, when agents may well be silent."""
+        with self._lock:
+            return {} if self._faults else dict(self._touched)
+
+    def settle(self, pending: Mapping[str, int]) -> None:
+        """Forget hosts of `pending`, unless they were touched again since."""
+        with self._lock:
+            self._touched = {host: last for host, last in self._touched.items() if pending.get(host) != last}
+
+    def forget(self, hosts: Iterable[Host]) -> None:
+        """Forget hosts whose failure has been reported."""
+        with self._lock:
+            for host in hosts:
+                self._touched.pop(host.instance_id, None)
