@@ -11,6 +11,7 @@ from nomad_testkit.checks.per_agent import agents_of
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, host_refs, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.jobs.probes import job_network
 from nomad_testkit.wait import Ok, Pending
 
 _OWN_ZONE = "its own availability zone"
@@ -79,10 +80,8 @@ def advertised_by_nomad(
             yield AdvertisedAgent("nomad", "its members", node_name(member), addresses, **facts)
     for node in nodes:
         if node["Status"] == "ready":
-            # The first address of the client's network_interface, which its allocations' services advertise.
-            listed = (node["NodeResources"] or {}).get("Networks", ())
-            networks = [str(net["IP"]) for net in listed if net["Mode"] == "host"]
-            own = (("HTTP", str(node["Address"])), *(("allocations", address) for address in networks[:1]))
+            _, address = job_network(node)
+            own = (("HTTP", str(node["Address"])), *([("allocations", address)] if address else []))
             facts = {"datacenter": str(node["Datacenter"]), "version": str(node["Version"])}
             yield AdvertisedAgent("nomad", "its nodes", str(node["Name"]), own, **facts)
 
@@ -101,6 +100,7 @@ class AdvertisedAddresses(Check[AdvertisedView]):
     """Each agent advertises its own instance's private address, and all agents have the same region and version.
 
     An agent that advertises 127.0.0.1 or a former address is alive for all other checks, although nobody can reach it.
+    A client may bind the ports of jobs to loopback by default, if it has a `host_network` with its private address.
     Nomad's datacenter is the availability zone, or the same within each group of hosts; Consul's is always the same.
 
     >>> AdvertisedAddresses().wanted.partition(",")[0]

@@ -9,6 +9,8 @@ import secrets
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from ipaddress import ip_address
 from itertools import cycle, islice
 from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
 
@@ -47,7 +49,8 @@ printf 'HTTP/1.0 200 OK\r\n\r\n%s\n' "$MESSAGE"
 _SERVE = """
 serve() {
   if command -v systemd-socket-activate >/dev/null; then
-    exec systemd-socket-activate --listen "$NOMAD_ADDR_http" --accept --inetd -E MESSAGE /bin/sh -c "$RESPOND"
+    [ -n "$PROBE_ADDRESS" ] || PROBE_ADDRESS=$NOMAD_ADDR_http
+    exec systemd-socket-activate --listen "$PROBE_ADDRESS" --accept --inetd -E MESSAGE /bin/sh -c "$RESPOND"
   elif command -v busybox >/dev/null; then
     exec busybox nc -ll -p "$NOMAD_PORT_http" -e /bin/sh -c "$RESPOND"
   fi
@@ -114,10 +117,70 @@ def probe_job(
     spec = _job(kind, clients, count or len(clients), driver)
     for group in spec["TaskGroups"]:
         group |= _group(kind, group["Name"], provider, message, min_healthy_time)
+        if kind == "batch" and count is None:  # a spread is only a preference
+            group["Constraints"].append({"Operand": "distinct_hosts", "RTarget": "true"})
         if shutdown_delay is not None:
             _prepare_for_traffic(group, shutdown_delay, min_healthy_time)
     with cluster.submitted(json.dumps(spec), stop_within=stop_within) as job:
         yield job
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """A probe task for one node, as GET /v1/node/:id describes it."""
+
+    node: Mapping[str, Any]
+    driver: str
+    as_nobody: bool = False
+    bridge: bool = False
+    host_network: str = "default"
+
+    @property
+    def name(self) -> str:
+        """The name of its task group."""
+        return f"{self.driver}{'-bridge' * self.bridge}-{self.node['ID'][:13]}"
+
+
+def pinned_job(cluster: JobCluster, kind: Kind, probes: Sequence[Probe]) -> AbstractContextManager[Job]:
+    """Submit a job with a group for each probe. A task runs on its own node only, once, and registers no service."""
+    groups = []
+    for probe in probes:
+        task = _task(kind, probe.driver, MESSAGE)
+        here = {"LTarget": "${node.unique.id}", "Operand": "=", "RTarget": probe.node["ID"]}
+        group = {"Name": probe.name, "Count": 1, "Constraints": [here], "Tasks": [task], **_once()}
+        if probe.as_nobody:
+            task["User"] = "65534:65534" if probe.driver == "docker" else "nobody"  # the image has no /etc/passwd
+        if kind == "http":
+            mapped = probe.bridge or probe.driver == "docker"
+            port = {"Label": "http", "To": probe_image.PORT if mapped else 0, "HostNetwork": probe.host_network}
+            group["Networks"] = [{"Mode": "bridge" if probe.bridge else "host", "DynamicPorts": [port]}]
+        if probe.bridge and probe.driver == "docker":
+            task["Config"]["ports"] = []  # CNI maps them
+        elif probe.bridge:
+            task["Env"]["PROBE_ADDRESS"] = f"0.0.0.0:{probe_image.PORT}"  # in the allocation's own network namespace
+        groups.append(group)
+    # A batch job of any kind of task: Nomad neither deploys nor replaces it.
+    spec = _job("batch", [dict(probe.node) for probe in probes], 0, None) | {"ID": f"probe-{kind}"}
+    return cluster.submitted(json.dumps(spec | {"TaskGroups": groups}))
+
+
+def job_network(node: Mapping[str, Any]) -> tuple[str, str]:
+    """Return the name and the address of the host network in which a node's jobs serve other hosts.
+
+    It is the default one, unless that is on loopback and a named one is not. The address is empty if none is known.
+    """
+    resources = node.get("NodeResources") or {}
+    default = next((str(net["IP"]) for net in resources.get("Networks") or () if net["Mode"] == "host"), "")
+    if not default or not ip_address(default).is_loopback:
+        return "default", default
+    named = [
+        (str(one["Alias"]), str(one["Address"]))
+        for network in resources.get("NodeNetworks") or ()
+        for one in network.get("Addresses") or ()
+        if not ip_address(one["Address"]).is_loopback
+    ]
+    own = node.get("Address") or str(node.get("HTTPAddr")).rpartition(":")[0].strip("[]")
+    return min(named, key=lambda network: network[1] != own, default=("default", default))
 
 
 def probe_clients(cluster: JobCluster, *, driver: str | None = None, within: float = 30.0) -> list[Json]:
@@ -205,20 +268,25 @@ def _job(kind: Kind, clients: Sequence[Json], count: int, driver: str | None) ->
     }
 
 
+def _task(kind: Kind, driver: str, message: str) -> Json:
+    task = {"Name": "probe", "Driver": driver, "KillTimeout": 2 * _SECOND, "Resources": {"CPU": 50, "MemoryMB": 32}}
+    return task | (_container(kind, message) if driver == "docker" else _script(kind, message))
+
+
+def _once() -> Json:
+    """Return the policies with which a failure is final, so that it is known at once."""
+    return {"RestartPolicy": {"Attempts": 0, "Mode": "fail"}, "ReschedulePolicy": {"Attempts": 0, "Unlimited": False}}
+
+
 def _group(kind: Kind, driver: str, provider: str, message: str, min_healthy_time: float) -> Json:
     """Return the task and the policies of a group."""
-    task = _container(kind, message) if driver == "docker" else _script(kind, message)
     group: Json = {
-        "Tasks": [
-            {"Name": "probe", "Driver": driver, "KillTimeout": 2 * _SECOND, "Resources": {"CPU": 50, "MemoryMB": 32}}
-            | task
-        ],
+        "Tasks": [_task(kind, driver, message)],
         # The scheduler packs nodes full; this spreads the allocations evenly instead.
         "Spreads": [{"Attribute": "${node.unique.id}", "Weight": 100}],
     }
-    if kind == "batch":  # a failure is final, so that it is known at once
-        final = {"Attempts": 0, "Unlimited": False}
-        return group | {"RestartPolicy": {"Attempts": 0, "Mode": "fail"}, "ReschedulePolicy": final}
+    if kind == "batch":
+        return group | _once()
     group["RestartPolicy"] = {"Attempts": 1, "Interval": 60 * _SECOND, "Delay": _SECOND, "Mode": "fail"}
     times = {"MinHealthyTime": 0, "HealthyDeadline": 180, "ProgressDeadline": 240}
     group["Update"] = {name: int((seconds + min_healthy_time) * _SECOND) for name, seconds in times.items()}
