@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
@@ -118,25 +118,42 @@ def _call(cluster: ClusterView, caller: Host, instance: ServiceInstance, home: H
     return call
 
 
-def _missing_rule(cluster: Any, caller: Host, home: Host, number: int) -> str:
-    """Describe the rule that keeps one host from a port of another; empty if there is none, or no API to ask."""
-    if unmet(cluster, "ec2"):
-        return ""
-    # Slow imports, for failures alone.
-    from nomad_testkit.cluster import missing_rules as rules
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
-    from nomad_testkit.targets.base import find_instances
+def _missing_rule(cluster: ClusterView, caller: Host, home: Host, number: int) -> str:
+    """Describe the rule that keeps one host from a port of another; empty if there is no API to ask."""
+    rules = CloudRules(cluster, (caller, home))
+    allowed = "though the security groups and network ACLs allow it; see the hosts' own firewalls"
+    return rules.obstacle(caller, home, number) or (allowed if rules.known else "")
 
-    ec2, port, hosts = cluster.target.client("ec2"), Port("tcp", number, "job"), (caller, home)
-    try:
-        facts = find_instances(ec2, ids=[host.instance_id for host in hosts])
-        parties = [rules.Party.of(host.name, host.private_ip, facts.get(host.instance_id, {})) for host in hosts]
-        sender, receiver = parties
-        return (
-            rules.missing_rule(rules.security_groups(ec2, parties), sender, receiver, port)
-            or rules.dropped_by(rules.network_acls(ec2, parties), sender, receiver, port)
-            or "though the security groups and network ACLs allow it; see the hosts' own firewalls"
-        )
-    except AWS_ERRORS as error:
-        logger.warning("the security groups of %s: %s", home, describe_error(error))
-        return ""
+
+class CloudRules:
+    """The security groups and network ACLs of some hosts, read once."""
+
+    def __init__(self, cluster: Any, hosts: Sequence[Host]) -> None:
+        self.known = False
+        """Whether there is an EC2 API, and it has responded."""
+        if unmet(cluster, "ec2"):
+            return
+        # Slow imports, which most checks do without.
+        from nomad_testkit.cluster.missing_rules import Party, network_acls, security_groups
+        from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+        from nomad_testkit.targets.base import find_instances
+
+        ec2 = cluster.target.client("ec2")
+        self._acls: Mapping[str, Mapping[str, Any]] = {}
+        try:
+            facts = find_instances(ec2, ids=[host.instance_id for host in hosts])
+            self._parties = {one: Party.of(one.name, one.private_ip, facts.get(one.instance_id, {})) for one in hosts}
+            self._groups = security_groups(ec2, self._parties.values())
+            self.known = True
+            self._acls = network_acls(ec2, self._parties.values())
+        except AWS_ERRORS as error:
+            logger.warning("the security groups and network ACLs: %s", describe_error(error))
+
+    def obstacle(self, caller: Host, home: Host, number: int) -> str:
+        """Describe the rule that keeps one host from a TCP port of another; empty if none is known."""
+        if not self.known:
+            return ""
+        from nomad_testkit.cluster.missing_rules import dropped_by, missing_rule
+
+        way = (self._parties[caller], self._parties[home], Port("tcp", number, "job"))
+        return missing_rule(self._groups, *way) or dropped_by(self._acls, *way) or ""

@@ -29,12 +29,20 @@ from nomad_testkit.checks import (
     SameDrivers,
     ServiceGone,
     ServiceHealthy,
-    ServiceReachable,
     ServiceResolves,
     Spread,
     UnitsActive,
 )
+from nomad_testkit.checks.actions import (
+    require_enabled_drivers,
+    try_calls,
+    try_handshakes,
+    try_reloads,
+    try_tasks_as_nobody,
+    try_writes_without_token,
+)
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
+from nomad_testkit.plugin.audit_hooks import record
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.base import group_of
 
@@ -52,7 +60,10 @@ STARTS = 180.0
 """Seconds that tasks may take to start on a busy machine."""
 
 ANY_CLUSTER = pytest.mark.nomad_topology(*TOPOLOGIES, "connected")
-"""Marks the tests that also suit a cluster that others use: they read, and run small jobs."""
+"""Marks the tests that also suit a cluster that others use: they read and run small jobs, or are skipped there."""
+
+TRIES = pytest.mark.nomad_needs("dedicated", "shell")
+"""Marks the tests that try what the settings promise, which is only harmless on the run's own cluster."""
 
 
 @pytest.fixture(name="sizes")
@@ -111,6 +122,13 @@ def test_clients_are_registered_with_a_healthy_driver(nomad_cluster: Cluster) ->
 
 
 @ANY_CLUSTER
+@TRIES
+@pytest.mark.nomad_needs("nomad")
+def test_enabled_drivers_are_detected(nomad_cluster: Cluster) -> None:
+    require_enabled_drivers(nomad_cluster)
+
+
+@ANY_CLUSTER
 @pytest.mark.nomad_needs("nomad")
 def test_a_batch_job_completes_and_its_log_is_read_back(nomad_cluster: Cluster) -> None:
     """With each driver on each client that calls it healthy; where others work, a single task."""
@@ -122,6 +140,19 @@ def test_a_batch_job_completes_and_its_log_is_read_back(nomad_cluster: Cluster) 
             probes = [probe_job(nomad_cluster, "batch")]
         jobs = [stack.enter_context(probe) for probe in probes]
         nomad_cluster.require(*(BatchCompleted(job, output=MESSAGE) for job in jobs), within=STARTS)
+
+
+@ANY_CLUSTER
+@TRIES
+@pytest.mark.nomad_needs("nomad")
+def test_a_task_runs_as_nobody(nomad_cluster: Cluster, request: pytest.FixtureRequest) -> None:
+    """A data directory that keeps it out only warns, since that may be intended."""
+    from nomad_testkit.audit.result import Entry  # only here, since every run of the suite imports this module
+
+    if closed := try_tasks_as_nobody(nomad_cluster):
+        found = f'a raw_exec task with user = "nobody" cannot start: {", ".join(sorted(set(closed.values())))}'
+        remedy = "Run `chmod o+x` on the client's data directory, or set alloc_dir to a directory outside of it."
+        record(request.node, [Entry("warning", "task-as-nobody", tuple(host.name for host in closed), found, remedy)])
 
 
 @ANY_CLUSTER
@@ -169,18 +200,7 @@ def test_services_run_on_every_client(nomad_cluster: Cluster) -> None:
                 within=STARTS,
             )
             assert MESSAGE in _page(nomad_cluster, job)
-        if _opens_job_ports(nomad_cluster):
-            nomad_cluster.require(ServiceReachable(jobs[0].name))
     nomad_cluster.require(*(ServiceGone(job.name) for job in jobs))
-
-
-def _opens_job_ports(cluster: Cluster) -> bool:
-    """Whether the deployment opened the ports of jobs, on an image without a firewall; elsewhere the audit warns."""
-    return all(
-        f"job_ports_{host.instance.group}" in cluster.outputs
-        and host.instance.image_id == as_target(cluster.target).own_image
-        for host in cluster.nomad_clients
-    )
 
 
 def _page(cluster: Cluster, job: Job) -> str:
@@ -194,6 +214,26 @@ def _page(cluster: Cluster, job: Job) -> str:
         connection.sock.settimeout(STARTS)
         connection.request("GET", "/")
         return connection.getresponse().read().decode()
+
+
+@ANY_CLUSTER
+@TRIES
+@pytest.mark.nomad_needs("nomad")
+def test_jobs_respond_to_other_hosts(nomad_cluster: Cluster) -> None:
+    """On a port of the host, and where a client has Docker or CNI also on a mapped port and in a bridge network."""
+    try_calls(nomad_cluster)
+
+
+@ANY_CLUSTER
+@TRIES
+def test_agents_with_acls_deny_writes_without_a_token(nomad_cluster: Cluster) -> None:
+    try_writes_without_token(nomad_cluster)
+
+
+@ANY_CLUSTER
+@TRIES
+def test_agents_serve_current_certificates(nomad_cluster: Cluster) -> None:
+    try_handshakes(nomad_cluster)
 
 
 # These two come late, because they would have to wait: Consul first checks Nomad's health up to ten seconds after its
@@ -214,3 +254,10 @@ def test_everything_is_registered_in_the_one_consul_cluster(nomad_cluster: Clust
 @ANY_CLUSTER
 def test_every_agent_is_a_unit_that_runs(nomad_cluster: Cluster) -> None:
     nomad_cluster.require(UnitsActive())
+
+
+@ANY_CLUSTER
+@TRIES
+def test_agents_reload(nomad_cluster: Cluster) -> None:
+    """It comes last, since a broken reload may stop an agent."""
+    try_reloads(nomad_cluster)

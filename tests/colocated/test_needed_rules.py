@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
@@ -11,8 +11,9 @@ from verdicts import pending
 
 from nomad_testkit import Cluster
 from nomad_testkit.checks import Check, Leader, NodesReady, RaftPeers, ServiceReachable, ServiceResolves, UnitsActive
+from nomad_testkit.checks.actions import try_calls
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import CheckFailed, HostError
+from nomad_testkit.errors import CheckFailed, HostError, NothingLookedAt
 from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.targets import as_target
 from nomad_testkit.wait import Deadline
@@ -131,6 +132,21 @@ def test_the_ports_of_jobs_need_their_rule(cluster: Cluster) -> None:
             eventually("the check to fail", lambda: ServiceReachable(job.name).verdict(cluster), pending(rule).__eq__)
             with pytest.raises(CheckFailed, match=r"clients-\d.* cannot reach clients-\d.*, tcp \d+: no response"):
                 cluster.require(ServiceReachable(job.name), within=0)
+
+
+def test_a_job_is_called_from_a_group_that_its_rules_admit(cluster: Cluster) -> None:
+    ec2, servers = as_target(cluster.target).client("ec2"), cluster.outputs["security_group_id_servers"]
+    rule = {"IpProtocol": "tcp", "FromPort": 19999, "ToPort": 32000, "UserIdGroupPairs": [{"GroupId": servers}]}
+    with without(cluster, "clients", 20000) as group:
+        with pytest.raises(CheckFailed, match=rf"^clients-0: call of .*: no inbound rule of {group}"):
+            try_calls(cluster)
+        with pytest.raises(NothingLookedAt, match=r"needs a host that may reach the ports of jobs \(no inbound rule"):
+            try_calls(replace(cluster, outputs={}))  # an example that never opened them
+        ec2.authorize_security_group_ingress(GroupId=group, IpPermissions=[rule])
+        try:
+            try_calls(cluster)
+        finally:
+            ec2.revoke_security_group_ingress(GroupId=group, IpPermissions=[rule])
 
 
 def test_ssh_needs_its_rule(cluster: Cluster) -> None:

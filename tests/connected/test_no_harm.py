@@ -144,8 +144,9 @@ def test_commands_only_read(production: Production, user: User) -> None:
 
 
 def test_the_bundled_suite_writes_only_its_own_jobs(production: Production, user: User) -> None:
-    printed = user.pytest("--pyargs", "nomad_testkit.suite", "-m", "connected")
-    assert " 6 passed" in printed
+    printed = user.pytest("--pyargs", "nomad_testkit.suite", "-m", "connected", "-rs")
+    assert " 6 passed, 6 skipped" in printed
+    assert "needs a cluster that nomad_testkit deployed" in printed
     assert production.writes() == {
         "POST /v1/jobs?namespace=dev",
         "DELETE /v1/job/nomad-testkit-probe-batch?namespace=dev",

@@ -120,14 +120,18 @@ class AgentSession(requests.Session):
         accept: tuple[int, ...] = (),
         timeout: float | None = None,
         stream: bool = False,
+        token: str | None = None,
     ) -> requests.Response:
         """Send one request; a status of 400 or more is an error unless `accept` lists it.
 
+        `token` replaces the session's token; an empty one sends none.
         Raises AgentApiError with the agent's own message, or with status None if it did not answer.
         """
         url = f"{self.address}{path}"
+        headers = {} if token is None else {TOKEN_HEADERS[self.agent]: token or None}
+        how = {"timeout": timeout, "stream": stream, "headers": headers}
         try:
-            response = self.request(method, url, params=params, json=json, data=data, timeout=timeout, stream=stream)
+            response = self.request(method, url, params=params, json=json, data=data, **how)
         except requests.RequestException as error:
             raise AgentApiError(self.agent, url, None, describe_request_error(error)) from error
         if response.status_code >= 400 and response.status_code not in accept:
@@ -201,6 +205,10 @@ class AgentClient:
     def delete(self, path: str, **params: Any) -> None:
         """Delete what any path names, such as delete("/v1/operator/raft/peer", id=...)."""
         self._session.fetch("DELETE", path, params=params)
+
+    def send(self, method: str, path: str, body: Any = None, *, token: str | None = None) -> requests.Response:
+        """Send JSON to any path and return the response; `token` replaces this client's; an empty one is none."""
+        return self._session.fetch(method, path, json=body, token=token)
 
     def _read(
         self, path: str, params: Mapping[str, Any] | None = None, *, stale: bool = False, optional: bool = False

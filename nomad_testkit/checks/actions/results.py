@@ -1,0 +1,122 @@
+"""Run actions on many hosts at once, and report their results as those of checks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, TypeVar
+
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.checks.per_agent import hosts_of
+from nomad_testkit.cluster.check import NotLookedAt, Verdict, seen_in
+from nomad_testkit.cluster.groups import names_alone
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.errors import AgentApiError, CheckFailed, HostError, NothingLookedAt, WaitTimeout
+from nomad_testkit.events import CheckEvent, emit
+from nomad_testkit.redaction import redact
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+
+T = TypeVar("T")
+Outcome = Verdict | NotLookedAt
+
+PATIENCE = 60.0
+"""Seconds for which a host or an agent on a busy machine may fail to respond."""
+_THREADS = 32
+_MOST_SHOWN = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The outcome of an action on a host; Pending is a failure too, since the wait is over."""
+
+    host: Host
+    action: str
+    """Such as ``reload of consul``."""
+    outcome: Outcome
+
+    @property
+    def failed(self) -> bool:
+        """Whether the action was tried and did not work."""
+        return isinstance(self.outcome, Pending | Broken)
+
+    def __str__(self) -> str:
+        return redact(f"{self.host}: {self.action}: {seen_in(self.outcome)}")
+
+
+def every_agent(cluster: Cluster) -> list[tuple[Host, AgentName]]:
+    """List each agent of a cluster with its host."""
+    return [(host, agent) for agent in cluster.agents for host in hosts_of(cluster, agent)]
+
+
+def at_once(items: Sequence[T], action: Callable[[T], Iterable[Result]]) -> list[Result]:
+    """Call `action` for all items in parallel, and return the results in the order of the items."""
+    with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-action") as pool:
+        return [result for results in pool.map(lambda item: list(action(item)), items) for result in results]
+
+
+def settled(look: Callable[[], T | Pending], within: float | Deadline = PATIENCE) -> T | Pending:
+    """Call `look` until it returns anything but Pending, or else return the last Pending. No response is Pending."""
+    last = Pending("")
+
+    def probe() -> Ok[T] | Pending:
+        nonlocal last
+        try:
+            seen = look()
+        except (AgentApiError, HostError) as error:
+            seen = Pending(str(error))
+        if not isinstance(seen, Pending):
+            return Ok(seen)
+        last = seen
+        return seen
+
+    deadline = within if isinstance(within, Deadline) else Deadline.after(within)
+    try:
+        return wait_until("an action", probe, deadline=deadline, longest=1.0)
+    except WaitTimeout:
+        return last
+
+
+class Trial:
+    """One kind of action on a cluster, from its start to its verdict. Raises Lacking for a connected cluster."""
+
+    def __init__(self, cluster: Cluster, wanted: str) -> None:
+        cluster.needs("dedicated", "shell")
+        self._run_id, self._wanted = cluster.run_id, wanted
+        self._began, self._started = time.time(), time.monotonic()
+
+    def conclude(self, results: Sequence[Result], *, needs: str, warns: bool = False) -> None:
+        """Report the results. Raises CheckFailed, or NothingLookedAt unless the caller `warns` of further results.
+
+        `needs` says what the cluster lacks if there is no result at all.
+        """
+        __tracebackhide__ = True
+        self._emit(results)
+        if failed := [result for result in results if result.failed]:
+            more = f" (and {len(failed) - 1} more)" if failed[1:] else ""
+            lines = [names_alone(str(failed[0]).splitlines()[0]) + more, f"wanted: {self._wanted}"]
+            raise CheckFailed("\n".join([*lines, *(f"- {line}" for line in _first(failed))]))
+        if not warns and not any(isinstance(result.outcome, Ok) for result in results):
+            raise NothingLookedAt(names_alone("; ".join(_first(results))) or f"needs {needs}")
+
+    def _emit(self, results: Sequence[Result]) -> None:
+        """Emit an event for each action and kind of outcome, so that the report does not grow with the cluster."""
+        alike: dict[tuple[str, bool, str], list[Result]] = {}
+        for result in results:
+            untried = seen_in(result.outcome) if isinstance(result.outcome, NotLookedAt) else ""
+            alike.setdefault((result.action, result.failed, untried), []).append(result)
+        seconds = time.monotonic() - self._started
+        for (action, failed, untried), some in alike.items():
+            hosts = _first([result.host.name or result.host.instance_id for result in some])
+            name = f"{action} on {', '.join(hosts)}" if untried else action
+            seen, held = redact(untried) or "; ".join(_first(some)), not (failed or untried)
+            emit(CheckEvent(self._run_id, name, self._wanted, seen, held, self._began, seconds, looked_at=not untried))
+
+
+def _first(items: Sequence[object]) -> list[str]:
+    more = [f"and {len(items) - _MOST_SHOWN} more"] if len(items) > _MOST_SHOWN else []
+    return [*map(str, items[:_MOST_SHOWN]), *more]
