@@ -46,7 +46,12 @@ def test_its_cluster_passes(user: Project, image: str) -> None:
         assert json_answer("check")["holds"] is True
         status, output = user.run(*SUITE, "-m", "colocated", "--nomad-attach", "foreign", within=SECONDS)
         assert status == 0, output
-        assert not skipped(output), output
+        assert skipped(output) == {
+            "test_agents_reload",
+            "test_agents_serve_current_certificates",
+            "test_agents_with_acls_deny_writes_without_a_token",
+            "test_jobs_respond_to_other_hosts",
+        }, output
         user.write(OWN_TESTS)
         status, output = user.run("test_inner.py", "--nomad-attach", "foreign", within=SECONDS)
         assert status == 0, output

@@ -184,6 +184,14 @@ def write_settings(host: LocalHost, place: AgentPaths, settings: dict[str, Any])
     return False
 
 
+def admit_tasks(place: AgentPaths, options: argparse.Namespace) -> None:
+    """Let a raw_exec task of any user reach its directory, which is below the data directory."""
+    if options.server:  # Nomad creates its Raft snapshots readable by all
+        (place.data_dir / "server").mkdir(exist_ok=True)
+        (place.data_dir / "server").chmod(0o700)
+    place.data_dir.chmod(place.data_dir.stat().st_mode | 0o001)
+
+
 def run(options: argparse.Namespace, host: LocalHost, metadata: Metadata, script: str) -> None:
     """Configure, validate and start the agent. Raise HostFault if a step fails."""
     place = AgentPaths(host, script=script, agent="nomad", options=options)
@@ -211,6 +219,8 @@ def run(options: argparse.Namespace, host: LocalHost, metadata: Metadata, script
         options.drain_at_scale_in = None
         run(options, host, metadata, script)
         return
+    if options.client:
+        admit_tasks(place, options)
     given = wait_settings(options, region)
     settings = place.config_dir / SETTINGS if given else None
     changed = write_settings(host, place, given) or changed
