@@ -39,7 +39,7 @@ PARTS = (
     "nomad_testkit.plugin.needs_hooks",
     "nomad_testkit.plugin.pausing",
     "nomad_testkit.plugin.report_hooks",
-    "nomad_testkit.plugin.rollout_order",
+    "nomad_testkit.plugin.suites",
     "nomad_testkit.plugin.xdist_hooks",
 )
 """Modules that are plugins too. For each name in `pytest_plugins` pytest would read the entry points of all installed
@@ -54,6 +54,7 @@ _MARKERS = {
     "linearizability": "a cluster whose Consul KV must stay linearizable under a sequence of faults",
     "operations": "a cluster that is drained, scaled, replaced and restored while it runs",
     "rollout": "a cluster whose hosts are replaced under traffic, from --nomad-from-ami to --nomad-ami",
+    "reboot": "a cluster whose hosts must survive a reboot; the bundled tests run only if -m mentions this marker",
     "connected": "an existing cluster from `nomad-testkit connect`; run these with --nomad-attach NAME",
     "audit": "the audit rules, on any cluster; the bundled ones run only if -m mentions this marker",
     "nomad_topology(name, ...)": "run the test with a cluster of each topology: colocated, separate or encrypted",
@@ -234,10 +235,12 @@ def _check_examples(settings: Settings, items: list[pytest.Item]) -> None:
     """Refuse unusable examples, or an unusable attached cluster, before the first test."""
     users = [(topology, item) for item in items if (topology := topologies.used_by(item))]
     if settings.attach:
-        from nomad_testkit.plugin.attaching import attached_target, refuse_topology
+        from nomad_testkit.plugin.attaching import attached_target, finds_connected, refuse_topology
 
         with attached_target(settings):
-            for topology, asked in sorted({(topology, _asked_for(item)) for topology, item in users}):
+            # The suites that break or change a cluster decide themselves which deployed one fits.
+            strict = [pair for pair in users if finds_connected(settings) or not _chooses_its_cluster(pair[1])]
+            for topology, asked in sorted({(topology, _asked_for(item)) for topology, item in strict}):
                 refuse_topology(settings, asked, topology)
     elif any(topology == topologies.CONNECTED for topology, _ in users):
         raise UsageError(
@@ -261,6 +264,10 @@ def _check_examples(settings: Settings, items: list[pytest.Item]) -> None:
                 preflight(example, settings)
         if settings.example and not uses:
             chosen_example(settings, settings.example)
+
+
+def _chooses_its_cluster(item: pytest.Item) -> bool:
+    return bool(topologies.bundled_module(item.path)) and _overrides(item, "nomad_cluster")
 
 
 def _overrides(item: pytest.Item, fixture: str) -> bool:

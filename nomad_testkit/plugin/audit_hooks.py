@@ -1,10 +1,8 @@
-"""The audit in pytest: its tests run only on request, and their findings reach every report."""
+"""The audit in pytest: its waivers, and its findings in every report."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -20,21 +18,10 @@ if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
 
 WAIVERS = "nomad_audit_waivers"
-_TESTS = Path(__file__).resolve().parents[1] / "suite" / "test_audit.py"
 
 
 class AuditWarning(UserWarning):
     """A finding that does not fail its test, or a waiver that needs attention."""
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Collect the audit only if -m mentions it, so that a new rule fails no other selection.
-
-    pytest does not ask about a module that is an argument.
-    """
-    if collection_path.name == _TESTS.name and collection_path.resolve() == _TESTS:
-        return None if "audit" in re.findall(r"\w+", config.getoption("markexpr")) else True
-    return None
 
 
 @pytest.hookimpl(tryfirst=True)

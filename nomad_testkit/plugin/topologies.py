@@ -6,6 +6,7 @@ Nothing here imports pytest: its items are passed in.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 from types import CodeType
 from typing import TYPE_CHECKING, Any
 
@@ -25,6 +26,11 @@ DEFAULT = "colocated"
 CONNECTED = "connected"
 """The mark of tests for a cluster that `nomad-testkit connect` found, which no example describes."""
 MARKER = "nomad_topology"
+
+
+def bundled_module(path: Path) -> str:
+    """Return the name of the bundled suite's module at a path, such as ``test_faults``; empty for any other file."""
+    return path.stem if path.parts[-3:-1] == ("nomad_testkit", "suite") else ""
 
 
 def asked_for(node: Any, *, connected: bool = False) -> tuple[str, ...]:
@@ -104,11 +110,17 @@ def sort_by_topology(items: list[Any]) -> list[str]:
 
 
 def groups(items: list[Any]) -> dict[int, str]:
-    """Return the group of each test that is marked ``xdist_group``, by the test's index."""
+    """Return the group of each test that is marked ``xdist_group``, by the test's index.
+
+    If the bundled suite reboots hosts, all tests with a cluster are one group: none may use it meanwhile.
+    """
     group_of: dict[int, str] = {}
+    reboots = any(bundled_module(item.path) == "test_reboot" for item in items)
     for index, item in enumerate(items):
         marks = item.iter_markers("xdist_group")
         names = {str(mark.args[0] if mark.args else mark.kwargs.get("name", "default")) for mark in marks}
+        if reboots and used_by(item):
+            names = {"reboot"}
         if names:
             group_of[index] = "_".join(sorted(names))
     return group_of

@@ -1,4 +1,4 @@
-"""What the modules that break or change a cluster have in common. Each deploys one for itself."""
+"""What the modules that break or change a cluster have in common. Each deploys one, unless it attaches."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from nomad_testkit import Cluster, Example, Host, Settings, deployed
 from nomad_testkit.checks import AgentName, NodeGone
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.faults.network import cannot_filter
+from nomad_testkit.plugin.attaching import attached_cluster
 
 if TYPE_CHECKING:
     from nomad_testkit.targets import Target
@@ -27,7 +28,14 @@ _ROLES = {"servers": "nomad_servers", "clients": "nomad_clients"}
 
 @contextmanager
 def own_cluster(settings: Settings, example: Example, target: Target, **sizes: int) -> Iterator[Cluster]:
-    """Deploy an example with so many `servers` and `clients`, unless the user or the example has fixed their number."""
+    """Deploy an example with so many `servers` and `clients`, unless the user or the example has fixed their number.
+
+    With the setting `attach`, use that cluster as it is.
+    """
+    if settings.attach:
+        with attached_cluster(settings, target) as cluster:
+            yield cluster
+        return
     for name, size in sizes.items():
         variables = example.size_variables(_ROLES[name])
         if getattr(settings, name) is None and len(variables) == 1 and variables[0] not in (None, *settings.var):

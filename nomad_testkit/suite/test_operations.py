@@ -123,8 +123,10 @@ def test_a_cluster_without_power_comes_back_as_it_was(nomad_cluster: Cluster) ->
 
 
 @pytest.mark.nomad_needs("nomad", "scaling-group")
-def test_a_client_drains_at_scale_in_but_not_at_a_restart(nomad_cluster: Cluster) -> None:
-    """It comes last, because it leaves the cluster with one client less."""
+def test_a_client_drains_at_scale_in_but_not_at_a_restart(
+    nomad_cluster: Cluster, nomad_settings: Settings, request: pytest.FixtureRequest
+) -> None:
+    """It comes last, because it leaves the cluster with one client less; an attached one gets a new client."""
     need_clients(nomad_cluster, 2)
     client = nomad_cluster.clients[0]
     group, unit = client.instance.group, shlex.quote(client.unit_of("nomad"))
@@ -141,6 +143,8 @@ def test_a_client_drains_at_scale_in_but_not_at_a_restart(nomad_cluster: Cluster
         assert nomad_cluster.nomad.node(nodes[client])["SchedulingEligibility"] == "eligible"
         assert job.nomad.get(f"/v1/allocation/{placed[nodes[client]]}")["DesiredStatus"] == "run"
 
+        if nomad_settings.attach:
+            request.addfinalizer(lambda: scale(nomad_cluster, group, len(before)))
         scale(nomad_cluster, group, len(before) - 1)
         (ended,) = set(before) - set(nomad_cluster.hosts)
 

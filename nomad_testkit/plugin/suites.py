@@ -1,0 +1,124 @@
+"""Which bundled suites run, and that one that was asked for has shown something."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+
+from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.session import SETTINGS
+from nomad_testkit.settings import Settings
+
+_ON_REQUEST = ("audit", "reboot")
+"""Collected only by name: a new rule must fail no other selection, and nobody expects a reboot unasked."""
+_NEEDS_OWN_SUBJECT = {
+    "test_ami": "tests an AMI on an instance of its own",
+    "test_backups": "deploys two clusters of its own",
+    "test_rollout": "deploys a cluster from --nomad-from-ami",
+    "test_upgrade": "deploys a cluster with an older Consul",
+}
+"""The modules that cannot test the cluster of --nomad-attach."""
+_MARKS = (*topologies.TOPOLOGIES, topologies.CONNECTED, "ami", "faults", "linearizability", "operations", "rollout")
+_ASKED = pytest.StashKey[dict[str, int]]()
+"""The suites that were asked for and have this test, each with its number of selected tests."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option by which `nightly` names the suites that it has chosen itself."""
+    help = "a bundled suite that may skip all its tests without failing the run; can be repeated"
+    parser.getgroup("nomad_testkit").addoption(
+        "--nomad-may-skip", action="append", default=[], metavar="MARK", help=help
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Watch the results where all of them arrive."""
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_SkippedSuites())
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Collect some suites only if -m mentions them; pytest does not ask about a module that is an argument."""
+    name = collection_path.stem.removeprefix("test_")
+    if name in _ON_REQUEST and topologies.bundled_module(collection_path):
+        return None if name in _mentioned(config) else True
+    return None
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Order the suites, and skip those that would test something else than the attached cluster.
+
+    The rollout comes before the session's cluster is deployed: a configuration with fixed names cannot be deployed
+    twice at the same time. The reboots come last, since they may leave that cluster broken.
+    """
+    modules = {item: topologies.bundled_module(item.path) for item in items}
+    rollout = [item for item in items if modules[item] == "test_rollout"]
+    others = sorted(
+        (item for item in items if modules[item] != "test_rollout"), key=lambda it: modules[it] == "test_reboot"
+    )
+    first = next((at for at, item in enumerate(others) if topologies.used_by(item)), len(others))
+    items[:] = [*others[:first], *rollout, *others[first:]]
+    settings = config.stash[SETTINGS]
+    if isinstance(settings, Settings) and settings.attach:
+        for item in items:
+            if does := _NEEDS_OWN_SUBJECT.get(modules[item]):
+                item.add_marker(
+                    pytest.mark.skip(reason=f"cannot test {settings.attach} of {settings.source('attach')}: it {does}")
+                )
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Note which of the suites that were asked for each test belongs to."""
+    config, settings = session.config, session.config.stash[SETTINGS]
+    asked = _mentioned(config) - set(config.getoption("nomad_may_skip"))
+    if isinstance(settings, Settings) and not settings.from_ami and len(_mentioned(config)) > 1:
+        asked.discard("rollout")  # a first night has no AMI to start from
+    marks = [mark for mark in (*_MARKS, *_ON_REQUEST) if mark in asked]
+    arguments = {re.split(r"[./]", argument.partition("::")[0].removesuffix(".py"))[-1] for argument in config.args}
+    suites: dict[pytest.Item, list[str]] = {}
+    for item in session.items:
+        if isinstance(item, pytest.Function) and (module := topologies.bundled_module(item.path)):
+            suites[item] = [f"-m {mark}" for mark in marks if item.get_closest_marker(mark)]
+            suites[item] += [module] if module in arguments and not asked else []
+    sizes = Counter(name for names in suites.values() for name in names)
+    for item, names in suites.items():
+        item.stash[_ASKED] = {name: sizes[name] for name in names}
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Tell the controller of pytest-xdist, which has no tests, the suites of a skipped one."""
+    report = yield
+    if report.skipped and not hasattr(report, "wasxfail") and (suites := item.stash.get(_ASKED, None)):
+        report.nomad_suites = suites  # type: ignore[attr-defined]
+    return report
+
+
+class _SkippedSuites:
+    """Fails the last test of a suite that skipped all the others, so that every report shows it."""
+
+    def __init__(self) -> None:
+        self._reasons: dict[str, dict[str, str]] = {}
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> Generator[None, None, None]:
+        suites: dict[str, int] = getattr(report, "nomad_suites", {})
+        reason = report.longrepr[2].removeprefix("Skipped: ") if isinstance(report.longrepr, tuple) else ""
+        for name, size in suites.items():
+            (reasons := self._reasons.setdefault(name, {}))[report.nodeid] = reason
+            if len(reasons) == size:
+                why = "; ".join(dict.fromkeys(reasons.values()))
+                report.outcome, report.longrepr = (
+                    "failed",
+                    f"{name} tested nothing, since all its tests were skipped: {why}",
+                )
+        return (yield)
+
+
+def _mentioned(config: pytest.Config) -> set[str]:
+    return set(re.findall(r"\w+", config.getoption("markexpr")))
