@@ -50,13 +50,18 @@ class Inventory:
         """Query each running agent; the earlier facts stay for one that does not answer."""
         for name in [name for name, agent in self.known.items() if agent.pid]:
             with suppress(AgentApiError, LookupError, TypeError), closing(connect(name)) as client:
-                self.note(name, **(_consul_facts if name == "consul" else _nomad_facts)(client))
+                self.note(name, **facts_of(name, client))
         self.complete = True
 
     def note(self, name: AgentName, **facts: Any) -> None:
         """Record facts of an agent."""
         with self._lock:
             self.known = {**self.known, name: replace(self.known.get(name) or Agent(name), **facts)}
+
+
+def facts_of(name: AgentName, client: AgentClient) -> dict[str, Any]:
+    """Return what an agent says of itself now, by the fields of `Agent`. Raises AgentApiError."""
+    return _consul_facts(client) if name == "consul" else _nomad_facts(client)
 
 
 def _consul_facts(client: AgentClient) -> dict[str, Any]:

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
-from nomad_testkit.errors import HostError, Lacking
+from nomad_testkit.errors import CommandFailed, HostError, Lacking
+from nomad_testkit.faults.agents import at_once
 from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
@@ -36,9 +37,9 @@ def _on_ec2(cluster: Cluster, hosts: Sequence[Host]) -> list[Host]:
     return checked_hosts(cluster, hosts)
 
 
-def reboot(cluster: Cluster, hosts: Sequence[Host]) -> Fault:
-    """Make the fault that reboots instances (RebootInstances)."""
-    chosen = _on_ec2(cluster, hosts)
+def reboot(cluster: Cluster, hosts: Sequence[Host], *, by_shell: bool = False) -> Fault:
+    """Make the fault that reboots instances (RebootInstances), or hosts without an EC2 API `by_shell`."""
+    chosen = checked_hosts(cluster, hosts) if by_shell else _on_ec2(cluster, hosts)
 
     def make(repairs: Repairs) -> None:
         boots = {host: host.run(_BOOT_ID).stdout for host in chosen}
@@ -46,15 +47,23 @@ def reboot(cluster: Cluster, hosts: Sequence[Host]) -> Fault:
             wait = partial(_await_boot, cluster, host, boots)
             repairs.plan(f"wait until {host} is up again", _up_again, cluster, [host], instead=wait)
         try:
-            _ec2(cluster).reboot_instances(InstanceIds=_ids(chosen))
-        except AWS_ERRORS as error:
-            if not is_unsure(error):
+            if by_shell:
+                at_once(chosen, _reboot_by_shell)
+            else:
+                _ec2(cluster).reboot_instances(InstanceIds=_ids(chosen))
+        except (CommandFailed, *AWS_ERRORS) as error:
+            if isinstance(error, CommandFailed) or not is_unsure(error):
                 boots.clear()  # no new boot will come
             raise
         for host in chosen:
             _await_down(host, boots[host])
 
     return Fault(f"reboot {listed(chosen)}", make)
+
+
+def _reboot_by_shell(host: Host) -> None:
+    # Delayed, so that the command's status arrives before sshd stops.
+    host.run("systemd-run --quiet --on-active=1 --timer-property=AccuracySec=100ms systemctl reboot", sudo=True)
 
 
 def stop(cluster: Cluster, hosts: Sequence[Host], *, replaced: bool) -> Fault:

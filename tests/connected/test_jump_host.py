@@ -59,3 +59,26 @@ def test_its_hosts_are_looked_into_and_cut_off(
         assert " 1 passed" in done.stdout, done.stdout
         assert "nothing was destroyed" in call(user, env, "down", "prod").stdout
     nomad_cluster.require(NodesReady(len(nomad_cluster.clients)))
+
+
+def test_clients_are_rebooted_through_their_shells_if_faults_are_allowed(
+    nomad_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
+    monkeypatch.chdir(tmp_path)
+    Path("ssh.conf").write_text(SSH_CONFIG.format(key=nomad_cluster.key_path))
+    env = {"NOMAD_ADDR": f"http://{JUMP_HOST}:4646", "CONSUL_HTTP_ADDR": f"http://{JUMP_HOST}:8500"}
+    suite = (sys.executable, "-m", "pytest", "--pyargs", "nomad_testkit.suite", "-m", "reboot", "--nomad-attach=prod")
+    client = nomad_cluster.clients[0]
+    boot_id = "cat /proc/sys/kernel/random/boot_id"
+    boot = client.run(boot_id).stdout
+    with network(tmp_path) as user:
+        user.join(process_on(nomad_cluster.servers[0].instance_id), "10.88.0.1", JUMP_HOST)
+        for options, status, said in (((), 1, "--allow-faults"), (("--allow-faults",), 0, " 1 passed, 1 skipped")):
+            assert call(user, env, "connect", "prod", "--ssh-config", "ssh.conf", *options).returncode == 0
+            # The jump host's link to this network would not survive its reboot.
+            done = user.run(*suite, "-k", "not servers", env=env, check=False)
+            assert (done.returncode, said in done.stdout) == (status, True), done.stdout
+            assert (client.run(boot_id).stdout != boot) == bool(options)
+            call(user, env, "down", "prod")
+    nomad_cluster.require(NodesReady(len(nomad_cluster.clients)))

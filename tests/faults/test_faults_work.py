@@ -4,12 +4,16 @@ The bundled tests are imported, so that they and these share a cluster.
 """
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
 from nomad_testkit import Cluster, Host
-from nomad_testkit.errors import FaultError
+from nomad_testkit.checks import NodesReady, SameNodes, node_ids
+from nomad_testkit.errors import CheckFailed, FaultError
 from nomad_testkit.faults import Faults
+from nomad_testkit.operations.reboot.hosts import reboot_clients, reboot_servers
 from nomad_testkit.suite import test_faults as bundled
 from nomad_testkit.suite.test_faults import *  # noqa: F403
 
@@ -156,3 +160,61 @@ def test_a_clock_is_shifted_where_it_is_the_hosts_own(nomad_cluster: Cluster, no
         assert ahead() - before == pytest.approx(60, abs=10)
     assert ahead() == pytest.approx(before, abs=10)
     assert reaches(host, nomad_cluster.consul_servers[0])
+
+
+@contextmanager
+def planted(host: Host, defect: str, repair: str) -> Iterator[None]:
+    """Plant a defect that shows at the next start of an agent; afterwards repair it and restart both."""
+    host.run(defect, sudo=True)
+    try:
+        yield
+    finally:
+        host.run(f"{repair}; systemctl reset-failed; systemctl restart consul nomad", sudo=True, timeout=330)
+
+
+VOLUME = "/opt/nomad/config/zz-volume.hcl"
+NO_VOLUME = (f"""printf 'client {{\\n host_volume "db" {{\\n path = "/srv/db"\\n }}\\n}}' > {VOLUME}""", f"rm {VOLUME}")
+
+
+def test_a_dead_client_fails_while_the_servers_still_list_it_as_ready(
+    nomad_cluster: Cluster, nomad_faults: Faults, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, before, nodes = nomad_cluster.clients[0], node_ids(nomad_cluster), nomad_cluster.nomad.nodes()
+    with planted(client, *NO_VOLUME), monkeypatch.context() as servers:
+        with nomad_faults.stop("nomad", client):
+            pass
+        # A slow machine would otherwise give the servers the time to notice.
+        servers.setattr(type(nomad_cluster.nomad), "nodes", lambda *_, **__: nodes)
+        for check in (NodesReady(), SameNodes(before, (client,))):
+            with pytest.raises(CheckFailed, match=f"{client.name}: nomad is failed.*failed to validate volume db"):
+                nomad_cluster.require(check, within=120)
+
+
+def test_a_reboot_names_what_each_client_has_lost(nomad_cluster: Cluster) -> None:
+    dead, renamed, sound = nomad_cluster.clients[:3]
+    other = "/opt/consul/config/zz-other.json"
+    with (
+        planted(dead, *NO_VOLUME),
+        planted(renamed, f"""echo '{{"datacenter": "other"}}' > {other}""", f"rm {other}"),
+        pytest.raises(CheckFailed) as caught,
+    ):
+        reboot_clients(nomad_cluster, [dead, renamed, sound], within=120)
+    first, second = (line for line in str(caught.value).splitlines() if not line.startswith(" "))
+    assert first.startswith(f"{dead} did not come back from a reboot: nomad does not start: ")
+    assert "failed to validate volume db" in first
+    assert second == f"{renamed} did not come back from a reboot: consul's datacenter was us-east-1 and is other"
+
+
+def test_no_server_is_rebooted_after_one_that_stays_down(nomad_cluster: Cluster) -> None:
+    leaders = {nomad_cluster.leader(agent) for agent in nomad_cluster.agents}
+    broken, *others = sorted(nomad_cluster.consul_servers, key=leaders.__contains__)
+    boot = "cat /proc/sys/kernel/random/boot_id"
+    boots = [host.run(boot).stdout for host in others]
+    raft = "/opt/consul/data/raft"
+    with (
+        planted(broken, f"chown -R root: {raft}", f"chown -R consul: {raft}"),
+        pytest.raises(CheckFailed, match=r"consul does not start: .*raft\.db: permission denied") as caught,
+    ):
+        reboot_servers(nomad_cluster, [broken, *others], within=120)
+    assert caught.value.__notes__ == [f"not rebooted, to keep the quorum: {', '.join(host.name for host in others)}"]
+    assert [host.run(boot).stdout for host in others] == boots

@@ -46,7 +46,7 @@ INSIDE = {
     "test_ami": "amis.inspection audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
     "test_cluster": "targets.base agents.agent checks.actions audit.result plugin.audit_hooks",
-    "own_clusters": "checks.per_agent faults.network",
+    "own_clusters": "checks.per_agent faults.network plugin.attaching",
     "test_backups": "jobs.job suite.own_clusters",
     "test_encrypted": (
         "agents.inventory checks.per_agent cluster.secrets ec2.vpc.certificates faults.changes suite.own_clusters"
@@ -54,6 +54,7 @@ INSIDE = {
     "test_faults": "checks.per_agent suite.own_clusters",
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
+    "test_reboot": "operations.reboot operations.reboot.coming_back",
     "test_rollout": "operations.rollout.rolling suite.own_clusters",
     "test_upgrade": "downloads.agents.versions suite.own_clusters",
 }

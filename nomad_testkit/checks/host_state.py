@@ -1,0 +1,143 @@
+"""What a host has to have again after a reboot, and what its successor has to have too."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.agents.agent import AgentName, healthy_drivers
+from nomad_testkit.agents.inventory import facts_of
+from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.cluster.agent_logs import logged
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.responses import agents_on
+from nomad_testkit.errors import AgentApiError
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+
+_IDENTITY = ("datacenter", "region", "server", "client", "node_id", "node_name", "address", "data_dir", "version")
+_FINGERPRINTS = {"consul.version": "Consul", "vault.version": "Vault"}
+_PLACEMENT = {"NodeClass": "class", "NodePool": "pool"}
+_UNITS = "systemctl show '*.service' '*.timer' -p Id,ActiveState,SubState,Type,Transient,TriggeredBy"
+_ON_DEMAND = re.compile(r"(user|user-runtime-dir|(serial-|container-)?getty|sshd?)@|systemd-")
+_AGENT_TOKEN = "an agent token that Consul accepts"
+_TOKEN_USED = re.compile(r"Synced node info|Updated agent's ACL token|(Node info|Coordinate) update blocked by ACLs")
+_FIRST_SYNC_SECONDS = 15.0
+"""By then a Consul agent has used its token, though at the level ``warn`` it does not log a success."""
+_REFUSAL_SECONDS = 45.0
+"""An agent whose token is refused logs that more often: it sends its coordinate every 15 to 30 s."""
+
+
+@dataclass(frozen=True, slots=True)
+class Unit:
+    """A service or a timer."""
+
+    active: str
+    stays: bool
+    """Whether it is meant to stay active: a timer, or a daemon that nothing starts on demand."""
+
+
+def identity(host: Host, agent: AgentName) -> dict[str, Any]:
+    """Return who an agent says that it is. Raises AgentApiError."""
+    facts = facts_of(agent, host.api(agent))
+    return {name.replace("_", " "): facts[name] for name in _IDENTITY if name in facts}
+
+
+def units(host: Host) -> dict[str, Unit]:
+    """Return a host's loaded services and timers. Raises HostError."""
+    found = {}
+    for paragraph in host.run(_UNITS, sudo=True).stdout.strip().split("\n\n"):
+        unit = dict(line.partition("=")[::2] for line in paragraph.splitlines())
+        lasting = unit["Id"].endswith(".timer") or (
+            unit["SubState"] == "running" and unit.get("Type") not in ("oneshot", "dbus")
+        )
+        on_demand = unit.get("TriggeredBy") or unit.get("Transient") == "yes" or _ON_DEMAND.match(unit["Id"])
+        found[unit["Id"]] = Unit(unit["ActiveState"], lasting and not on_demand)
+    return found
+
+
+def has_booted(host: Host) -> bool:
+    """Return whether systemd has tried to start all units of the boot. Raises HostError."""
+    state = host.run("systemctl is-system-running", sudo=True, check=False).stdout.strip()
+    return state not in ("initializing", "starting")
+
+
+def abilities(cluster: Cluster, host: Host) -> set[str]:
+    """Describe what a host's agents have or can do now. Raises AgentApiError and HostError."""
+    found: set[str] = set()
+    agents = agents_on(cluster, host)
+    for agent in agents:
+        if host in servers_of(cluster, agent):
+            peers = host.api(agent).get("/v1/operator/raft/configuration")["Servers"]
+            if any(peer["Address"] == host.rpc_address(agent) and peer["Voter"] for peer in peers):
+                found.add(f"a vote in {agent}'s Raft")
+    if "consul" in agents:
+        found.update(_of_consul(cluster, host))
+    if host in cluster.nomad_clients:
+        found.update(_of_node(node_of(cluster, host)))
+    return found
+
+
+def required(cluster: Cluster, host: Host) -> set[str]:
+    """Describe the abilities that a host needs even if it lacks them now: a reload, too, drops a token of the API."""
+    return {_AGENT_TOKEN} if cluster.has("consul") and _has_acls(host) else set()
+
+
+def node_of(cluster: Cluster, client: Host) -> Mapping[str, Any]:
+    """Return the node whose id a client's own agent reports. Raises AgentApiError."""
+    return cluster.nomad.node(client.nomad.agent()["stats"]["client"]["node_id"])
+
+
+def belongings(cluster: Cluster, host: Host) -> set[str]:
+    """Describe a host's services in Consul, and the mounts that hold its data. Raises AgentApiError and HostError."""
+    paths = [agent.data_dir for agent in host.agents.values() if agent.data_dir]
+    if host in cluster.nomad_clients:
+        paths += [volume["Path"] for volume in (node_of(cluster, host).get("HostVolumes") or {}).values()]
+    listed = host.run(f'for at in {shlex.join(paths)}; do findmnt -no TARGET -T "$at"; done', sudo=True, check=False)
+    found = {f"the mount {target}" for target in listed.stdout.splitlines()}
+    if cluster.has("consul") and (entry := cluster.consul.node(host.consul.agent()["Config"]["NodeName"])):
+        # A task's services move with the task.
+        own = (one for key, one in (entry["Services"] or {}).items() if not key.startswith("_nomad-task-"))
+        found |= {f"the service {service['Service']} in Consul's catalog" for service in own}
+    return found
+
+
+def _of_node(node: Mapping[str, Any]) -> Iterator[str]:
+    if node["Status"] == "ready":
+        yield "a ready node in Nomad"
+    if node["SchedulingEligibility"] == "eligible":
+        yield "eligibility for jobs"
+    yield from (f"the driver {name}" for name in healthy_drivers(node))
+    # A dynamic volume has an id, and belongs to one node.
+    yield from (f"the host volume {name}" for name, its in (node.get("HostVolumes") or {}).items() if not its.get("ID"))
+    yield from (f"Nomad's connection to {to}" for key, to in _FINGERPRINTS.items() if key in node["Attributes"])
+    yield from (f"the node {word} {node[key]}" for key, word in _PLACEMENT.items() if node.get(key))
+
+
+def _of_consul(cluster: Cluster, host: Host) -> Iterator[str]:
+    if cluster.consul.node(host.consul.agent()["Config"]["NodeName"]):
+        yield "a node in Consul's catalog"
+    if _has_acls(host):
+        if _has_agent_token(host):
+            yield _AGENT_TOKEN
+        with suppress(AgentApiError), closing(host.api_with("consul", None)) as anonymous:
+            if "consul" in anonymous.get("/v1/catalog/services"):
+                yield "a default token that reads Consul's catalog, as DNS needs"
+
+
+def _has_acls(host: Host) -> bool:
+    return bool((host.consul.agent().get("DebugConfig") or {}).get("ACLsEnabled"))
+
+
+def _has_agent_token(host: Host) -> bool:
+    """Return whether the servers accepted Consul's own last write; no API tells."""
+    uses = [message for message in logged(host, "consul") if _TOKEN_USED.search(message.text)]
+    if not uses:
+        running = host.unit_state("consul").active_seconds
+        return running is None or running >= _FIRST_SYNC_SECONDS
+    return "blocked" not in uses[-1].text or float(host.run("date +%s").stdout) - uses[-1].at > _REFUSAL_SECONDS

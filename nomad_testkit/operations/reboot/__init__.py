@@ -1,0 +1,1 @@
+"""Show that hosts survive a reboot, and that a new client can join."""

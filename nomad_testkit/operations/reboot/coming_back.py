@@ -1,0 +1,168 @@
+"""Wait until a host is what it was before a reboot, or what its predecessor was, and name what is missing."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from nomad_testkit.agents.agent import AgentName, healthy_drivers
+from nomad_testkit.checks import BatchCompleted
+from nomad_testkit.checks.host_state import Unit, abilities, belongings, has_booted, identity, node_of, required, units
+from nomad_testkit.cluster.agent_logs import last_errors
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host_watch import CRASHES
+from nomad_testkit.cluster.log_lines import FOLLOWS
+from nomad_testkit.cluster.responses import agents_on, nodes_of, response_of
+from nomad_testkit.errors import AgentApiError, BrokenError, CheckFailed, HostError, WaitTimeout
+from nomad_testkit.events import CheckEvent, emit
+from nomad_testkit.jobs.probes import DRIVERS, Probe, pinned_job
+from nomad_testkit.operations.health import once_started
+from nomad_testkit.redaction import redact
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+
+_INTERVAL = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class Expected:
+    """What a host has to have; a successor has only the abilities."""
+
+    abilities: frozenset[str]
+    identities: Mapping[AgentName, Mapping[str, Any]] = field(default_factory=dict)
+    units: Mapping[str, Unit] = field(default_factory=dict)
+    belongings: frozenset[str] = frozenset()
+    has_booted: bool = False
+
+    @classmethod
+    def of(cls, cluster: Cluster, host: Host) -> Expected:
+        """Look at a host whose agents run. Raises AgentApiError and HostError."""
+
+        def look() -> Expected:
+            identities = {agent: identity(host, agent) for agent in agents_on(cluster, host)}
+            able, own = (
+                frozenset(abilities(cluster, host) | required(cluster, host)),
+                frozenset(belongings(cluster, host)),
+            )
+            return cls(able, identities, units(host), own, has_booted(host))
+
+        return once_started(look)
+
+
+def failure_of(cluster: Cluster, host: Host, expected: Expected, within: float) -> str:
+    """Wait until a host is as expected and, if it is a client, has run a job.
+
+    Return what is wrong with its agents' errors, the cause on the first line; empty if nothing is.
+    """
+    seen: list[Pending | Broken] = []
+
+    def probe() -> Ok[None] | Pending | Broken:
+        try:
+            verdict = _look(cluster, host, expected)
+        except (AgentApiError, HostError) as error:
+            verdict = Pending(str(error))
+        seen.extend([] if isinstance(verdict, Ok) else [verdict])
+        return verdict
+
+    try:
+        wait_until(str(host), probe, deadline=Deadline.after(within), interval=_INTERVAL)
+        cluster.disturbances.forget([host])
+        if host in cluster.nomad_clients and _run_job(cluster, host, within):
+            # Only now is the servers' entry for the node certain to be newer than the boot.
+            wait_until(str(host), probe, deadline=Deadline.after(within), interval=_INTERVAL)
+    except (BrokenError, WaitTimeout):
+        last = seen[-1]
+        return _with_errors(
+            cluster, host, last.reason if isinstance(last, Broken) else f"{last.seen} after {within:g} s"
+        )
+    except CheckFailed as error:
+        return _with_errors(cluster, host, f"it cannot run a job: {error}")
+    finally:
+        cluster.disturbances.forget([host])
+    return ""
+
+
+def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pending | Broken:
+    if why := _other_identity(host, expected) or _crashing(cluster, host):
+        return Broken(why)
+    if not isinstance(response := response_of(cluster, nodes_of(cluster), host), Ok):
+        return response
+    if expected.has_booted and not has_booted(host):
+        jobs = host.run("systemctl list-jobs --no-legend", sudo=True).stdout.splitlines()
+        return Pending(f"its boot waits for {', '.join(job.split()[1] for job in jobs if 'running' in job)}")
+    now, absent = units(host) if expected.units else {}, Unit("inactive", stays=False)
+    active = [name for name, unit in expected.units.items() if unit.active == "active"]
+    if failed := [name for name in active if now.get(name, absent).active == "failed"]:
+        return Broken("; ".join(f"{name} was active and has failed{_last_line(host, name)}" for name in failed))
+    lost = sorted(expected.abilities - abilities(cluster, host))
+    lost += [
+        f"the unit {name}" for name in active if expected.units[name].stays and now.get(name, absent).active != "active"
+    ]
+    lost += sorted(expected.belongings - belongings(cluster, host)) if expected.belongings else []
+    return Pending(f"it is missing {'; '.join(lost)}{_driver_reasons(cluster, host, lost)}") if lost else Ok(None)
+
+
+def _other_identity(host: Host, expected: Expected) -> str:
+    for agent, before in expected.identities.items():
+        with suppress(AgentApiError):  # the other agent may answer, and have the cause
+            now = identity(host, agent)
+            changed = [name for name in before if now.get(name) not in (None, "", before[name])]
+            if changed:
+                return "; ".join(f"{agent}'s {name} was {before[name]} and is {now[name]}" for name in changed)
+    return ""
+
+
+def _crashing(cluster: Cluster, host: Host) -> str:
+    """Describe an agent that systemd has given up, or never will."""
+    agents = agents_on(cluster, host)
+    for agent, state in zip(agents, host.unit_states(*agents), strict=True):
+        if state.failed or (state.restarts >= CRASHES and state.active != "active"):
+            return f"{agent} does not start: {next(iter(last_errors(host, agent)), state)}"
+    return ""
+
+
+def _last_line(host: Host, unit: str) -> str:
+    command = f"journalctl -b -q -o cat -n 1 _SYSTEMD_UNIT={shlex.quote(unit)}"
+    line = redact(host.run(command, sudo=True, check=False).stdout.strip())
+    return f": {line}" if line else ""
+
+
+def _driver_reasons(cluster: Cluster, host: Host, lost: list[str]) -> str:
+    drivers = (node_of(cluster, host).get("Drivers") or {}) if host in cluster.nomad_clients else {}
+    return "".join(
+        f" ({name}: {its['HealthDescription']})" for name, its in drivers.items() if f"the driver {name}" in lost
+    )
+
+
+def not_tried(cluster: Cluster, what: str, why: str) -> None:
+    """List something among the checks that were not looked at, in the terminal and in the report."""
+    emit(CheckEvent(cluster.run_id, what, what, f"not looked at: {why}", False, time.time(), 0.0, looked_at=False))
+
+
+def _probe_driver(node: Mapping[str, Any]) -> str:
+    """Return the driver with which a node can run a probe job; empty if it has none."""
+    return next((name for name in DRIVERS if name in healthy_drivers(node)), "")
+
+
+def _run_job(cluster: Cluster, client: Host, within: float) -> bool:
+    """Run a probe job on a client, and return whether it has a driver for one. Raises CheckFailed."""
+    node = once_started(lambda: node_of(cluster, client))
+    if not (driver := _probe_driver(node)) or node["SchedulingEligibility"] != "eligible":
+        not_tried(cluster, f"job on {client.name}", f"needs an eligible client with {' or '.join(DRIVERS)}")
+        return False
+    with pinned_job(cluster, "batch", [Probe(node, driver)]) as job:
+        cluster.require(BatchCompleted(job), within=within)
+    return True
+
+
+def _with_errors(cluster: Cluster, host: Host, wrong: str) -> str:
+    errors = [(agent, error) for agent in agents_on(cluster, host) for error in last_errors(host, agent)]
+    if any(error in wrong for _, error in errors):
+        return wrong
+    cause, _, details = wrong.partition("\n")
+    lines = [f"    {agent} logs: {error}" for agent, error in errors if not FOLLOWS.search(error)]
+    return "\n".join(filter(None, [cause, *lines, details]))
