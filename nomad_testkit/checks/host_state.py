@@ -25,7 +25,7 @@ _FINGERPRINTS = {"consul.version": "Consul", "vault.version": "Vault"}
 _PLACEMENT = {"NodeClass": "class", "NodePool": "pool"}
 _UNITS = "systemctl show '*.service' '*.timer' -p Id,ActiveState,SubState,Type,Transient,TriggeredBy"
 _ON_DEMAND = re.compile(r"(user|user-runtime-dir|(serial-|container-)?getty|sshd?)@|systemd-")
-_AGENT_TOKEN = "an agent token that Consul accepts"
+_ACCEPTED = "an agent token that Consul accepts"
 _TOKEN_USED = re.compile(r"Synced node info|Updated agent's ACL token|(Node info|Coordinate) update blocked by ACLs")
 _FIRST_SYNC_SECONDS = 15.0
 """By then a Consul agent has used its token, though at the level ``warn`` it does not log a success."""
@@ -85,7 +85,7 @@ def abilities(cluster: Cluster, host: Host) -> set[str]:
 
 def required(cluster: Cluster, host: Host) -> set[str]:
     """Describe the abilities that a host needs even if it lacks them now: a reload, too, drops a token of the API."""
-    return {_AGENT_TOKEN} if cluster.has("consul") and _has_acls(host) else set()
+    return {_ACCEPTED} if cluster.has("consul") and _has_acls(host) else set()
 
 
 def node_of(cluster: Cluster, client: Host) -> Mapping[str, Any]:
@@ -124,7 +124,7 @@ def _of_consul(cluster: Cluster, host: Host) -> Iterator[str]:
         yield "a node in Consul's catalog"
     if _has_acls(host):
         if _has_agent_token(host):
-            yield _AGENT_TOKEN
+            yield _ACCEPTED
         with suppress(AgentApiError), closing(host.api_with("consul", None)) as anonymous:
             if "consul" in anonymous.get("/v1/catalog/services"):
                 yield "a default token that reads Consul's catalog, as DNS needs"
