@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from nomad_testkit.redaction.formats import OUTPUT, formats
+from nomad_testkit.redaction.formats import OUTPUT, UUID, formats
 from nomad_testkit.redaction.words import ALREADY_HIDDEN, HIDDEN
 
 _FORMS = re.compile(f"(?<![A-Za-z0-9_/+.-])(?:{'|'.join(formats(OUTPUT).values())})")
@@ -46,6 +46,13 @@ _OPTIONS = (
     re.compile(r"(\becho[ \t]+[\"']?[\w.-]+:)([^\s\"']+)(?=[\"']?[ \t]*\|[ \t]*(?:sudo[ \t]+)?chpasswd)"),
 )
 """Passwords without a name on command lines and in sentences."""
+_KEYS = re.compile(
+    r"(?i)(?:\b(?:invalid|unexpected|unknown|unsupported|duplicate) (?:config(?:uration)? )?(?:key|field|argument)s?:? "
+    r"|\btokens?(?=[.\[]))[^\s,]+(?:, ?[^\s,]+)*"
+)
+"""The keys that a parser rejects, and keys below ``tokens``: somebody may have swapped a secret and its name."""
+_AS_KEY = re.compile(rf"{UUID}|(?<![A-Za-z0-9+/])(?:[A-Za-z0-9+/]{{43}}=|[A-Za-z0-9+/]{{22}}==)")
+"""A token or a gossip key. Elsewhere the same form is the id of a node, an allocation or an evaluation."""
 
 
 def hide_tokens(text: str) -> str:
@@ -57,6 +64,7 @@ def hide_tokens(text: str) -> str:
     text = _BESIDE_A_KEY_ID.sub(rf"\1{HIDDEN}", text)
     for pattern in (_AUTHORIZATION, _BEARER, _SIGNATURE, _URL, _TOKEN_IN_URL, _XML, *_OPTIONS):
         text = pattern.sub(_second, text)
+    text = _KEYS.sub(lambda keys: _AS_KEY.sub(HIDDEN, keys[0]), text)
     return _HASH.sub(HIDDEN, _FORMS.sub(HIDDEN, text))
 
 

@@ -43,3 +43,22 @@ def in_image(line: str) -> bool:
 def test_a_line_is_a_secret(line: str, audit: bool, image: bool) -> None:
     assert (by_audit(line), in_image(line)) == (audit, image)
     assert not (audit and image) or redact(line) != line
+
+
+@pytest.mark.parametrize(
+    ("line", "hidden"),
+    [
+        (f"* invalid config key acl.tokens.{UUID}", True),
+        (f"* invalid config key {KEY}abc=", True),
+        (f"vault unexpected keys address, {UUID}", True),
+        (f"'acl' has invalid keys: {UUID}", True),
+        (f"error decoding 'acl.tokens[{UUID}]'", True),
+        (f"invalid config key nope: node_id={UUID}", False),
+        (f"allocation {UUID} of evaluation {UUID} is lost", False),
+        (f'{{"Servers": {{"{UUID}": {{}}}}}}', False),
+        (f"/opt/nomad/data/alloc/{UUID}/tokens.log", False),
+    ],
+)
+def test_a_secret_is_hidden_as_a_key_and_an_id_is_not(line: str, hidden: bool) -> None:
+    expected = line.replace(UUID, "(hidden)").replace(f"{KEY}abc=", "(hidden)") if hidden else line
+    assert redact(line) == expected
