@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date
 from typing import Any
 
@@ -12,6 +12,20 @@ from nomad_testkit.errors import SettingsError, did_you_mean
 
 SYNTAX = "RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
 _HEAD = re.compile(r"(?P<rule>\S+)(?:\s+on\s+(?P<hosts>[^\s,]+(?:\s*,\s*[^\s,]+)*))?(?:\s+until\s+(?P<until>\S+))?")
+_UNTIL = re.compile(
+    r"(?i)\b(?:untill?|till?|expires(?: on)?)[ :=]+(?:the )?(?:end of )?"
+    r"(?P<date>\d{4}-\d\d-\d\d\b|\d{1,2}[-/.]\d{1,2}[-/.]20\d\d"
+    r"|(?:\d\w{0,3} )?(?:(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|q\d)[a-z.]* (?:\d\w{0,3},? )?)?"
+    r"20\d\d\b[-/.\d]*)"
+)
+"""A date in a reason, in any common notation."""
+_ON = re.compile(
+    r"(?i)(?:^|[,;.(\[] ?|\bonly |\d{4}-\d\d-\d\d )on:? (?:(?:the|hosts?|groups?) )*"
+    r"(?=(?P<names>[\w.-]+(?:(?:, ?| and )[\w.-]+)*))"
+)
+"""A clause of a reason that begins as a list of hosts does. It may also be "on purpose"."""
+_HOST = re.compile(r"[a-z][\w-]*-\d+|i-[0-9a-f]{8,}|([a-z]+[_-])?(servers|clients)")
+"""The names of hosts and groups that are known without a cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +42,18 @@ class Waiver:
     def covers(self, host: str, groups: Mapping[str, str]) -> bool:
         """Return whether it lists a host or its group; `groups` has each host's group."""
         return host in self.hosts or groups.get(host) in self.hosts
+
+    def limited(self, groups: Mapping[str, str]) -> Waiver:
+        """Limit it to the hosts that its reason names after ``on``, if it has none; `groups` has each host's group.
+
+        Only a cluster can tell "on gpu" from "on purpose". A waiver must not cover more than its author meant.
+        """
+        known = {*groups, *groups.values()}
+        listed = (name.rstrip(".") for on in _ON.finditer(self.reason) for name in re.split(", ?| and ", on["names"]))
+        hosts = tuple(dict.fromkeys(name for name in listed if name in known or _HOST.fullmatch(name)))
+        if self.hosts or not hosts:
+            return self
+        return replace(self, hosts=hosts, reason=_with_advice(self.reason, f"on {','.join(hosts)}"))
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types."""
@@ -66,4 +92,17 @@ def _parse(line: object, rules: Collection[str]) -> Waiver:
     except ValueError:
         raise ValueError(f"found until {match['until']}, expected a date such as 2030-12-31") from None
     hosts = tuple(name.strip() for name in match["hosts"].split(",")) if match["hosts"] else ()
-    return Waiver(rule, " ".join(reason.split()), hosts, until)
+    reason = " ".join(reason.split())
+    if until is None and (misplaced := _UNTIL.search(reason)):
+        try:
+            until = date.fromisoformat(misplaced["date"])
+        except ValueError:
+            expected = f"a date such as 2030-12-31 before the colon: {SYNTAX}"
+            raise ValueError(f"found {misplaced[0]!r} in the reason, expected {expected}") from None
+        reason = _with_advice(reason, f"until {until}")
+    return Waiver(rule, reason, hosts, until).limited({})
+
+
+def _with_advice(reason: str, limit: str) -> str:
+    """Add the right spelling of a limit to a reason, which every report shows."""
+    return f"{reason} [the limit applies; write `{limit}` before the colon]"

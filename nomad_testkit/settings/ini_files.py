@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,6 +13,10 @@ from typing import Any
 from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import Setting, Settings, table
 
+logger = logging.getLogger(__name__)
+
+_WAIVERS = "nomad_audit_waivers"
+_WAIVER_KEY = re.compile(r"^((?:nomad|audit)[\w-]*waivers?|waivers)\s*[=:]", re.MULTILINE)
 OWN_INI = "nomad-testkit.ini"
 _ALWAYS = ("pytest.toml", ".pytest.toml", "pytest.ini", ".pytest.ini")
 """The files that pytest chooses even if they have no section for it."""
@@ -41,7 +47,24 @@ class IniFiles:
     def find(cls, folder: Path) -> IniFiles:
         """Read the files that apply in a folder, without running any of its code. Raise SettingsError."""
         found = next(filter(None, map(pytest_file, (folder, *folder.parents))), None)
-        return cls({file: (read_keys(file) or {}).get for file in (found, own_ini(folder, found)) if file})
+        files = cls({file: (read_keys(file) or {}).get for file in (found, own_ini(folder, found)) if file})
+        for line in files.mistyped():
+            logger.warning("%s", line)
+        return files
+
+    def mistyped(self) -> list[str]:
+        """Report the keys that look like settings and are ignored, and waivers in another section."""
+        lines: list[str] = []
+        for file in filter(os.path.isfile, self.files):
+            keys = read_keys(file) or {}
+            lines += mistyped_keys(keys.keys() - KEYS.keys(), file.name)
+            written = _WAIVER_KEY.findall(file.read_text(errors="replace"))
+            lines += [
+                f"found {key} in {file.name}, which is ignored; expected {_WAIVERS} in pytest's section"
+                for key in dict.fromkeys(written)
+                if key not in keys
+            ]
+        return lines
 
     def get(self, key: str) -> tuple[list[str], Path]:
         """Return the values of a key and their file; no values if it is not set. Raise SettingsError."""
@@ -138,6 +161,8 @@ def mistyped_keys(unknown: Iterable[str], file: str) -> Iterator[str]:
     """
     for key in sorted(unknown):
         plain = key.lower().lstrip("-").replace("-", "_").replace("nomad_testkit_", "nomad_")
-        if plain.startswith("nomad"):
+        if plain != _WAIVERS and re.search(r"wa[iy]?ve?r|wiave", plain):
+            yield f"found {key} in {file}, which is ignored; did you mean {_WAIVERS}?"
+        elif plain.startswith("nomad"):
             hint = f"; did you mean {plain}?" if plain in KEYS else did_you_mean(plain, KEYS)
             yield f"found {key} in {file}, which is ignored{hint}"

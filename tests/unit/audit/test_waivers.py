@@ -98,3 +98,30 @@ def test_texts_have_no_secret_and_no_control_character() -> None:
     result = apply_waivers(report, [Waiver("swap-on", text, until=date.min)], {})
     assert "hunter2" not in str(result.describe())
     assert ["app:(hidden)@db ::error::?[2J" in entry.found for entry in result.entries()] == [True] * 3
+
+
+@pytest.mark.parametrize(
+    ("line", "hosts", "until"),
+    [
+        ("swap-on: until 2020-01-01 we have no disk", (), "2020-01-01"),
+        ("swap-on: no disk (Till 2020-01-01)", (), "2020-01-01"),
+        ("swap-on: on clients-0, see the ticket", ("clients-0",), None),
+        ("swap-on: on clients and servers-1 until 2020-01-01: why", ("clients", "servers-1"), "2020-01-01"),
+        ("swap-on: until 2020-01-01 on gpu, why", ("gpu",), "2020-01-01"),
+        ("swap-on: batch jobs page, only on gpu.", ("gpu",), None),
+        ("swap-on on db until 2031-01-01: on clients-0 too, was until 2020-01-01", ("db",), "2031-01-01"),
+        ("swap-on: on purpose, until 1.11 is out", (), None),
+        ("swap-on: decided on 2020-01-01; the proxy on servers copes", (), None),
+    ],
+)
+def test_a_limit_after_the_colon_applies(line: str, hosts: tuple[str, ...], until: str | None) -> None:
+    (parsed,) = parse_waivers([line], RULES, "")
+    found = parsed.limited({**GROUPS, "gpu-0": "gpu"}).describe()
+    assert (tuple(found["hosts"]), found["until"]) == (hosts, until)
+    assert ("before the colon" in found["reason"]) == (line.startswith("swap-on:") and bool(hosts or until))
+
+
+@pytest.mark.parametrize("day", ["2030-02-30", "31.12.2030", "2030/1/31", "March 2030", "the end of 2030", "Q3 2030"])
+def test_an_unclear_date_after_the_colon_is_refused(day: str) -> None:
+    with pytest.raises(SettingsError, match=f"found 'until {day}' in the reason, expected a date such as"):
+        waived(f"swap-on: until {day}, then we have disks")
