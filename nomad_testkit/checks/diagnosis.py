@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import CHECKS
-from nomad_testkit.cluster.check import Check, NotLookedAt, Verdict, brief, needs_of, seen_in, verdicts
+from nomad_testkit.checks.entry import EntryAnswers
+from nomad_testkit.cluster.check import Check, NotLookedAt, Verdict, brief, is_shared, needs_of, seen_in, verdicts
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.wait import Broken, Pending
@@ -19,6 +20,14 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
 
 logger = logging.getLogger(__name__)
+
+_OF_CONNECTED: Mapping[str, Callable[[AgentCounts], Check[Any]]] = {"entry-answers": lambda sizes: EntryAnswers()}
+"""The checks that only a connected cluster has to pass."""
+
+
+def named_checks() -> dict[str, Callable[[AgentCounts], Check[Any]]]:
+    """Return every check that has a name, causes before their consequences."""
+    return {**_OF_CONNECTED, **CHECKS}
 
 
 @dataclass(frozen=True)
@@ -47,7 +56,7 @@ class Judged:
 
 def all_checks(cluster: Cluster) -> Sequence[str]:
     """List the checks that a cluster has to pass."""
-    return _passable(cluster)
+    return [*(_OF_CONNECTED if is_shared(cluster) else ()), *_passable(cluster)]
 
 
 def checks_for(agents: Sequence[AgentName]) -> list[str]:
@@ -61,14 +70,14 @@ def _passable(cluster: object) -> list[str]:
 
 def look(cluster: Cluster, names: Sequence[str]) -> list[Judged]:
     """Make some of the checks once, all at the same time."""
-    chosen = {name: CHECKS[name](cluster.wanted_agents) for name in dict.fromkeys(names)}
+    chosen = {name: named_checks()[name](cluster.wanted_agents) for name in dict.fromkeys(names)}
     outcomes = verdicts(cluster, [*chosen.values()])
     return [Judged(name, check, verdict) for (name, check), verdict in zip(chosen.items(), outcomes, strict=True)]
 
 
 def in_order(judged: Sequence[Judged]) -> list[Judged]:
     """Sort failed checks first, and causes before their consequences."""
-    places = list(CHECKS)
+    places = list(named_checks())
     return sorted(judged, key=lambda check: (not check.failed, check.word != "broken", places.index(check.name)))
 
 

@@ -31,9 +31,9 @@ _REFRESH_SECONDS = 5.0
 
 
 def _every_name() -> Sequence[str]:
-    from nomad_testkit.checks import CHECKS  # slow, and every command loads this module
+    from nomad_testkit.checks.diagnosis import named_checks  # slow, and every command loads this module
 
-    return list(CHECKS)
+    return list(named_checks())
 
 
 @main.command(short_help="Check the cluster.")
