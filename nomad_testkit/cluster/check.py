@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
+import re
 import time
 import types
 from abc import ABC, abstractmethod
@@ -369,12 +370,12 @@ def count_unseen(unseen: Sequence[tuple[str, str]], total: int) -> list[str]:
 
 
 def brief(seen: str) -> str:
-    """Shorten what was seen to its first line, without the journal that may follow.
+    """Shorten what was seen to its first line, without the log that may follow.
 
     >>> brief("clients-0: nomad is failed; its journal ends:\\n    nomad exited")
     'clients-0: nomad is failed'
     """
-    return (seen.strip().splitlines() or [""])[0].removesuffix(":").removesuffix("; its journal ends")
+    return re.sub(r"(; (its journal|/\S+) ends)?:$", "", (seen.strip().splitlines() or [""])[0])
 
 
 def _report(failing: dict[Check[Any], Pending | Broken], total: int, elapsed: float, tries: int) -> str:

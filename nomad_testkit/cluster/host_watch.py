@@ -11,6 +11,7 @@ import shlex
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster import node_ids
@@ -41,6 +42,12 @@ UNHANDLED = "Unhandled non-multipart|Unhandled unknown content-type|Failed calli
 """Cloud-init's warnings about user data, or a part of it, that it skips or cannot read, such as a script that is not
 UTF-8; its unit succeeds all the same."""
 _WARNED = f"grep -E -m 3 '{UNHANDLED}' /var/log/cloud-init.log"
+_OF_CLOUD_INIT = (
+    r"^(Cloud-init v\. |ci-info: |No .[a-z]+. modules to run"
+    r"|[0-9 :,-]+ - [a-z_]+\.py\[WARNING\]: (Failed to run module|Running module) scripts.user"
+    r"|Generating public/private |Your (identification|public key) has been saved|The key( fingerprint|.s randomart)"
+    r"|SHA256:\S+ root@|[+|].{17}[+|]$)"
+)
 _POLL = (
     f"{_WARNED} >/dev/null 2>&1 && exit {_FAILED}; n=0; while [ $n -lt {_LOOKS} ]; do "
     f"systemctl is-failed --quiet {{units}} {USER_DATA_UNIT} && exit {_FAILED}; "
@@ -228,7 +235,7 @@ def explain(host: Host) -> str:
         ]
         if host.unit_state(USER_DATA_UNIT).failed:
             log, text = user_data_log(host)
-            parts.append(f"the user data failed; {log} ends:\n{_indented(text)}")
+            parts.append(f"{_user_data_failed(text)}; {log} ends:\n{_indented(text)}")
         if warned := host.run(_WARNED, sudo=True, check=False).stdout.strip():
             parts.append(f"cloud-init skips its user data, so none of it runs:\n{_indented(warned)}")
     except HostError as error:
@@ -252,10 +259,30 @@ def last_failure(journal: str) -> str:
 def user_data_log(host: Host) -> tuple[str, str]:
     """Return the path and the end of the user data's log, or else of cloud-init's. Raises HostError."""
     for log in (USER_DATA_LOG, CLOUD_INIT_LOG):
-        result = host.run(f"tail -n {LINES} -- {shlex.quote(log)}", sudo=True, check=False)
+        result = host.run(f"{own_lines(shlex.quote(log))} | tail -n {LINES}", sudo=True, check=False)
         if result.status == 0 and result.stdout.strip():
             return log, redact(result.stdout)
     return CLOUD_INIT_LOG, "(empty)"
+
+
+def own_lines(log: str) -> str:
+    """Return the command that prints the end of a log without cloud-init's lines, which follow the user data's."""
+    return f"tail -n 500 -- {log} | grep -avE {shlex.quote(_OF_CLOUD_INIT)}"
+
+
+def user_data_failure(host: Host) -> str:
+    """Say in one line that a host's user data has failed, with its last words; empty if it has not. Never raises."""
+    with suppress(HostError):
+        if host.unit_state(USER_DATA_UNIT).failed:
+            return _user_data_failed(user_data_log(host)[1])
+    return ""
+
+
+def _user_data_failed(log: str) -> str:
+    # With `set -x` the commands of a trap follow the error.
+    lines = [line.strip() for line in log.splitlines() if line.strip()]
+    last = ([line for line in lines if not line.startswith("+")] or lines)[-1]
+    return f"the user data failed after {last[:200]!r}"
 
 
 def _indented(text: str) -> str:

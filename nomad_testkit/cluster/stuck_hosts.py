@@ -9,7 +9,7 @@ import threading
 from collections.abc import Sequence
 
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units
+from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units, own_lines
 from nomad_testkit.cluster.log_lines import FOLLOWS, VARYING
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
@@ -38,7 +38,7 @@ _PART = "\x1e"
 def _script(host: Host) -> str:
     log = (
         f"for f in {USER_DATA_LOG} {CLOUD_INIT_LOG}; do test -s $f && "
-        f'{{ echo "{_PART}$f ends:"; tail -n {LOG_LINES} $f; break; }}; done'
+        f'{{ echo "{_PART}$f ends:"; {own_lines("$f")} | tail -n {LOG_LINES}; break; }}; done'
     )
     # Of a unit that the user data could not start, systemctl prints only the name.
     units = (

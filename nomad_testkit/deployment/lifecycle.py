@@ -11,10 +11,12 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.delivery import deliver
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.boot import Boot
+from nomad_testkit.deployment.failed_create import explain_by_hosts
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events
 from nomad_testkit.deployment.progress import show_boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.deployment.teardown import new_run
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.interrupts import interrupts_kept
@@ -69,7 +71,13 @@ def _deploy(provisioner: Provisioner, request: Request, boot: Boot, hosts: list[
     """Create the machines, and wait for their hosts and then for their agents; add each host to `hosts` at once."""
     request.progress(f"deploying {boot.title}")
     with show_boot(request.progress, boot):
-        machines = provisioner.create(request)
+        try:
+            machines = provisioner.create(request)
+        except TestkitError as error:
+            if (left := provisioner.created_so_far()) is not None:
+                make = partial(_add_host, hosts, left, request.settings, target)
+                explain_by_hosts(error, lambda: list(map(make, provisioner.machines())), target)
+            raise
         boot.ended("resources created; hosts are booting")
         make, secrets = partial(_add_host, hosts, machines, request.settings, target), machines.secrets
         deliver_to = partial(deliver, secrets, machines.roles, boot.deadline) if secrets and secrets.for_hosts else None

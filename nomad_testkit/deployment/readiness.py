@@ -12,7 +12,7 @@ from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, ConsulAgents, Leader, NodesReady, NotSplit, RaftPeers
 from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import all_of, servers_of
-from nomad_testkit.cluster.check import Verdict, explained
+from nomad_testkit.cluster.check import Verdict, brief, explained
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import LaunchFailures, group_names, with_names
 from nomad_testkit.cluster.host import Host
@@ -212,7 +212,7 @@ class Readiness:
             # A Broken result already says where and why.
             stuck = "" if self.watch.broken else stuck_hosts(self._stuck(names), self.target)
             explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names))
-            explained_error.cause = with_names(error.cause, names)
+            explained_error.cause = with_names(brief(error.cause), names)
             raise explained_error from None
         self.timings[name] = self.boot.ended(name)
         return value

@@ -95,6 +95,10 @@ class Provisioner(ABC):
     def create(self, request: Request) -> Machines:
         """Check the request, then create the machines; `destroy` removes what a failure leaves. Raise TestkitError."""
 
+    def created_so_far(self) -> Machines | None:
+        """Return the machines that a failed `create` has left, if their logs may explain it; never raise."""
+        return None
+
     def machines(self) -> list[Instance]:
         """List them, with those that are stopped or terminated. Raise the errors of the source's API."""
         return self.source.instances(self.run.run_id)

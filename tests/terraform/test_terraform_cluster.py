@@ -114,6 +114,8 @@ def test_what_fails_half_way_is_destroyed_and_the_programs_log_is_evidence(
     assert "module.servers.aws_autoscaling_group.hosts: Creation complete" in told
     assert "no room for (hidden)" in told
     assert log_file.stat().st_mode & 0o777 == 0o600
+    assert any(re.search(r"^servers-0 \(i-", note, re.MULTILINE) for note in caught.value.__notes__), "no host's log"
+    assert list((tmp_path / "artifacts" / run_id).glob("servers-0-i-*/console.log"))
     written = [path.read_text(errors="replace") for path in (tmp_path / "artifacts").rglob("*") if path.is_file()]
     assert SECRET not in "\n".join([text, *caught.value.__notes__, *said, *written])
     assert run_id not in [run.run_id for run in Run.every()]

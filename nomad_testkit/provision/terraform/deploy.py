@@ -65,10 +65,18 @@ _ACCOUNTED_FOR = {GROUP_TAG, "aws:autoscaling:groupName"}
 """Tags of the hosts of a finished apply, and of those that their auto scaling group terminates."""
 
 
-def apply_terraform(example: TerraformExample, context: Context, *, deadline: Deadline, progress: Progress) -> Applied:
+def apply_terraform(
+    example: TerraformExample,
+    context: Context,
+    *,
+    deadline: Deadline,
+    progress: Progress,
+    on_failure: Callable[[State], None] = lambda state: None,
+) -> Applied:
     """Apply a copy of a configuration in the run's folder, and tag its groups with the run's tags.
 
     The setting `terraform` names the program, by default one in PATH; `progress` gets its output.
+    `on_failure` gets the state of an apply that has failed.
 
     Raise PreflightError if no suitable program is found, ExampleError if it rejects the configuration or if the plan
     is not safe in an AWS account, TerraformError if the apply fails, and DeployError if it has no hosts. What was
@@ -101,6 +109,10 @@ def apply_terraform(example: TerraformExample, context: Context, *, deadline: De
         except TerraformError as error:
             if deadline.passed:
                 error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
+            try:
+                on_failure(workspace.state(runner))
+            except Exception as second:  # it must not hide the failure
+                logger.warning("the hosts of the failed apply cannot be reached: %s", second)
             raise
         state = workspace.state(runner)
     report_recorded(state, target, context.progress)

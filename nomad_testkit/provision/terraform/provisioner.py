@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import TeardownError, TestkitError
+from nomad_testkit.errors import DeployError, TeardownError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.private import private_folder, write_private
@@ -19,11 +21,13 @@ from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
 from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
+from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags
 from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
+from nomad_testkit.provision.terraform.hosts.groups import groups_in
 from nomad_testkit.provision.terraform.hosts.login import with_login
-from nomad_testkit.provision.terraform.hosts.role_discovery import await_roles
+from nomad_testkit.provision.terraform.hosts.role_discovery import await_roles, is_bastion
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE
-from nomad_testkit.provision.terraform.state import Applied
+from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
@@ -32,6 +36,7 @@ from nomad_testkit.wait import Deadline
 
 _SECONDS = 900.0
 """The AWS provider alone waits a minute for a load balancer."""
+_PARTIAL_SECONDS = 10.0
 
 
 class Terraform(Ec2Provisioner):
@@ -39,6 +44,7 @@ class Terraform(Ec2Provisioner):
 
     _applied: Applied
     _context: Context
+    _partial: Machines | None = None
 
     @classmethod
     def accepts(cls, example: Example) -> bool:
@@ -64,10 +70,31 @@ class Terraform(Ec2Provisioner):
         if self.target.time_limit is None:  # on AWS the plan tells more, and all refusals are reported together
             refuse_tags_in_use(tags, self.target, self.run.run_id)
         claim_tags(tags, context, deadline)
-        applied = apply_terraform(example, context, deadline=deadline, progress=step)
+        failed = partial(self._adopt_partial, example, context)
+        applied = apply_terraform(example, context, deadline=deadline, progress=step, on_failure=failed)
         self._applied, self._context = applied, context
         secrets = with_login(applied, context)
         return Machines(example.roles, applied.hosts, example, ssh_ports=applied.ssh_ports, secrets=secrets)
+
+    def _adopt_partial(self, example: Example, context: Context, state: State) -> None:
+        """Make the hosts of a failed apply reachable. Only the state counts: outputs may name others' hosts."""
+        deadline = Deadline.after(_PARTIAL_SECONDS)  # the deployment's own may have passed
+        groups = groups_in(state)
+        how: dict[str, Any] = {"run_id": self.run.run_id, "target": self.target, "deadline": deadline}
+        for group in groups:
+            with suppress(DeployError):  # an auto scaling group may never reach its size
+                adopt([group], tags=context.tags, **how)
+        with suppress(DeployError):
+            await_tags(groups, **how)
+        if groups:
+            bastions = tuple(group.name for group in groups if is_bastion(group.name))
+            secrets = with_login(Applied(example, {}, {}, others=bastions, state=state), context)
+            key_path = (example.ssh_private_key_file or self.run.key_path).absolute()
+            self._partial = Machines(example.roles, {}, example, key_path=key_path, secrets=secrets)
+
+    def created_so_far(self) -> Machines | None:
+        """Return the hosts in the state of a failed apply: a provisioner or a provider may have waited for them."""
+        return self._partial
 
     def await_hosts(self, machines: Machines, wait: Waiting) -> tuple[Machines, list[Host]]:
         """Wait until the hosts have started their agents, which show their roles."""

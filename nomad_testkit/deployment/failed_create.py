@@ -1,0 +1,35 @@
+"""Explain a failed creation of machines by the logs of those that exist: a provisioner may have waited for them."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from nomad_testkit.cluster.groups import group_names
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host_watch import user_data_failure
+from nomad_testkit.cluster.stuck_hosts import stuck_hosts
+from nomad_testkit.errors import TestkitError, headline
+from nomad_testkit.targets.base import Target
+
+logger = logging.getLogger(__name__)
+
+_THREADS = 32
+
+
+def explain_by_hosts(error: TestkitError, find: Callable[[], Sequence[Host]], target: Target) -> None:
+    """Add what the hosts have logged to an error, and a failure of their user data to its cause; never raise."""
+    try:
+        hosts = find()
+        names = group_names([(host.instance_id, host.instance.group) for host in hosts])
+        for host in hosts:
+            host.rename(names[host.instance_id])
+        with ThreadPoolExecutor(_THREADS) as pool:
+            failures = dict(zip(hosts, pool.map(user_data_failure, hosts[:_THREADS]), strict=False))
+        if failed := next((host for host, failure in failures.items() if failure), None):
+            error.cause = f"{failed.name}: {failures[failed]}; then {headline(error)}"
+        if logs := stuck_hosts([(host.name, host) for host in hosts], target).strip():
+            error.add_note(logs)
+    except Exception as second:  # it must not hide the failure that it explains
+        logger.warning("the hosts' logs cannot be read: %s", second)
