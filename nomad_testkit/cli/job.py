@@ -22,11 +22,13 @@ from nomad_testkit.errors import (
     UsageError,
     WaitTimeout,
     WriteRefused,
+    full_message,
     near_miss,
 )
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.files import Text
 from nomad_testkit.jobs.job import Job, parse
+from nomad_testkit.jobs.task_output import note_outputs
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -130,7 +132,8 @@ def run(
             try:
                 _await(submitted, timeout, chosen, cluster)
             except (BrokenError, WaitTimeout) as error:
-                failure = with_names(str(error), cluster.names)
+                note_outputs(error, submitted)
+                failure = with_names(full_message(error), cluster.names)
         shown = _allocations(submitted)
         answer(_described(submitted, shown, failure), _text(submitted, shown, cluster.names), as_json=as_json)
         elsewhere = submitted.namespace if submitted.namespace != cluster.nomad.namespace else None

@@ -18,12 +18,14 @@ import requests
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.agents.clients.session import AgentClient
 from nomad_testkit.agents.configuration import read_files
+from nomad_testkit.cluster.agent_logs import log_files_function
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
-from nomad_testkit.errors import HostError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
 from nomad_testkit.files.private import private_folder, write_private
+from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, outputs_of
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.targets.base import Target
@@ -33,6 +35,7 @@ logger = logging.getLogger(__name__)
 
 BOUND_SECONDS = 20.0
 """For all evidence together; the rest is left out."""
+_TASKS_SECONDS = 3.0
 _JOURNAL_LINES = 2000
 LOG_BYTES = 1 << 18
 """The most that is read of a log: each megabyte takes a second to redact, and provisioning may write hundreds."""
@@ -41,8 +44,8 @@ _THREADS = 4
 _MOST_LOGINS = 8
 """Hosts of a connected cluster whose journals are read."""
 
-Task = tuple[str, Callable[[], str]]
-"""A file's name, and the function that returns its text."""
+Task = tuple[str, Callable[[], str | None]]
+"""A file's name, and the function that returns its text; None if there is nothing to save."""
 
 HOSTS_FILE = "hosts.json"
 """Maps hosts to their folders."""
@@ -63,6 +66,11 @@ def evidence_note(run_id: str, folder: Path) -> str:
 def journal_file(agent: str) -> str:
     """Return the file name for the journal of ``consul`` or ``nomad``."""
     return f"{agent}-journal.log"
+
+
+def output_file(agent: str) -> str:
+    """Return the file name for the ends of the files that ``consul`` or ``nomad`` logs to."""
+    return f"{agent}-output.log"
 
 
 def log_end(path: str) -> str:
@@ -173,6 +181,27 @@ def collect_connected(cluster: Cluster, folder: Path, failure: str) -> Path:
     return collect(cluster.hosts, folder, tasks_of=tasks_of)
 
 
+def save_task_outputs(cluster: Cluster, error: BaseException, folder: Path) -> None:
+    """Add the output of failed tasks to the evidence in `folder`; never raise.
+
+    The error has that of the jobs that are purged by now. Others, such as a fixture's, are read unless the cluster is
+    shared.
+    """
+
+    def read_others() -> None:
+        with contextlib.suppress(AgentApiError):  # the servers' own responses are in the evidence
+            save(failed_outputs(cluster.nomad, cluster.nomad.get("/v1/allocations", namespace="*", stale="true")))
+
+    def save(outputs: Sequence[TaskOutput]) -> None:
+        for output in outputs:
+            _write(folder / output.file, output.text)
+
+    with contextlib.suppress(Exception):  # must never hide the failure that it explains
+        save(outputs_of(error))
+        if cluster.has("dedicated", "nomad"):
+            _run_all([[("tasks", read_others)]], folder, Deadline.after(_TASKS_SECONDS))
+
+
 def _dump_cluster(cluster: Cluster, agent: str, paths: Mapping[str, str], deadline: Deadline) -> str:
     return _dump(getattr(cluster, agent), paths, deadline)
 
@@ -227,7 +256,16 @@ def _of_units(host: Host, agents: Sequence[AgentName], deadline: Deadline) -> li
         units = shlex.join([*host.units(*agents), "cloud-final"])
         return _output(host, f"systemctl --no-pager --failed; systemctl --no-pager status {units}", deadline)
 
-    return [*((journal_file(agent), partial(journal, agent)) for agent in agents), ("units.txt", status)]
+    def log_files(agent: AgentName) -> str | None:
+        read = f'log_files | while read -r file; do echo "==> $file <=="; tail -c {LOG_BYTES} "$file"; done'
+        command = log_files_function(host, agent) + read
+        return host.run(command, sudo=True, check=False, timeout=deadline.remaining()).stdout or None
+
+    return [
+        *((journal_file(agent), partial(journal, agent)) for agent in agents),
+        ("units.txt", status),
+        *((output_file(agent), partial(log_files, agent)) for agent in agents),
+    ]
 
 
 def _configuration(host: Host, name: AgentName, deadline: Deadline) -> str:
@@ -238,13 +276,7 @@ def _configuration(host: Host, name: AgentName, deadline: Deadline) -> str:
 
 
 def _output(host: Host, command: str, deadline: Deadline) -> str:
-    try:
-        ended = host.run(command, sudo=True, check=False, timeout=deadline.remaining())
-    except HostError:
-        if deadline.passed:
-            raise
-        # A test may fail because the connection was lost: retry once.
-        ended = host.run(command, sudo=True, check=False, timeout=deadline.remaining())
+    ended = host.run(command, sudo=True, check=False, timeout=deadline.remaining())
     return ended.stdout if ended.status == 0 or ended.stdout else f"({ended.stderr.strip() or 'no output'})\n"
 
 
@@ -279,8 +311,9 @@ def _run_all(queues: Sequence[Sequence[Task]], folder: Path, deadline: Deadline)
                     return
                 name, task = waiting.pop(0)
             try:
-                text = redact(task())
-                if deadline.remaining():
+                found = _with_retry(task, deadline)
+                text = redact(found or "")
+                if found is not None and deadline.remaining():
                     _write(folder / name, text)
             except Exception as error:
                 with lock:
@@ -300,6 +333,16 @@ def _run_all(queues: Sequence[Sequence[Task]], folder: Path, deadline: Deadline)
         wait_until("the evidence", probe, deadline=deadline, interval=0.05)
     with lock:
         return problems + [f"{name}: not collected in time" for name in left]
+
+
+def _with_retry(task: Callable[[], str | None], deadline: Deadline) -> str | None:
+    """Run a task, and once more after an SSH error: a test may have failed because the connection was lost."""
+    try:
+        return task()
+    except HostError:
+        if deadline.passed:
+            raise
+        return task()
 
 
 def _write(path: Path, text: str) -> None:

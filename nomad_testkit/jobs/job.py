@@ -15,6 +15,7 @@ from nomad_testkit.jobs.copies import isolate
 from nomad_testkit.jobs.owner import OWNER, Owner
 from nomad_testkit.jobs.parsing import parse as parse
 from nomad_testkit.jobs.services import allocation_variables, group_services, interpolated, services_of
+from nomad_testkit.jobs.task_output import note_outputs
 from nomad_testkit.old_names import OldJob
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -286,6 +287,8 @@ def submitted(
             job.nomad.register(job.spec)
         yield job
     except BaseException as error:
+        if not isinstance(error, KeyboardInterrupt | SystemExit | GeneratorExit):
+            note_outputs(error, job)
         try:
             job.stop(within=stop_within)
         except Exception as second:

@@ -17,7 +17,8 @@ from nomad_testkit import Cluster
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, ServiceHealthy, Spread
 from nomad_testkit.checks.job_state import job_state
 from nomad_testkit.checks.scheduling import allocations_on
-from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
+from nomad_testkit.deployment.evidence import save_task_outputs
+from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError, headline
 from nomad_testkit.jobs.files import Text
 from nomad_testkit.jobs.job import Job, parse
 from nomad_testkit.wait import Pending
@@ -47,6 +48,27 @@ def failure(cluster: Cluster, job: Job) -> str:
         cluster.require(AllocationsRunning(job), within=SECONDS)
     assert "Waiting longer cannot help" in str(caught.value)
     return str(caught.value)
+
+
+def test_a_failed_tasks_stderr_outlives_the_purge(nomad_cluster: Cluster, tmp_path: Path) -> None:
+    script = "echo 'error: no config, password=hunter22' >&2; echo bye >&2; sleep 1; exit 3"
+    text = hcl(f'command = "/bin/sh"\nargs = ["-c", "{script}"]', group=NO_SECOND_TRY)
+
+    def saved(error: BaseException, folder: Path) -> list[str]:
+        save_task_outputs(nomad_cluster, error, folder)
+        return [path.read_text() for path in folder.glob("tasks/*.stderr.log")]
+
+    def run() -> None:
+        with nomad_cluster.submitted(text) as job:
+            eventually("its failure", job.allocations, lambda found: any(a["ClientStatus"] == "failed" for a in found))
+            assert stderr in saved(AssertionError(), tmp_path / "registered")
+            nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+
+    stderr = "error: no config, password=(hidden)\nbye\n"
+    with pytest.raises(CheckFailed, match=r"stderr of the task .* ends:\n +\| error: no config") as caught:
+        run()
+    assert headline(caught.value).endswith(" wrote: error: no config, password=(hidden)")
+    assert stderr in saved(caught.value, tmp_path / "purged")
 
 
 def test_jobs_that_nomad_reschedules_are_not_dead(nomad_cluster: Cluster) -> None:

@@ -37,6 +37,8 @@ class FakeHost:
     def run(self, command: str, **_: object) -> Any:
         if command == log_end("/var/log/user-data.log"):
             return SimpleNamespace(status=1, stdout="", stderr="No such file or directory")
+        if "log_files" in command and "consul" in command:
+            return SimpleNamespace(status=0, stdout="", stderr="")
         return SimpleNamespace(status=0, stdout=f"$ {command}\n", stderr="")
 
     def get(self, path: str, **params: str) -> Any:
@@ -92,6 +94,7 @@ def test_every_host_tells_everything(tmp_path: Path) -> None:
     assert {name for name in files(folder) if not name.startswith("servers-0-i-1/")} == {
         "hosts.json",
         "servers-1-i-2/agents.json",
+        "servers-1-i-2/nomad-output.log",
         *(f"servers-1-i-2/{name}.log" for name in ("console", "cloud-init-output", "cloud-init", "user-data")),
         *(f"servers-1-i-2/{name}" for name in ("consul-api.json", "consul-config.json", "consul-journal.log")),
         *(f"servers-1-i-2/{name}" for name in ("nomad-api.json", "nomad-config.txt", "nomad-journal.log", "units.txt")),
@@ -108,6 +111,14 @@ def test_every_host_tells_everything(tmp_path: Path) -> None:
         "folder": "servers-1-i-2",
         "name": "servers-1",
     }
+
+
+def test_every_task_is_tried_again_after_a_lost_connection(tmp_path: Path) -> None:
+    lost = HostError("the connection was lost")
+    tasks = [("once", Mock(side_effect=[lost, "text"])), ("twice", Mock(side_effect=[lost, lost, "text"]))]
+    folder = gathered(tmp_path, FakeHost("i-1"), tasks_of=lambda host, deadline: tasks)
+    assert (folder / "servers-0-i-1" / "once").read_text() == "text"
+    assert (folder / "incomplete.txt").read_text() == f"servers-0-i-1/twice: {lost}\n"
 
 
 def unanswered(cause: Exception) -> Any:

@@ -1,0 +1,106 @@
+"""The end of what failed tasks have printed. Nomad's API reports only their exit codes, and a purge deletes it."""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.errors import AgentApiError, TestkitError, headline
+from nomad_testkit.redaction import redact
+
+if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.nomad import NomadClient
+    from nomad_testkit.jobs.job import Job
+
+logger = logging.getLogger(__name__)
+
+MOST_TASKS = 3
+_BYTES, _LINES, _WIDTH = 1 << 15, 10, 200
+_ATTRIBUTE = "_nomad_testkit_task_outputs"
+_CONTROL = re.compile(r"\x1b\[[0-9;]*[A-Za-z]|[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+_COMPLAINT = re.compile(r"error|fail|fatal|panic|exception|denied|not found|no such|refused", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class TaskOutput:
+    """The end of a failed task's standard error, or else of its standard output; redacted."""
+
+    job: str
+    allocation: str
+    task: str
+    stream: str
+    text: str
+
+    @property
+    def file(self) -> str:
+        """Its path in the evidence."""
+        return "tasks/" + re.sub(r"[^\w.-]+", "-", f"{self.allocation[:8]}-{self.task[:100]}.{self.stream}.log")
+
+    @property
+    def lines(self) -> list[str]:
+        """Its last lines, without what a terminal or GitHub Actions would obey."""
+        lines = _CONTROL.sub("", self.text).replace("##[", "## [").splitlines()
+        return [line[:_WIDTH] for line in lines if line.strip()][-_LINES:]
+
+    @property
+    def cause(self) -> str:
+        """The line that most likely says why the task failed."""
+        return (list(filter(_COMPLAINT.search, self.lines)) or self.lines)[-1].strip()
+
+    def __str__(self) -> str:
+        head = f"{self.stream} of the task {self.task} in allocation {self.allocation[:8]} of {self.job} ends:"
+        return "\n".join([head, *(f"    | {line}" for line in self.lines)])
+
+
+def failed_outputs(nomad: NomadClient, allocations: Iterable[Mapping[str, Any]]) -> list[TaskOutput]:
+    """Read the output of the tasks that failed last in some allocations, each task of a job once."""
+    newest = {
+        (alloc["JobID"], alloc["TaskGroup"], task): alloc
+        for alloc in sorted(allocations, key=lambda alloc: alloc["ModifyIndex"])
+        for task, state in (alloc.get("TaskStates") or {}).items()
+        # The client of a lost allocation would not answer.
+        if alloc["ClientStatus"] not in ("lost", "unknown") and _has_failed(state)
+    }
+    chosen = sorted(newest.items(), key=lambda item: -item[1]["ModifyIndex"])[:MOST_TASKS]
+    return [output for (_, _, task), alloc in chosen if (output := _read(nomad, alloc, task))]
+
+
+def _has_failed(state: Mapping[str, Any]) -> bool:
+    ran = any(event.get("Type") in ("Started", "Terminated") for event in state.get("Events") or ())
+    return ran and bool(state.get("Failed") or state.get("Restarts"))
+
+
+def _read(nomad: NomadClient, alloc: Mapping[str, Any], task: str) -> TaskOutput | None:
+    with suppress(AgentApiError):
+        for stream in ("stderr", "stdout"):
+            text = nomad.in_namespace(alloc["Namespace"]).logs(alloc["ID"], task, stream=stream, last=_BYTES)
+            if len(text.encode()) >= _BYTES:  # the cut may have separated a secret from its name
+                text = text.partition("\n")[2]
+            if (output := TaskOutput(alloc["JobID"], alloc["ID"], task, stream, redact(text))).lines:
+                return output
+    return None
+
+
+def note_outputs(error: BaseException, job: Job) -> None:
+    """Add the output of a job's failed tasks to an error, as notes and for `outputs_of`; never raise."""
+    try:
+        ids = [job.id, *(child["ID"] for child in (job.children() if job.launches else ()))]
+        outputs = failed_outputs(job.nomad, [alloc for job_id in ids for alloc in job.nomad.job_allocations(job_id)])
+    except Exception as second:  # it must not hide the failure that it explains
+        logger.debug("the output of %s cannot be read: %s", job.id, second)
+        return
+    cause = headline(error)
+    if outputs and isinstance(error, TestkitError) and job.id in cause:
+        error.cause = f"{cause}; its task {outputs[0].task} wrote: {outputs[0].cause}"
+    for output in outputs:
+        error.add_note(str(output))
+    setattr(error, _ATTRIBUTE, [*outputs_of(error), *outputs])
+
+
+def outputs_of(error: BaseException) -> Sequence[TaskOutput]:
+    """Return the outputs that `note_outputs` has added to an error."""
+    return getattr(error, _ATTRIBUTE, ())
