@@ -240,14 +240,31 @@ def headline(error: BaseException) -> str:
     >>> headline(CheckFailed("NodesReady(2): clients-1 is missing\\n    wanted: 2 ready clients"))
     'NodesReady(2): clients-1 is missing'
     """
-    text = getattr(error, "cause", "") or (full_message(error).strip().splitlines() or [""])[0]
-    return " ".join(str(text).split()) or type(error).__name__
+    cause = " ".join(str(getattr(error, "cause", "") or "").split())
+    return cause or first_sentence(full_message(error)) or type(error).__name__
+
+
+def first_sentence(text: str) -> str:
+    """Return the first line of a text; if it only introduces a program's output, with the error in that output.
+
+    >>> first_sentence("tofu refuses it; its output:\\nValidating...\\nError: Invalid data source")
+    'tofu refuses it; its output: Error: Invalid data source'
+    """
+    first, *rest = [" ".join(line.split()) for line in text.splitlines() if line.strip()] or [""]
+    if first.endswith(":") and rest:
+        return f"{first} {next((line for line in rest if 'error' in line.lower()), rest[0]).lstrip('│|- ')}"
+    return first
+
+
+def notes_of(error: BaseException) -> list[str]:
+    """Return the notes that were added to an error on its way, such as a remedy."""
+    return [str(note) for note in getattr(error, "__notes__", None) or ()]
 
 
 def full_message(error: BaseException) -> str:
     """Return an error's message with its notes; never raise, even if the error's `__str__` does."""
     try:
-        return "\n".join([str(error), *map(str, getattr(error, "__notes__", None) or ())])
+        return "\n".join([str(error), *notes_of(error)])
     except Exception as second:
         return f"({type(error).__name__} that cannot be shown: {type(second).__name__})"
 

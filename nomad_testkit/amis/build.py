@@ -23,7 +23,7 @@ from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.deployment.teardown import new_run
 from nomad_testkit.downloads.agents import Agent, get_agents
 from nomad_testkit.downloads.agents.mirror import pack
-from nomad_testkit.errors import DeployError, PackerError, PreflightError, TestkitError
+from nomad_testkit.errors import DeployError, PackerError, PreflightError, TestkitError, full_message
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
@@ -184,7 +184,7 @@ def _finally(action: Callable[[], None], progress: Progress) -> Iterator[None]:
             with deferred(progress):
                 action()
         except TestkitError as error:
-            first.add_note(str(error))
+            first.add_note(full_message(error))
         raise
     with deferred(progress):
         action()

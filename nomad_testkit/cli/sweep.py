@@ -13,7 +13,7 @@ import click
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import json_option, main, say, say_json
 from nomad_testkit.cli.options import Age
-from nomad_testkit.errors import TestkitError, WaitTimeout
+from nomad_testkit.errors import TestkitError, WaitTimeout, full_message
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.source import is_connected
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -124,7 +124,7 @@ def _sweep_machine(outcomes: _Outcomes, tried: set[str], *, dry_run: bool) -> No
         try:
             outcomes.add(run.run_id, destroy_run(run))
         except TestkitError as error:
-            outcomes.add(run.run_id, f"{run.run_id}: {error}", failed=True)
+            outcomes.add(run.run_id, f"{run.run_id}: {full_message(error)}", failed=True)
 
 
 class _Outcomes:
@@ -216,7 +216,7 @@ def _sweep_account(
         try:
             outcomes.add(run.run_id, _destroy_lost(run, here.get(run.run_id), regions, home, endpoint_url))
         except TestkitError as error:
-            outcomes.add(run.run_id, f"{run.run_id}: {error}", failed=True)
+            outcomes.add(run.run_id, f"{run.run_id}: {full_message(error)}", failed=True)
     outcomes.end("lost runs", used, searched=not unasked)
     if unasked:
         raise click.ClickException(f"{len(unasked)} of {len(regions)} regions could not be searched; see above")

@@ -12,7 +12,7 @@ from click.shell_completion import CompletionItem
 
 from nomad_testkit.cli.group import json_option, main, progress, say, say_json
 from nomad_testkit.cli.options import settings_of, settings_options
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import TestkitError, UsageError, full_message
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import DEPLOYING
 
@@ -98,7 +98,7 @@ def left_up() -> Iterator[Callable[[str], Run]]:
                 with deferred(say):
                     say(destroy_run(run))
             except TestkitError as second:
-                error.add_note(str(second))
+                error.add_note(full_message(second))
         raise
 
 

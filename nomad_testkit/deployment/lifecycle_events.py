@@ -10,7 +10,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.elections import elections
 from nomad_testkit.cluster.state import state_of
 from nomad_testkit.cluster.timeline import HostTimeline
-from nomad_testkit.errors import headline
+from nomad_testkit.errors import full_message, headline
 from nomad_testkit.events import ClusterEvent, emit, has_listeners
 from nomad_testkit.targets.base import Target
 from nomad_testkit.targets.source import Source
@@ -26,7 +26,9 @@ def deployment_events(
         yield
     except BaseException as error:
         hosts = [asdict(host) for host in timeline()]
-        emit(ClusterEvent(run_id, "failed", {"error": str(error), "cause": headline(error), "timeline": hosts}))
+        emit(
+            ClusterEvent(run_id, "failed", {"error": full_message(error), "cause": headline(error), "timeline": hosts})
+        )
         raise
 
 

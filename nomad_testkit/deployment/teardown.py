@@ -15,7 +15,7 @@ from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.evidence import evidence_note, note_api_failures
 from nomad_testkit.ec2.cut_off import living_warden
-from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, TestkitError, UsageError
+from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, TestkitError, UsageError, full_message
 from nomad_testkit.events import ClusterEvent, Progress, emit
 from nomad_testkit.interrupts import deferred, termination_raises, time_limit
 from nomad_testkit.provision.base import provisioner_of
@@ -144,7 +144,7 @@ def _finish(run: Run, first: BaseException | None, *, target: Target, keep: bool
         if first is None:
             raise
         remedy = f"\nwhat is left: `python -m nomad_testkit down {run.run_id}`" if run.folder.exists() else ""
-        first.add_note(f"then the teardown failed: {error}{remedy}")
+        first.add_note(f"then the teardown failed: {full_message(error)}{remedy}")
 
 
 def how_to_reach(run: Run, *, region: str = "us-east-1") -> str:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from nomad_testkit.plugin.failures import refers_to_another
+from nomad_testkit.plugin.failures import NOTES, refers_to_another
 from nomad_testkit.plugin.session import redacted
 
 _ATTRIBUTE = "nomad_testkit"
@@ -66,6 +66,7 @@ def _failures(reports: Iterable[Any], root: Path) -> Iterable[Failure]:
         cause = redacted(str(crash.message if crash is not None else report.longrepr))
         if refers_to_another(cause):
             continue
+        cause = " ".join([cause, *(note for note in getattr(report, NOTES, ()) if note not in cause)])
         file, line, _ = report.location
         line = (line or 0) + 1
         if crash is not None and Path(crash.path) == root / file:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from nomad_testkit.errors import TestkitError, full_message, headline
+from nomad_testkit.errors import TestkitError, full_message, headline, notes_of
 from nomad_testkit.plugin import failures
 from nomad_testkit.plugin.session import WORKERS, redacted, usable_settings
 
@@ -47,7 +47,7 @@ def pytest_fixture_setup(
     before = _CLUSTER in _definitions(request)
     try:
         value = yield
-    except Exception as error:
+    except (Exception, pytest.fail.Exception) as error:
         failures.mark_shared(error, fixturedef.argname)
         raise
     if not before and _CLUSTER in _definitions(request):
@@ -75,12 +75,14 @@ def pytest_runtest_makereport(
     if not report.failed or call.excinfo is None:
         return report
     error = call.excinfo.value
+    setattr(report, failures.NOTES, [redacted(note) for note in notes_of(error) if not note.startswith("evidence of ")])
     if isinstance(error, failures.Explained):
-        report.longrepr = failures.message(str(error))
+        report.longrepr = failures.message(redacted(full_message(error)))
         return report
     shared = failures.shared_failure(error)
     if shared is not None and (reporter := _reporter(item, shared[1])) != item.nodeid:
         report.longrepr = failures.message(f"{shared[0]}: see {reporter}")
+        setattr(report, failures.NOTES, [])
         return report
     alone = not has_users_code or (shared is not None and failures.is_ours(error))
     section = _evidence_section(item, error, with_verdict=alone) or ""
@@ -89,6 +91,8 @@ def pytest_runtest_makereport(
         return report
     if isinstance(error, TestkitError):
         failures.with_headline(report.longrepr, redacted(headline(error)))
+    elif failures.is_ours(error) and notes_of(error):  # without a traceback, pytest shows no notes
+        report.longrepr = failures.message(redacted(full_message(error)), headline=redacted(headline(error)))
     add: Callable[[str, str], None] | None = getattr(report.longrepr, "addsection", None)
     if section and add is not None:  # so that it is in JUnit XML too
         add(failures.SECTION, section)
@@ -160,6 +164,9 @@ def _collect(item: pytest.Item, cluster: Cluster, error: BaseException) -> Path:
     settings = usable_settings(item.config)
     folder = settings.artifacts / cluster.run_id / folder_name(item.nodeid)
     if cluster.is_connected:
-        return evidence.collect_connected(cluster, folder, full_message(error))
-    journal = run.journal if (run := Run.by_id(cluster.run_id)) else None
-    return evidence.collect(cluster.hosts, folder, target=as_target(cluster.target), journal=journal)
+        evidence.collect_connected(cluster, folder, full_message(error))
+    else:
+        journal = run.journal if (run := Run.by_id(cluster.run_id)) else None
+        evidence.collect(cluster.hosts, folder, target=as_target(cluster.target), journal=journal)
+    evidence.save_task_outputs(cluster, error, folder)
+    return folder

@@ -17,7 +17,7 @@ import pluggy
 import pytest
 
 import nomad_testkit
-from nomad_testkit.errors import NothingLookedAt, TestkitError, full_message
+from nomad_testkit.errors import NothingLookedAt, TestkitError, full_message, notes_of
 
 LACKING = {
     "nomad_settings": "no settings",
@@ -31,6 +31,8 @@ LACKING = {
 """What a test lacks if a shared fixture failed."""
 SECTION = "nomad_testkit"
 """The title of the section about a failed test's cluster."""
+NOTES = "nomad_testkit_notes"
+"""The attribute of a failed test's report with the notes of its error; pytest-xdist serializes it."""
 _PACKAGE = Path(nomad_testkit.__file__).parent
 _OF_USERS = _PACKAGE / "suite"
 _MACHINERY = tuple(Path(str(module.__file__)).parent for module in (_pytest, pluggy))
@@ -42,7 +44,15 @@ class Explained(pytest.fail.Exception):  # type: ignore[misc,name-defined]
     """A failure whose message has the cause, so that no evidence is collected for it."""
 
 
-def mark_shared(error: Exception, fixture: str) -> None:
+def refusal(error: TestkitError) -> BaseException:
+    """Return a failure that pytest shows without a traceback, with an error's message and notes."""
+    failure = pytest.fail.Exception(str(error), pytrace=False)
+    for note in notes_of(error):
+        failure.add_note(note)
+    return failure
+
+
+def mark_shared(error: BaseException, fixture: str) -> None:
     """Mark an error as the failure of a shared fixture."""
     if fixture in LACKING and not hasattr(error, _MARK):
         setattr(error, _MARK, (LACKING[fixture], full_message(error)))
@@ -68,7 +78,7 @@ def skip_if_unseen(call: pytest.CallInfo[None]) -> None:
     error = call.excinfo.value if call.excinfo is not None else None
     if isinstance(error, NothingLookedAt):
         try:
-            raise pytest.skip.Exception(str(error), _use_item_location=True)
+            raise pytest.skip.Exception(full_message(error), _use_item_location=True)
         except pytest.skip.Exception as skipped:
             call.excinfo = pytest.ExceptionInfo.from_exception(skipped)
 

@@ -12,6 +12,7 @@ import pytest
 
 from nomad_testkit.errors import PackerError, PreflightError, UsageError
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.failures import refusal
 from nomad_testkit.plugin.session import ASKED_FOR, FINISHING, join_workers, progress_of, recipe_of, usable_settings
 from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 
@@ -209,7 +210,7 @@ def _refused_without_traceback() -> Iterator[None]:
     try:
         yield
     except (UsageError, PackerError, PreflightError) as error:
-        raise pytest.fail.Exception(str(error), pytrace=False) from None
+        raise refusal(error) from None
 
 
 @contextmanager

@@ -20,8 +20,9 @@ import pytest
 from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
+from nomad_testkit.plugin.failures import NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
-from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, redacted
+from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_files_of, redacted
 from nomad_testkit.settings import Settings
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ def pytest_runtest_makereport(
         facts: Facts = {"events": log.take(), "run_id": str(getattr(cluster, "run_id", ""))}
         if call.when == "call" and FINDINGS in item.stash:
             facts["findings"] = item.stash[FINDINGS]
-        if _page in item.config.stash:
+        if _page in item.config.stash or report.failed:
             facts |= _texts(report)
         setattr(report, _ATTRIBUTE, _hidden(facts))
     return report
@@ -104,6 +105,7 @@ class Reporter:
         self._collector: Collector | None = None
         self._uncollected = False
         self._said: list[str] = []
+        self._causes: list[str] = []
 
     @property
     def collector(self) -> Collector:
@@ -155,13 +157,25 @@ class Reporter:
             if (log := self._config.stash.get(_log, None)) is not None:
                 self.collector.add_events(_hidden(log.take()))
             if self.page is not None or self._collector is not None:
-                self._write(self._report(session))
+                from nomad_testkit.report.causes import last_lines
 
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Print where the page is, or why it was not written, and count the checks that were not looked at."""
+                report = self._report(session)
+                self._causes = last_lines(report)
+                self._write(report)
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Generator[None, object, object]:
+        """End with the causes and the page's path. This hook is outermost: after warnings and pytest's summary."""
+        result = yield
+        used = self._collector is not None
         unseen = self._collector.unseen() if self._collector is not None else []
-        for line in (*self._said, *unseen):
+        for line in (*(_mistyped_keys(self._config) if used else ()), *unseen):
             terminalreporter.write_line(f"nomad_testkit: {line}")
+        if self._causes:
+            terminalreporter.write_sep("=", "what failed", red=True, bold=True)
+        for line in (*self._causes, *(f"nomad_testkit: {line}" for line in self._said)):
+            terminalreporter.write_line(line)
+        return result
 
     def _report(self, session: pytest.Session) -> RunReport:
         import importlib.metadata
@@ -216,6 +230,13 @@ class Reporter:
                 self._said.append(str(error))
 
 
+def _mistyped_keys(config: pytest.Config) -> list[str]:
+    try:
+        return ini_files_of(config).mistyped()
+    except SettingsError:  # the tests have reported it
+        return []
+
+
 def _phase(report: pytest.TestReport) -> PhaseFacts:
     from nomad_testkit.report.collector import PhaseFacts
 
@@ -245,6 +266,7 @@ def _texts(report: pytest.TestReport) -> Facts:
             message = re.sub(rf"\n*-* ?{_ATTRIBUTE} ?-*\n{re.escape(text)}", "", message)
         facts["message"] = redacted(message)
         facts["headline"] = redacted(str(crash.message)) if crash else facts["message"]
+        facts["notes"] = list(getattr(report, NOTES, ()))
     elif hasattr(report, "wasxfail"):
         facts["headline"] = redacted(str(report.wasxfail).removeprefix("reason: "))
     elif isinstance(report.longrepr, tuple):

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
+from nomad_testkit.report.words import short
 
 _REFERS = re.compile(r"^no [\w ]+: see (?P<nodeid>.+)$", re.IGNORECASE)
 """The headline of a test that failed with a fixture whose failure another test reports."""
@@ -20,6 +21,7 @@ _EVIDENCE = re.compile(r"^evidence: .+$", re.MULTILINE)
 """The path of the evidence, which the page links."""
 _ONCE = ("--nomad-report", "--junitxml", "--junit-xml", "-n", "--numprocesses", "--dist")
 """Options with a value that a repeated test does not need, or that would overwrite the run's files."""
+_MOST_CAUSES, _WIDTH = 10, 500
 
 
 @dataclass(frozen=True)
@@ -54,10 +56,35 @@ def causes(report: RunReport) -> tuple[Cause, ...]:
         key = key or _MEASURED.sub("", test.headline) or test.nodeid
         keys[test.nodeid] = key
         sentence = _first_line(test.headline) or "The test failed"
-        cause = by_key.get(key) or Cause(sentence, _more(test.headline, sentence))
+        notes = [note for note in test.notes if note not in test.headline]
+        cause = by_key.get(key) or Cause(sentence, _more("\n".join([test.headline, *notes]), sentence))
         details = "" if _section(test).startswith(_VERDICT) else cause.details
         by_key[key] = replace(cause, details=details, tests=(*cause.tests, test))
     return (*by_key.values(), *(Cause(_problem(problem), _more(problem, "")) for problem in report.problems))
+
+
+def last_lines(report: RunReport) -> list[str]:
+    """Return the end of a red run's terminal output: each cause, its tests and its remedy."""
+    found = causes(report)
+    lines = []
+    for number, cause in enumerate(found[:_MOST_CAUSES], 1):
+        lines.append(f"{number}. {_cut(cause.sentence)}")
+        if not cause.tests:
+            continue
+        first, *others = cause.tests
+        more = f" and {len(others)} more" if others else ""
+        remedies = [line for line in first.headline.splitlines() if line.startswith("remedy: ")]
+        # A note of several lines is an excerpt of a log, which the test's own section shows.
+        remedies += [note for note in first.notes if "\n" not in note]
+        lines.append(_cut(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}"))
+    if len(found) > _MOST_CAUSES:
+        lines.append(f"and {len(found) - _MOST_CAUSES} more causes, see above")
+    return lines
+
+
+def _cut(line: str) -> str:
+    """Shorten a line in the middle: it often ends with the agent's own error."""
+    return line if len(line) <= _WIDTH else f"{line[: _WIDTH // 2]} ... {line[-_WIDTH // 2 :]}"
 
 
 def excerpt(test: TestRecord) -> str:

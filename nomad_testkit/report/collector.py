@@ -79,6 +79,7 @@ class PhaseFacts:
     events: Sequence[Facts] = ()
     properties: Sequence[tuple[str, str]] = ()
     findings: Sequence[Facts] = ()
+    notes: Sequence[str] = ()
 
 
 @dataclass
@@ -112,6 +113,7 @@ class Collector:
             artifacts=facts.artifacts or test.artifacts,
             properties=tuple((str(name), str(value)) for name, value in facts.properties) or test.properties,
             findings=tuple(facts.findings) or test.findings,
+            notes=(*test.notes, *facts.notes),
             **{named: facts.seconds},  # type: ignore[arg-type]
         )
         self.add_events(facts.events, nodeid=facts.nodeid, in_setup=facts.phase == "setup")

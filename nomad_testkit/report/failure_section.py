@@ -19,13 +19,15 @@ from nomad_testkit.checks.capacity import with_left
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.checks.placement import why_unplaced
 from nomad_testkit.cluster.groups import with_names
-from nomad_testkit.deployment.evidence import EVIDENCE_NOTE, HOSTS_FILE, INCOMPLETE_FILE, journal_file
-from nomad_testkit.errors import TestkitError, full_message
+from nomad_testkit.cluster.log_lines import Level, Message, from_file, messages
+from nomad_testkit.deployment.evidence import EVIDENCE_NOTE, HOSTS_FILE, INCOMPLETE_FILE, journal_file, output_file
+from nomad_testkit.errors import TestkitError, full_message, notes_of
 from nomad_testkit.jobs.demands import Client, Needs, ready_clients
 from nomad_testkit.redaction import redact
 
 MOST_HOSTS = 3
 LINES_A_HOST = 12
+_FATAL_LINES, _SYSTEMD_LINES = 3, 4
 MOST_JOBS = 3
 LINES_A_JOB = 25
 VERDICT_LINES = 30
@@ -34,8 +36,8 @@ _WIDTH = 220
 
 _JOURNAL = re.compile(r"^(?P<at>\d{4}-\d\d-\d\dT\S+) \S+ (?P<by>[^\s\[:]+)\S* (?P<text>.*)$")
 """A line of `journalctl -o short-iso-precise`."""
-_OWN_TIME = re.compile(r"^\s*\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:?\d\d)\s+")
-_WORSE = re.compile(r"\[(?:WARN|ERROR|ERR|CRIT)\]|level=(?:warn|error)|\bpanic\b|\bfatal\b", re.IGNORECASE)
+_FILE_TITLE = re.compile(r"^==> /.* <==$", re.MULTILINE)
+_COUNTER = re.compile(r"counter is at \d+")
 _ID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b[0-9a-f]{8}\b")
 _UNIT = re.compile(r"exited|[Ff]ailed|Stopp|Started|restart job")
 _WELL = ("running", "complete")
@@ -101,8 +103,10 @@ def _verdict(error: BaseException, text: str) -> str:
     if not isinstance(error, TestkitError):
         # pytest shows the whole message.
         lines = lines[:1]
-    if len(lines) > VERDICT_LINES:
-        lines = [*lines[:VERDICT_LINES], f"({len(lines) - VERDICT_LINES} more lines)"]
+    # Notes stay, however long the message is: they have the remedy.
+    noted = sum(len(note.splitlines()) for note in notes_of(error) if not EVIDENCE_NOTE.match(note))
+    if (length := len(lines) - noted) > VERDICT_LINES:
+        lines[VERDICT_LINES:length] = [f"({length - VERDICT_LINES} more lines)"]
     name = "" if isinstance(error, TestkitError) else f"{type(error).__name__}: "
     return _block(f"verdict: {name}{lines[0] if lines else '(it says nothing)'}", lines[1:])
 
@@ -127,9 +131,13 @@ def _logs(folder: Path, text: str, window: Window, *, quiet: bool) -> Iterable[s
             yield f"{place}: its agents logged no warnings or errors while the test ran"
         if not lines:
             continue
-        # Why a unit ended matters more than its agent's messages after the restart.
-        latest = sorted(range(count), key=lambda number: (lines[number].of_systemd, number))[-LINES_A_HOST:]
-        shown = [lines[number].text for number in sorted(latest)]
+        # Why an agent exited comes first. That its unit ended matters more than its messages after the restart.
+        fatal = [line.text for line in lines if line.fatal][-_FATAL_LINES:]
+        others = [line for line in lines if not line.fatal]
+        of_systemd = [number for number, line in enumerate(others) if line.of_systemd][-_SYSTEMD_LINES:]
+        own = [number for number, line in enumerate(others) if not line.of_systemd]
+        latest = [*own, *of_systemd][len(fatal) - LINES_A_HOST :]
+        shown = [*fatal, *(others[number].text for number in sorted(latest))]
         which = f", {len(shown)} of {count}" if len(shown) < count else ""
         yield _block(f"{place}: warnings and errors of its agents while the test ran{which}:", shown)
 
@@ -137,6 +145,7 @@ def _logs(folder: Path, text: str, window: Window, *, quiet: bool) -> Iterable[s
 class _Line(NamedTuple):
     text: str
     of_systemd: bool
+    fatal: bool
 
 
 def _warnings(folder: Path, place: EvidenceHost, window: Window) -> list[_Line]:
@@ -144,25 +153,41 @@ def _warnings(folder: Path, place: EvidenceHost, window: Window) -> list[_Line]:
 
     An agent that restarts repeats a message for each of its allocations, which must not displace why it ended.
     """
-    messages: dict[tuple[str, str, bool], tuple[float, str, int]] = {}
+    found: dict[tuple[str, str, bool], tuple[Message, int]] = {}
     for agent in ("consul", "nomad"):
-        try:
-            lines = (folder / place.folder / journal_file(agent)).read_text(errors="replace").splitlines()
-        except OSError:
-            continue
-        for line in lines:
-            matched = _JOURNAL.match(line)
-            if matched is None or not window.has(at := _seconds(matched["at"])):
-                continue
-            message = _OWN_TIME.sub("", matched["text"])
-            of_systemd = matched["by"] == "systemd"
-            if (_UNIT if of_systemd else _WORSE).search(message):
-                key = (agent, _ID.sub("", message), of_systemd)
-                messages[key] = (at, message, messages[key][2] + 1 if key in messages else 1)
+        for message, of_systemd in _logged(folder / place.folder, agent, window):
+            if window.has(message.at) and (_UNIT.search(message.text) if of_systemd else message.level):
+                key = (agent, _ID.sub("", _COUNTER.sub("", message.text)), of_systemd)
+                found[key] = (message, found[key][1] + 1 if key in found else 1)
     return [
-        _Line(f"{_clock(at)} {agent}: {_cut(message)}" + (f" ({count} times)" if count > 1 else ""), of_systemd)
-        for (agent, _, of_systemd), (at, message, count) in sorted(messages.items(), key=lambda item: item[1][0])
+        _Line(
+            f"{_clock(message.at)} {agent}: {_cut(message.text)}" + (f" ({count} times)" if count > 1 else ""),
+            of_systemd,
+            message.level == Level.FATAL and not of_systemd,
+        )
+        for (agent, _, of_systemd), (message, count) in sorted(found.items(), key=lambda item: item[1][0].at)
     ]
+
+
+def _logged(folder: Path, agent: str, window: Window) -> Iterable[tuple[Message, bool]]:
+    """Yield the messages in an agent's journal and log files, and whether systemd wrote each."""
+    entries = list(filter(None, map(_JOURNAL.match, _text(folder / journal_file(agent)).splitlines())))
+    own = messages((_seconds(entry["at"]), entry["text"]) for entry in entries if entry["by"] != "systemd")
+    for text in _FILE_TITLE.split(_text(folder / output_file(agent)))[1:]:
+        # With log_file, an agent prints each line to its journal too.
+        known = {message.text for message in own}
+        own += [message for message in from_file(text, window.until) if message.text not in known]
+    yield from ((message, False) for message in own)
+    for entry in entries:
+        if entry["by"] == "systemd":
+            yield Message(entry["text"], Level.INFO, _seconds(entry["at"])), True
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except OSError:
+        return ""
 
 
 def _jobs(folder: Path, text: str, window: Window) -> Iterable[str]:
@@ -258,7 +283,7 @@ def _block(head: str, lines: Iterable[str]) -> str:
 
 
 def _cut(text: str) -> str:
-    return text if len(text) <= _WIDTH else text[:_WIDTH] + "…"
+    return text if len(text) <= _WIDTH else f"{text[: _WIDTH // 2]}…{text[-_WIDTH // 2 :]}"  # it ends with its cause
 
 
 def _seconds(stamp: str) -> float:

@@ -83,6 +83,8 @@ class TestRecord:
     properties: tuple[tuple[str, str], ...] = ()
     findings: tuple[Mapping[str, Any], ...] = ()
     """Entries of an audit, as `Entry.describe` returns them."""
+    notes: tuple[str, ...] = ()
+    """The notes of its error, such as a remedy."""
 
     @property
     def bad(self) -> bool:

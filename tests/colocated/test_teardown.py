@@ -116,7 +116,9 @@ def test_after_a_failing_deployment(project: Project, nothing_left: NothingLeft)
     assert status == 1, text
     assert "2 errors" in text
     assert len(run.deployed) == 1
-    told = re.search(r"clients-\d \((i-\w+), 127\.\S+\): the user data failed; /var/log/user-data.log ends:", text)
+    failed = "the user data failed after 'the licence server said no'"
+    told = re.search(rf"clients-\d \((i-\w+), 127\.\S+\): {failed}; /var/log/user-data.log ends:", text)
+    assert re.search(rf"= what failed =+\n1\. .*{failed}$", text, re.MULTILINE), text
     assert told is not None, text
     assert "    the licence server said no" in text
     found = re.search(r"^evidence: (\S+)$", text, re.MULTILINE)

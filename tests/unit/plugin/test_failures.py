@@ -128,3 +128,54 @@ def test_github_gets_an_annotation_for_each_cause_and_a_summary(
         "| <code>test\\_some.py::test\\_unrelated</code> | RuntimeError: unrelated |\n"
         "| <code>test\\_some.py::test\\_fails</code> | host i-1: unit consul failed |\n"
     )
+
+
+WITH_REMEDIES = """
+import warnings
+import pytest
+from nomad_testkit.errors import UsageError
+from nomad_testkit.plugin.fixtures import _refused_without_traceback
+
+def noted(error, note):
+    error.add_note(note)
+    return error
+
+@pytest.fixture(scope="session")
+def nomad_example(nomad_settings):
+    with _refused_without_traceback():
+        raise noted(UsageError("tofu refuses it; its output:\\nError: Invalid data source"), "Choose version 4.")
+
+def test_first(nomad_example):
+    pass
+
+def test_second(nomad_example):
+    pass
+
+def test_own(nomad_settings):
+    warnings.warn("only a warning")
+    raise noted(pytest.fail.Exception("own words", pytrace=False), "Restart it.")
+"""
+
+
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_remedies_reach_every_report_and_the_terminal_ends_with_the_causes(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, workers: str
+) -> None:
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    pytester.makeconftest("")
+    pytester.makefile(".ini", **{"nomad-testkit": "[pytest]\nnomad_waivers = a: b"})
+    pytester.makepyfile(test_some=WITH_REMEDIES)
+    result = run(pytester, "-n", workers, "--junitxml", "junit.xml", "--nomad-report", "page.html")
+    result.assert_outcomes(failed=1, errors=2)
+    assert "did you mean nomad_audit_waivers?" in result.outlines[-8]
+    assert result.outlines[-6:-2] == [
+        "1. tofu refuses it; its output: Error: Invalid data source",
+        "   in test_first and 1 more; Choose version 4.",
+        "2. own words",
+        "   in test_own; Restart it.",
+    ]
+    annotations = "\n".join(line for line in result.outlines if line.startswith("::error"))
+    for text in (annotations, *((pytester.path / name).read_text() for name in ("junit.xml", "page.html"))):
+        assert "Choose version 4." in text
+        assert "Restart it." in text

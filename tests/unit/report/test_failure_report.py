@@ -88,7 +88,7 @@ def test_only_the_hosts_that_it_names_and_only_what_they_complained_of_meanwhile
     assert text.partition("clients-0 (i-2, 127.31.0.5): ")[2].splitlines()[:4] == [
         "warnings and errors of its agents while the test ran:",
         "    12:00:01.500 consul: [ERROR] agent: no leader",
-        "    12:00:02.000 nomad: [WARN]  client: heartbeat missed (2 times)",
+        "    12:00:02.000 nomad: [WARN] client: heartbeat missed (2 times)",
         "    12:00:03.000 nomad: nomad.service: Main process exited, code=killed, status=9/KILL",
     ]
     assert "nobody asked" not in text
@@ -119,6 +119,24 @@ def test_much_is_cut_and_says_how_much(evidence: Evidence) -> None:
     assert "nomad: 39 xxx" in text
     assert "nomad: 27 xxx" not in text
     assert max(map(len, text.splitlines())) < 300
+
+
+@pytest.mark.parametrize("in_file", [False, True])
+def test_why_an_agent_exited_comes_before_systemds_lines(evidence: Evidence, in_file: bool) -> None:
+    fatal = "==> Error starting agent: stat /srv/db: no such file"
+    of_systemd = [f"{stamp(2 + n)} host systemd[1]: nomad.service: exited, status={n}" for n in range(20)]
+    own = [] if in_file else [f"{stamp(1)} host nomad[300]: {fatal}"]
+    place = evidence.host(1, "clients", [*own, *of_systemd, line(30, "[WARN] client: later")])
+    (place / "nomad-output.log").write_text(f"==> /var/log/nomad.log <==\n{fatal}\n" * in_file)
+    shown = evidence.section(TestkitError("i-1 is gone")).split("\n\n")[1].splitlines()[1:]
+    assert shown[0].endswith(f"nomad: {fatal}")
+    assert shown[-1].endswith("client: later")
+
+
+def test_a_long_verdict_keeps_its_notes(evidence: Evidence) -> None:
+    error = TestkitError("refused\n" + "more\n" * 50)
+    error.add_note("Choose another provider.")
+    assert "more lines)\n    Choose another provider." in evidence.section(error)
 
 
 def ns(seconds: float) -> int:

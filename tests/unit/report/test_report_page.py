@@ -32,7 +32,7 @@ from made_reports import (
 
 from nomad_testkit.events import CheckEvent, ClusterEvent, FaultEvent
 from nomad_testkit.report.collector import PhaseFacts
-from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, healed
+from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord, healed
 from nomad_testkit.report.page import leader_words, render, verdict
 from nomad_testkit.report.topology import host_names
 
@@ -217,3 +217,10 @@ def test_what_was_not_looked_at_is_neither_as_wanted_nor_wrong() -> None:
     unseen = check("nt-1", "Disk", "room", "not looked at: needs SSH", held=False, looked_at=False)
     report = collector(phases("a::b", [check("nt-1", "Leader", "one", "one"), unseen])).report(outcome="passed")
     assert (report.checks, report.checks_as_wanted, report.unseen) == (1, 1, 1)
+
+
+def test_failures_come_before_warnings(tmp_path: Path) -> None:
+    warning = {"status": "warning", "rule": "swap-on", "hosts": [], "found": "swap", "remedy": ""}
+    tests = (TestRecord("a.py::audit", "passed", findings=(warning,)), TestRecord("a.py::b", "failed", headline="no"))
+    page = render(RunReport("failed", 0, 1, tests), tmp_path)
+    assert page.index('<h2 id="failures">') < page.index('<h2 id="audit">')
