@@ -27,8 +27,7 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.files import Text
-from nomad_testkit.jobs.job import Job, parse
-from nomad_testkit.jobs.task_output import note_outputs
+from nomad_testkit.jobs.job import Job, note_failed_tasks, parse
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -132,7 +131,7 @@ def run(
             try:
                 _await(submitted, timeout, chosen, cluster)
             except (BrokenError, WaitTimeout) as error:
-                note_outputs(error, submitted)
+                note_failed_tasks(error, submitted)
                 failure = with_names(full_message(error), cluster.names)
         shown = _allocations(submitted)
         answer(_described(submitted, shown, failure), _text(submitted, shown, cluster.names), as_json=as_json)

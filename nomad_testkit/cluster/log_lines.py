@@ -24,6 +24,7 @@ _ENTRY = re.compile(r"(?P<at>\d+\.\d+) \S+ (?P<by>\S+?): ?(?P<text>.*)")
 """A line of `journalctl -o short-unix`."""
 _LEVEL = re.compile(r"\[(TRACE|DEBUG|INFO|WARN|ERROR|ERR|CRIT)\]")
 _START = re.compile(r"==> Starting (Consul|Nomad) agent")
+_CANNOT_START = "Error starting agent"
 _BANNER = re.compile(
     r"==> (Starting|Loaded conf|No configuration files|(Consul|Nomad) agent|Log data|WARNING|Caught signal|Gracefully"
     r"|Newer Nomad|Reloading|Joining cluster|Config enable_syslog)"
@@ -49,7 +50,7 @@ class Level(IntEnum):
     WARNING = 1
     ERROR = 2
     FATAL = 3
-    """Printed past the agent's logger: why it exits, a panic, or the error of a wrapper script."""
+    """Why the agent exits, a panic, or the error of a wrapper script."""
 
 
 @dataclass(slots=True)
@@ -60,6 +61,16 @@ class Message:
     level: Level
     at: float = 0.0
     """Seconds since the epoch; 0 if unknown."""
+
+    @property
+    def is_notable(self) -> bool:
+        """Whether it is an error or a warning that a sound agent does not log."""
+        return self.level == Level.FATAL or (self.level > Level.INFO and not _USUAL.search(self.text))
+
+    @property
+    def is_last_word(self) -> bool:
+        """Whether the agent itself exits with it."""
+        return self.level == Level.FATAL and (self.text.startswith(("==> ", "panic: ")) or _CANNOT_START in self.text)
 
 
 def parse(line: str) -> Message:
@@ -73,7 +84,7 @@ def parse(line: str) -> Message:
     text = line[stamp.end() :] if stamp else line
     if level := _LEVEL.search(text, 0, 40):
         found = {"WARN": Level.WARNING, "INFO": Level.INFO, "DEBUG": Level.INFO, "TRACE": Level.INFO}
-        kind = found.get(level[1], Level.ERROR)
+        kind = Level.FATAL if _CANNOT_START in text else found.get(level[1], Level.ERROR)
     elif text.startswith("==> "):
         kind = Level.INFO if _BANNER.match(text) else Level.FATAL
     else:  # indented lines are the agent's banner or its usage
@@ -152,7 +163,7 @@ def errors_in(logged: Iterable[Message]) -> list[str]:
     for message in logged:
         if _START.match(message.text):
             started = True
-        elif message.level == Level.FATAL or (message.level and not _USUAL.search(message.text)):
+        elif message.is_notable:
             chosen, started = [message] if started else [*chosen, message], False
     causes = [at for at, one in enumerate(chosen) if one.level >= Level.ERROR and not FOLLOWS.search(one.text)]
     recent = [one for at, one in enumerate(chosen) if one.level >= Level.ERROR or at > max(causes, default=-1)]

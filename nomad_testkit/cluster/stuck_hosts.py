@@ -8,6 +8,8 @@ import shlex
 import threading
 from collections.abc import Sequence
 
+from nomad_testkit.agents.agent import AGENTS
+from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units, own_lines
 from nomad_testkit.cluster.log_lines import FOLLOWS, VARYING
@@ -95,9 +97,18 @@ def _lines(host: Host, target: Target) -> list[str]:
         title, *text = part.strip().splitlines()
         chosen = likely_causes(text) if title.endswith(" warns:") else _distinct(text)[-LOG_LINES:]
         lines += [title, *(f"  {_cut(line)}" for line in chosen)] if text else []
+    for agent in AGENTS:
+        # The script misses what an agent logs to a file or prints without a level, and long lines are cut.
+        for cause in last_errors(host, agent)[:1]:
+            if not FOLLOWS.search(cause) and not any(_same_end(cause, line) for line in lines):
+                lines.insert(0, f"{agent}: {cause}")
     if not lines:
         return ["neither its user data nor its agents have logged anything", *_console(host, target)]
     return [*lines, *_explanations(host, target)]
+
+
+def _same_end(error: str, line: str) -> bool:
+    return VARYING.sub("#", " ".join(line.split())).endswith(VARYING.sub("#", error)[-40:])
 
 
 def forbidden(text: str) -> list[str]:

@@ -257,7 +257,8 @@ def _of_units(host: Host, agents: Sequence[AgentName], deadline: Deadline) -> li
         return _output(host, f"systemctl --no-pager --failed; systemctl --no-pager status {units}", deadline)
 
     def log_files(agent: AgentName) -> str | None:
-        read = f'log_files | while read -r file; do echo "==> $file <=="; tail -c {LOG_BYTES} "$file"; done'
+        title = 'echo "==> $file, written at $(date -r "$file" +%s.%N) <=="'
+        read = f'log_files | while read -r file; do {title}; tail -c {LOG_BYTES} "$file"; done'
         command = log_files_function(host, agent) + read
         return host.run(command, sudo=True, check=False, timeout=deadline.remaining()).stdout or None
 

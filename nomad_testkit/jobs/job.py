@@ -15,7 +15,7 @@ from nomad_testkit.jobs.copies import isolate
 from nomad_testkit.jobs.owner import OWNER, Owner
 from nomad_testkit.jobs.parsing import parse as parse
 from nomad_testkit.jobs.services import allocation_variables, group_services, interpolated, services_of
-from nomad_testkit.jobs.task_output import note_outputs
+from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, note_outputs
 from nomad_testkit.old_names import OldJob
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -288,7 +288,7 @@ def submitted(
         yield job
     except BaseException as error:
         if not isinstance(error, KeyboardInterrupt | SystemExit | GeneratorExit):
-            note_outputs(error, job)
+            note_failed_tasks(error, job)
         try:
             job.stop(within=stop_within)
         except Exception as second:
@@ -296,6 +296,16 @@ def submitted(
         raise
     else:
         job.stop(within=stop_within)
+
+
+def note_failed_tasks(error: BaseException, job: Job) -> None:
+    """Add the output of the failed tasks of a job and its children to an error; never raise."""
+
+    def read() -> list[TaskOutput]:
+        ids = [job.id, *(child["ID"] for child in (job.children() if job.launches else ()))]
+        return failed_outputs(job.nomad, [alloc for job_id in ids for alloc in job.nomad.job_allocations(job_id)])
+
+    note_outputs(error, job.id, read)
 
 
 def _register_new(job: Job) -> None:

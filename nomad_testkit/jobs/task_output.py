@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -14,7 +14,6 @@ from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.jobs.job import Job
 
 logger = logging.getLogger(__name__)
 
@@ -85,16 +84,15 @@ def _read(nomad: NomadClient, alloc: Mapping[str, Any], task: str) -> TaskOutput
     return None
 
 
-def note_outputs(error: BaseException, job: Job) -> None:
+def note_outputs(error: BaseException, job_id: str, read: Callable[[], Sequence[TaskOutput]]) -> None:
     """Add the output of a job's failed tasks to an error, as notes and for `outputs_of`; never raise."""
     try:
-        ids = [job.id, *(child["ID"] for child in (job.children() if job.launches else ()))]
-        outputs = failed_outputs(job.nomad, [alloc for job_id in ids for alloc in job.nomad.job_allocations(job_id)])
+        outputs = read()
     except Exception as second:  # it must not hide the failure that it explains
-        logger.debug("the output of %s cannot be read: %s", job.id, second)
+        logger.debug("the output of %s cannot be read: %s", job_id, second)
         return
     cause = headline(error)
-    if outputs and isinstance(error, TestkitError) and job.id in cause:
+    if outputs and isinstance(error, TestkitError) and job_id in cause:
         error.cause = f"{cause}; its task {outputs[0].task} wrote: {outputs[0].cause}"
     for output in outputs:
         error.add_note(str(output))

@@ -26,6 +26,8 @@ _current = pytest.StashKey[Any]()
 """The value of nomad_cluster while the fixture is set up."""
 _reporters = pytest.StashKey[dict[str, str]]()
 """This process's first test with each failure."""
+_ALIKE = 40
+"""Characters at the end of an agent's error by which it is recognized in a headline."""
 _LONGEST_NAME = 255
 """Bytes that most file systems allow (NAME_MAX)."""
 _users = pytest.StashKey["weakref.WeakSet[pytest.FixtureDef[Any]]"]()
@@ -85,7 +87,8 @@ def pytest_runtest_makereport(
         setattr(report, failures.NOTES, [])
         return report
     alone = not has_users_code or (shared is not None and failures.is_ours(error))
-    section = _evidence_section(item, error, with_verdict=alone) or ""
+    section, exits = _evidence_section(item, error, with_verdict=alone)
+    getattr(report, failures.NOTES).extend(why for why in exits if why[-_ALIKE:] not in headline(error))
     if alone:
         report.longrepr = failures.message(section or redacted(full_message(error)), headline=redacted(headline(error)))
         return report
@@ -108,23 +111,28 @@ def _reporter(item: pytest.Item, reason: str) -> str:
     return own if workers is None else workers.reporter(reason, own) or own
 
 
-def _evidence_section(item: pytest.Item, error: BaseException, *, with_verdict: bool) -> str | None:
-    """Return the section about a test's cluster; the evidence of a failed deployment was collected before."""
+def _evidence_section(item: pytest.Item, error: BaseException, *, with_verdict: bool) -> tuple[str, list[str]]:
+    """Return the section about a test's cluster, and why its agents exited.
+
+    The evidence of a failed deployment was collected before.
+    """
     cluster = cluster_of(item)
     if cluster is None and "evidence of " not in full_message(error):
-        return None  # avoid heavy imports in a test without clusters
+        return "", []  # avoid heavy imports in a test without clusters
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.deployment.evidence import EVIDENCE_NOTE
-    from nomad_testkit.report.failure_section import Window, section
+    from nomad_testkit.report.failure_section import Window, agent_exits, section
 
     window = Window(item.config.stash.get(_began, 0.0), time.time())
     if noted := EVIDENCE_NOTE.search(full_message(error)):
-        return section(Path(noted[1]), error, window, with_verdict=with_verdict)
+        # An agent that starts at boot may fail until the user data has configured it, so its exits prove nothing.
+        return section(Path(noted[1]), error, window, with_verdict=with_verdict), []
     if cluster is None:
-        return None
+        return "", []
     if not isinstance(cluster, Cluster):
-        return "no evidence: nomad_cluster is overridden, and its value is not a Cluster"
-    return section(_collect(item, cluster, error), error, window, with_verdict=with_verdict)
+        return "no evidence: nomad_cluster is overridden, and its value is not a Cluster", []
+    folder = _collect(item, cluster, error)
+    return section(folder, error, window, with_verdict=with_verdict), agent_exits(folder, window)
 
 
 def cluster_of(item: pytest.Item) -> Any:

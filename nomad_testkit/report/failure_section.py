@@ -9,12 +9,15 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.checks.capacity import with_left
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.checks.placement import why_unplaced
@@ -36,7 +39,7 @@ _WIDTH = 220
 
 _JOURNAL = re.compile(r"^(?P<at>\d{4}-\d\d-\d\dT\S+) \S+ (?P<by>[^\s\[:]+)\S* (?P<text>.*)$")
 """A line of `journalctl -o short-iso-precise`."""
-_FILE_TITLE = re.compile(r"^==> /.* <==$", re.MULTILINE)
+_FILE_TITLE = re.compile(r"^==> /.*, written at (\d+\.\d+) <==$", re.MULTILINE)
 _COUNTER = re.compile(r"counter is at \d+")
 _ID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b[0-9a-f]{8}\b")
 _UNIT = re.compile(r"exited|[Ff]ailed|Stopp|Started|restart job")
@@ -98,6 +101,20 @@ def section(folder: Path, error: BaseException, window: Window, *, with_verdict:
     return "\n\n".join(part for part in parts if part)
 
 
+def agent_exits(folder: Path, window: Window) -> list[str]:
+    """List why agents exited with an error during a test, on any host; it never raises.
+
+    The test's own error often shows only a consequence, such as a refused connection.
+    """
+    places: dict[str, list[str]] = {}
+    with suppress(Exception):  # it must not hide the failure
+        for place, agent in product(_places(folder), AGENTS):
+            logged = (message for message, _ in _logged(folder / place.folder, agent))
+            for message in [one for one in logged if one.is_last_word and window.has(one.at)][-1:]:
+                places.setdefault(f"{agent} exited: {_cut(message.text)}", []).append(place.name)
+    return [f"on {', '.join(names)}, {why}" for why, names in places.items()][:MOST_HOSTS]
+
+
 def _verdict(error: BaseException, text: str) -> str:
     lines = [line for line in text.strip().splitlines() if not EVIDENCE_NOTE.match(line)]
     if not isinstance(error, TestkitError):
@@ -154,9 +171,9 @@ def _warnings(folder: Path, place: EvidenceHost, window: Window) -> list[_Line]:
     An agent that restarts repeats a message for each of its allocations, which must not displace why it ended.
     """
     found: dict[tuple[str, str, bool], tuple[Message, int]] = {}
-    for agent in ("consul", "nomad"):
-        for message, of_systemd in _logged(folder / place.folder, agent, window):
-            if window.has(message.at) and (_UNIT.search(message.text) if of_systemd else message.level):
+    for agent in AGENTS:
+        for message, of_systemd in _logged(folder / place.folder, agent):
+            if window.has(message.at) and (_UNIT.search(message.text) if of_systemd else message.is_notable):
                 key = (agent, _ID.sub("", _COUNTER.sub("", message.text)), of_systemd)
                 found[key] = (message, found[key][1] + 1 if key in found else 1)
     return [
@@ -169,14 +186,15 @@ def _warnings(folder: Path, place: EvidenceHost, window: Window) -> list[_Line]:
     ]
 
 
-def _logged(folder: Path, agent: str, window: Window) -> Iterable[tuple[Message, bool]]:
+def _logged(folder: Path, agent: str) -> Iterable[tuple[Message, bool]]:
     """Yield the messages in an agent's journal and log files, and whether systemd wrote each."""
     entries = list(filter(None, map(_JOURNAL.match, _text(folder / journal_file(agent)).splitlines())))
     own = messages((_seconds(entry["at"]), entry["text"]) for entry in entries if entry["by"] != "systemd")
-    for text in _FILE_TITLE.split(_text(folder / output_file(agent)))[1:]:
+    _, *files = _FILE_TITLE.split(_text(folder / output_file(agent)))
+    for written, text in zip(files[::2], files[1::2], strict=True):
         # With log_file, an agent prints each line to its journal too.
         known = {message.text for message in own}
-        own += [message for message in from_file(text, window.until) if message.text not in known]
+        own += [message for message in from_file(text, float(written)) if message.text not in known]
     yield from ((message, False) for message in own)
     for entry in entries:
         if entry["by"] == "systemd":

@@ -11,6 +11,7 @@ import pytest
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.cluster.agent_logs import last_errors
+from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import HostError
 from nomad_testkit.ssh import CommandResult
 
@@ -107,3 +108,11 @@ def test_an_unreachable_host_has_no_errors(host: Any) -> None:
 
     host.run = run
     assert last_errors(host, "nomad") == []
+
+
+def test_a_stuck_host_shows_the_error_in_a_log_file(host: Any, tmp_path: Path) -> None:
+    (tmp_path / "unit").write_text(f"StandardOutput=append:{tmp_path}/log\n")
+    (tmp_path / "log").write_text(f"{FATAL}\n")
+    vars(host).update(instance_id="i-1", address="127.31.0.4", instance=None, ssh=SimpleNamespace(refused=""))
+    target: Any = SimpleNamespace(console=lambda instance: "")
+    assert stuck_hosts([("clients-0", host)], target).splitlines()[2].endswith(f": {FATAL}")

@@ -10,7 +10,7 @@ import pytest
 
 from nomad_testkit.deployment.evidence import evidence_note
 from nomad_testkit.errors import CheckFailed, TestkitError, WaitTimeout
-from nomad_testkit.report.failure_section import LINES_A_HOST, LINES_A_JOB, Window, section
+from nomad_testkit.report.failure_section import LINES_A_HOST, LINES_A_JOB, Window, agent_exits, section
 
 NOON = datetime(2026, 11, 25, 12, 0, 0, tzinfo=UTC).timestamp()
 DURING = Window(NOON, NOON + 60)
@@ -127,10 +127,12 @@ def test_why_an_agent_exited_comes_before_systemds_lines(evidence: Evidence, in_
     of_systemd = [f"{stamp(2 + n)} host systemd[1]: nomad.service: exited, status={n}" for n in range(20)]
     own = [] if in_file else [f"{stamp(1)} host nomad[300]: {fatal}"]
     place = evidence.host(1, "clients", [*own, *of_systemd, line(30, "[WARN] client: later")])
-    (place / "nomad-output.log").write_text(f"==> /var/log/nomad.log <==\n{fatal}\n" * in_file)
+    (place / "nomad-output.log").write_text(f"==> /var/log/nomad.log, written at {NOON + 1} <==\n{fatal}\n" * in_file)
     shown = evidence.section(TestkitError("i-1 is gone")).split("\n\n")[1].splitlines()[1:]
     assert shown[0].endswith(f"nomad: {fatal}")
     assert shown[-1].endswith("client: later")
+    assert agent_exits(evidence.folder, DURING) == [f"on clients-0, nomad exited: {fatal}"]
+    assert agent_exits(evidence.folder, Window(NOON + 40, NOON + 60)) == []
 
 
 def test_a_long_verdict_keeps_its_notes(evidence: Evidence) -> None:
