@@ -92,7 +92,7 @@ def _lines(host: Host, target: Target) -> list[str]:
         output = host.run(_script(host), sudo=True, check=False, timeout=BOUND_SECONDS / 2).stdout
     except TestkitError as error:
         return [f"SSH: {_cut(str(error))}", *_console(host, target)]
-    lines = forbidden(output)
+    lines: list[str] = []
     for part in redact(output).split(_PART)[1:]:
         title, *text = part.strip().splitlines()
         chosen = likely_causes(text) if title.endswith(" warns:") else _distinct(text)[-LOG_LINES:]
@@ -102,6 +102,7 @@ def _lines(host: Host, target: Target) -> list[str]:
         for cause in last_errors(host, agent)[:1]:
             if not FOLLOWS.search(cause) and not any(_same_end(cause, line) for line in lines):
                 lines.insert(0, f"{agent}: {cause}")
+    lines[:0] = forbidden(output)
     if not lines:
         return ["neither its user data nor its agents have logged anything", *_console(host, target)]
     return [*lines, *_explanations(host, target)]
