@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _OF_CONNECTED: Mapping[str, Callable[[AgentCounts], Check[Any]]] = {"entry-answers": lambda sizes: EntryAnswers()}
-"""The checks that only a connected cluster has to pass."""
+"""The checks that only a connected cluster has to pass. They come last: a dead host explains a dead address."""
 
 
 def named_checks() -> dict[str, Callable[[AgentCounts], Check[Any]]]:
     """Return every check that has a name, causes before their consequences."""
-    return {**_OF_CONNECTED, **CHECKS}
+    return {**CHECKS, **_OF_CONNECTED}
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Judged:
 
 def all_checks(cluster: Cluster) -> Sequence[str]:
     """List the checks that a cluster has to pass."""
-    return [*(_OF_CONNECTED if is_shared(cluster) else ()), *_passable(cluster)]
+    return [*_passable(cluster), *(_OF_CONNECTED if is_shared(cluster) else ())]
 
 
 def checks_for(agents: Sequence[AgentName]) -> list[str]:

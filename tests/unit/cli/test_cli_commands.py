@@ -204,7 +204,7 @@ def test_amis_are_listed_and_deleted_by_their_id(account: AccountTarget, monkeyp
 def test_every_check_can_be_made() -> None:
     checks = {name: make(AgentCounts(3, 3, 6)) for name, make in CHECKS.items()}
     assert len({repr(check) for check in checks.values()}) == len(CHECKS)
-    assert call("check", "--list").stdout.split() == ["entry-answers", *CHECKS]
+    assert call("check", "--list").stdout.split() == [*CHECKS, "entry-answers"]
 
 
 # -- completion
