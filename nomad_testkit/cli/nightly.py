@@ -39,7 +39,7 @@ _NARROWING = ("keyword", "lf", "collectonly", "setuponly", "setupplan")
 def nightly(
     pytest_options: tuple[str, ...], name: str | None, suites: tuple[str, ...], as_json: bool, **given: Any
 ) -> None:
-    """Build the project's AMI, run the ami, rollout, audit and cluster suites, and write one report.
+    """Build the project's AMI, run the ami, rollout, audit, cluster and reboot suites, and write one report.
 
     Settings such as nomad_example and nomad_template come from pytest's configuration and nomad-testkit.ini. The
     rollout starts from the AMI of the last night that passed; the first night has none. Only that AMI and tonight's are
@@ -119,7 +119,7 @@ def _marks(settings: Settings, *, has_cluster: bool) -> list[str]:
     example = chosen_example(settings, TOPOLOGIES[DEFAULT])
     example.preflight(settings.terraform)
     preflight(example, settings)
-    return ["ami", "rollout", "audit", mark_for(example) if example.security.lacking else "encrypted"]
+    return ["ami", "rollout", "audit", mark_for(example) if example.security.lacking else "encrypted", "reboot"]
 
 
 def _judge(amis: NightlyAmis, new: NightlyAmi, options: Sequence[str], *, quiet: bool) -> bool:
