@@ -8,8 +8,10 @@ import shlex
 import threading
 from collections.abc import Sequence
 
+from nomad_testkit.agents.agent import AGENTS
+from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units
+from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units, own_lines
 from nomad_testkit.cluster.log_lines import FOLLOWS, VARYING
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
@@ -38,7 +40,7 @@ _PART = "\x1e"
 def _script(host: Host) -> str:
     log = (
         f"for f in {USER_DATA_LOG} {CLOUD_INIT_LOG}; do test -s $f && "
-        f'{{ echo "{_PART}$f ends:"; tail -n {LOG_LINES} $f; break; }}; done'
+        f'{{ echo "{_PART}$f ends:"; {own_lines("$f")} | tail -n {LOG_LINES}; break; }}; done'
     )
     # Of a unit that the user data could not start, systemctl prints only the name.
     units = (
@@ -90,14 +92,24 @@ def _lines(host: Host, target: Target) -> list[str]:
         output = host.run(_script(host), sudo=True, check=False, timeout=BOUND_SECONDS / 2).stdout
     except TestkitError as error:
         return [f"SSH: {_cut(str(error))}", *_console(host, target)]
-    lines = forbidden(output)
+    lines: list[str] = []
     for part in redact(output).split(_PART)[1:]:
         title, *text = part.strip().splitlines()
         chosen = likely_causes(text) if title.endswith(" warns:") else _distinct(text)[-LOG_LINES:]
         lines += [title, *(f"  {_cut(line)}" for line in chosen)] if text else []
+    for agent in AGENTS:
+        # The script misses what an agent logs to a file or prints without a level, and long lines are cut.
+        for cause in last_errors(host, agent)[:1]:
+            if not FOLLOWS.search(cause) and not any(_same_end(cause, line) for line in lines):
+                lines.insert(0, f"{agent}: {cause}")
+    lines[:0] = forbidden(output)
     if not lines:
         return ["neither its user data nor its agents have logged anything", *_console(host, target)]
     return [*lines, *_explanations(host, target)]
+
+
+def _same_end(error: str, line: str) -> bool:
+    return VARYING.sub("#", " ".join(line.split())).endswith(VARYING.sub("#", error)[-40:])
 
 
 def forbidden(text: str) -> list[str]:

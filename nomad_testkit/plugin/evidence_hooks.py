@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from nomad_testkit.errors import TestkitError, full_message, headline
+from nomad_testkit.errors import TestkitError, full_message, headline, notes_of
 from nomad_testkit.plugin import failures
 from nomad_testkit.plugin.session import WORKERS, redacted, usable_settings
 
@@ -26,6 +26,8 @@ _current = pytest.StashKey[Any]()
 """The value of nomad_cluster while the fixture is set up."""
 _reporters = pytest.StashKey[dict[str, str]]()
 """This process's first test with each failure."""
+_ALIKE = 40
+"""Characters at the end of an agent's error by which it is recognized in a headline."""
 _LONGEST_NAME = 255
 """Bytes that most file systems allow (NAME_MAX)."""
 _users = pytest.StashKey["weakref.WeakSet[pytest.FixtureDef[Any]]"]()
@@ -47,7 +49,7 @@ def pytest_fixture_setup(
     before = _CLUSTER in _definitions(request)
     try:
         value = yield
-    except Exception as error:
+    except (Exception, pytest.fail.Exception) as error:
         failures.mark_shared(error, fixturedef.argname)
         raise
     if not before and _CLUSTER in _definitions(request):
@@ -75,20 +77,25 @@ def pytest_runtest_makereport(
     if not report.failed or call.excinfo is None:
         return report
     error = call.excinfo.value
+    setattr(report, failures.NOTES, [redacted(note) for note in notes_of(error) if not note.startswith("evidence of ")])
     if isinstance(error, failures.Explained):
-        report.longrepr = failures.message(str(error))
+        report.longrepr = failures.message(redacted(full_message(error)))
         return report
     shared = failures.shared_failure(error)
     if shared is not None and (reporter := _reporter(item, shared[1])) != item.nodeid:
         report.longrepr = failures.message(f"{shared[0]}: see {reporter}")
+        setattr(report, failures.NOTES, [])
         return report
     alone = not has_users_code or (shared is not None and failures.is_ours(error))
-    section = _evidence_section(item, error, with_verdict=alone) or ""
+    section, exits = _evidence_section(item, error, with_verdict=alone)
+    getattr(report, failures.NOTES).extend(why for why in exits if why[-_ALIKE:] not in headline(error))
     if alone:
         report.longrepr = failures.message(section or redacted(full_message(error)), headline=redacted(headline(error)))
         return report
     if isinstance(error, TestkitError):
         failures.with_headline(report.longrepr, redacted(headline(error)))
+    elif failures.is_ours(error) and notes_of(error):  # without a traceback, pytest shows no notes
+        report.longrepr = failures.message(redacted(full_message(error)), headline=redacted(headline(error)))
     add: Callable[[str, str], None] | None = getattr(report.longrepr, "addsection", None)
     if section and add is not None:  # so that it is in JUnit XML too
         add(failures.SECTION, section)
@@ -104,23 +111,28 @@ def _reporter(item: pytest.Item, reason: str) -> str:
     return own if workers is None else workers.reporter(reason, own) or own
 
 
-def _evidence_section(item: pytest.Item, error: BaseException, *, with_verdict: bool) -> str | None:
-    """Return the section about a test's cluster; the evidence of a failed deployment was collected before."""
+def _evidence_section(item: pytest.Item, error: BaseException, *, with_verdict: bool) -> tuple[str, list[str]]:
+    """Return the section about a test's cluster, and why its agents exited.
+
+    The evidence of a failed deployment was collected before.
+    """
     cluster = cluster_of(item)
     if cluster is None and "evidence of " not in full_message(error):
-        return None  # avoid heavy imports in a test without clusters
+        return "", []  # avoid heavy imports in a test without clusters
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.deployment.evidence import EVIDENCE_NOTE
-    from nomad_testkit.report.failure_section import Window, section
+    from nomad_testkit.report.failure_section import Window, agent_exits, section
 
     window = Window(item.config.stash.get(_began, 0.0), time.time())
     if noted := EVIDENCE_NOTE.search(full_message(error)):
-        return section(Path(noted[1]), error, window, with_verdict=with_verdict)
+        # An agent that starts at boot may fail until the user data has configured it, so its exits prove nothing.
+        return section(Path(noted[1]), error, window, with_verdict=with_verdict), []
     if cluster is None:
-        return None
+        return "", []
     if not isinstance(cluster, Cluster):
-        return "no evidence: nomad_cluster is overridden, and its value is not a Cluster"
-    return section(_collect(item, cluster, error), error, window, with_verdict=with_verdict)
+        return "no evidence: nomad_cluster is overridden, and its value is not a Cluster", []
+    folder = _collect(item, cluster, error)
+    return section(folder, error, window, with_verdict=with_verdict), agent_exits(folder, window)
 
 
 def cluster_of(item: pytest.Item) -> Any:
@@ -160,6 +172,9 @@ def _collect(item: pytest.Item, cluster: Cluster, error: BaseException) -> Path:
     settings = usable_settings(item.config)
     folder = settings.artifacts / cluster.run_id / folder_name(item.nodeid)
     if cluster.is_connected:
-        return evidence.collect_connected(cluster, folder, full_message(error))
-    journal = run.journal if (run := Run.by_id(cluster.run_id)) else None
-    return evidence.collect(cluster.hosts, folder, target=as_target(cluster.target), journal=journal)
+        evidence.collect_connected(cluster, folder, full_message(error))
+    else:
+        journal = run.journal if (run := Run.by_id(cluster.run_id)) else None
+        evidence.collect(cluster.hosts, folder, target=as_target(cluster.target), journal=journal)
+    evidence.save_task_outputs(cluster, error, folder)
+    return folder
