@@ -18,7 +18,8 @@ import architecture_picture
 
 from nomad_testkit import audit, faults, operations, plugin
 from nomad_testkit import checks as bundled_checks
-from nomad_testkit.checks import CHECKS, healing
+from nomad_testkit.checks import healing
+from nomad_testkit.checks.diagnosis import named_checks
 from nomad_testkit.cli import group
 from nomad_testkit.cluster.check import Check
 from nomad_testkit.ec2.aws_services import REFUSED, SERVICES
@@ -189,7 +190,7 @@ def _settings() -> str:
 def _checks() -> str:
     names = _table(
         ["name", "check"],
-        [[f"`{name}`", f"`{type(make(_sizes())).__name__}`"] for name, make in CHECKS.items()],
+        [[f"`{name}`", f"`{type(make(_sizes())).__name__}`"] for name, make in named_checks().items()],
     )
     return _page(
         "Checks",

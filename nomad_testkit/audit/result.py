@@ -96,7 +96,7 @@ def apply_waivers(
     waived: list[tuple[Finding, Waiver]] = []
     unused, expired = [], []
     for given in waivers:
-        waiver = replace(given, reason=redact(given.reason))
+        waiver = replace(limited := given.limited(groups), reason=redact(limited.reason))
         if waiver.until is not None and waiver.until < today:
             expired.append(waiver)
             continue

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 from nomad_testkit.agents.agent import AgentName, serf_status
@@ -252,8 +252,8 @@ class SameNodes(Check[NodeIds]):
 
     survives_lost_hosts: ClassVar[bool] = True
 
-    before: NodeIds
-    hosts: tuple[Host, ...]
+    before: NodeIds = field(repr=False)
+    hosts: tuple[Host, ...] = field(repr=False)
 
     needs_fresh_evidence = True  # the servers remember a dead agent's id
 

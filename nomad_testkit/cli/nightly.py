@@ -70,6 +70,8 @@ def nightly(
         options.insert(0, f"--nomad-from-ami={old}")
     else:
         say(f"no rollout: no other AMI has passed a night of {name!r} yet; --from-ami names one to start from")
+    if old and not (suites or settings.from_ami):  # nobody asked for it, and a single server cannot be rolled
+        options.insert(0, "--nomad-may-skip=rollout")
     report = settings.report or settings.artifacts / "report.html"
     options[:0] = ["-m", " or ".join(suites or marks), "-ra", f"--nomad-report={report}"]
     options.insert(0, f"--junitxml={settings.artifacts / 'junit.xml'}")

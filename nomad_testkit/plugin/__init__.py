@@ -13,7 +13,7 @@ from typing import Any, Literal
 
 import pytest
 
-from nomad_testkit.errors import PreflightError, SettingsError, TestkitError, UsageError
+from nomad_testkit.errors import PreflightError, SettingsError, TestkitError, UsageError, full_message
 from nomad_testkit.plugin import overrides, topologies
 from nomad_testkit.plugin.session import (
     ASKED_FOR,
@@ -89,7 +89,7 @@ def pytest_configure(config: pytest.Config) -> None:
         try:
             load_settings(config, environ={}, with_own=False)
         except SettingsError:
-            raise pytest.UsageError(str(error)) from error
+            raise pytest.UsageError(full_message(error)) from error
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
@@ -116,7 +116,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     try:
         asked = _asked_for(metafunc.definition)
     except UsageError as error:
-        raise pytest.Collector.CollectError(str(error)) from error
+        raise pytest.Collector.CollectError(full_message(error)) from error
     if set(asked) - {topologies.DEFAULT}:
         if not is_argument:  # it may call `getfixturevalue`, as the steps of pytest-bdd do
             metafunc.fixturenames.append(topologies.MARKER)
@@ -141,6 +141,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """
     result = yield
     used = topologies.sort_by_topology(items)
+    if getattr(config.stash[SETTINGS], "attach", None):  # then all topologies are one cluster
+        items.sort(key=lambda item: topologies.bundled_module(item.path) == "test_reboot")
     if len(used) > 1 and hasattr(config, "workerinput"):
         for item in items:
             if (name := topologies.used_by(item)) and item.get_closest_marker("xdist_group") is None:
@@ -199,13 +201,13 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     try:
         check_markers(session.items)
     except UsageError as error:
-        raise pytest.UsageError(str(error)) from error
+        raise pytest.UsageError(full_message(error)) from error
     used = any(topologies.uses(item, *CLUSTER_FIXTURES) for item in session.items)
     if used and not session.config.option.collectonly:
         try:
             _check_examples(usable_settings(session.config), session.items)
         except (UsageError, PreflightError) as error:
-            raise pytest.UsageError(str(error)) from error
+            raise pytest.UsageError(full_message(error)) from error
         # An error would be lost with the worker. The fixture joins again and shows it in the test.
         with suppress(TestkitError):
             join_workers(session.config)

@@ -41,6 +41,7 @@ from nomad_testkit.checks.actions import (
     try_tasks_as_nobody,
     try_writes_without_token,
 )
+from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
 from nomad_testkit.plugin.audit_hooks import record
 from nomad_testkit.targets import as_target
@@ -87,6 +88,7 @@ def test_it_forms(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
         AutopilotHealthy(),
         HealthyServers(),
         NoFailedMembers(),
+        *([] if nomad_cluster.has("dedicated") else [EntryAnswers()]),
     )
 
 

@@ -146,6 +146,9 @@ def test_servers_and_clients_with_acls_and_mutual_tls(cluster: PlainCluster, tmp
         assert leader in done.stdout.splitlines()[0]
     finally:
         cluster.start(leader)
+    # It refuses every token until it has read its log.
+    ask = ("operator", "api", f"{address}/v1/nodes?stale")
+    eventually("the server to know the token", lambda: cluster.cli(*ask).stdout, lambda said: '"ready"' in said)
     assert verdicts(inside, env)[0] == 0
     call(inside, env, "down", "prod")
 

@@ -69,7 +69,10 @@ def test_an_ordinary_cluster_is_green_until_it_loses_a_client(tmp_path: Path, mo
         kill(database)
         eventually("both clients", lambda: api(f"{nomad}/nodes").count('"ready"') == 2)
         eventually("a failed member", lambda: '"Status":4' in api(f"{consul}/agent/members"))
-        code, printed = check("--within", "160")
+        verdicts = json.loads(check("--within", "0", "--json")[1])["checks"]
+        others = {one["name"]: one for one in verdicts}
+        assert f"[{DATABASE}]:8510/v1/status/peers did not answer" in others.pop("entry-answers")["seen"]
+        code, printed = check(*others, "--within", "160")
         assert (code, "not looked at" in printed) == (0, False), printed
         assert "service nomad-client (named blue-client) passes on 2 nodes" in printed
         assert call(made, env, "status").returncode == 0

@@ -84,6 +84,7 @@ def test_a_rollout_starts_from_the_last_night_that_passed(nights: Nights) -> Non
     assert (first["from_ami"], nights.amis() - nights.others) == (None, {first["ami"]})
     red = nights.night(False)
     assert {f"--nomad-from-ami={first['ami']}", f"--nomad-ami={red['ami']}"} <= set(nights.options)
+    assert "--nomad-may-skip=rollout" in nights.options
     assert nights.amis() - nights.others == {first["ami"], red["ami"]}
     green = nights.night(True)
     assert (green["from_ami"], nights.amis() - nights.others) == (first["ami"], {green["ami"]})
