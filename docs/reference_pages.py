@@ -228,11 +228,13 @@ def _audit() -> str:
     topics: dict[str, list[list[str]]] = {}
     for one in audit.rules():
         kind = f"{one.severity}, also on images" if one.on_images else one.severity
-        topics.setdefault(one.topic, []).append([f"`{one.id}`<br>{kind}", _prose(one.reason), _prose(one.remedy)])
+        reason = _prose(one.reason) + (f"<br>**Proof:** {_prose(one.proof)}" if one.proof else "")
+        topics.setdefault(one.topic, []).append([f"`{one.id}`<br>{kind}", reason, _prose(one.remedy)])
     return _page(
         "Audit rules",
-        "An error is always a defect; a warning may be intentional. [The guide](../how-to/audit.md) shows how to run "
-        "the audit, and how to waive a finding with the ini key `nomad_audit_waivers`.",
+        "A rule reports an error only with the proof that is listed here. With less evidence it reports a warning "
+        "that says what was not confirmed. Other warnings may be intentional. [The guide](../how-to/audit.md) "
+        "shows how to run the audit, and how to waive a finding with the ini key `nomad_audit_waivers`.",
         *[f"## {topic}\n\n{_table(['rule', 'reason', 'remedy'], rows)}" for topic, rows in topics.items()],
         "## Your own rules",
         _autodoc("autofunction:: nomad_testkit.audit.rule"),

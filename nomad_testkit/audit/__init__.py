@@ -46,7 +46,7 @@ _all_rules = rules
 
 
 def audit(cluster: Cluster, rules: Sequence[Rule] | None = None) -> Report:
-    """Observe a cluster once, and judge it by some rules; by default all. Raise TestkitError if a rule fails itself."""
+    """Observe a cluster once, and judge it by some rules; by default all. A rule that raises is an error of its own."""
     return judge(observe(cluster), _all_rules() if rules is None else rules)
 
 

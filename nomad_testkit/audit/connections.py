@@ -37,6 +37,8 @@ def connections(cluster: ClusterFacts) -> list[Connection]:
     pairs = _sample(clients) or [(host, host) for host in clients]  # a single one stands for the next of its group
     for bound in ("Client.MinDynamicPort", "Client.MaxDynamicPort"):
         found += _to(pairs, "nomad", bound, JOBS, "tcp")
+        if len(clients) == 1:  # its connections to itself pass its firewall
+            found += _to(_all(servers, clients)[:1], "nomad", bound, JOBS, "tcp")
     if cluster.cloud.exists:
         found += _to(pairs, "nomad", "Client.MinDynamicPort", JOBS, "udp")
     return list(dict.fromkeys(found))
@@ -62,5 +64,5 @@ def _to(
 ) -> Iterator[Connection]:
     for sender, receiver in pairs:
         with suppress(NotChecked, KeyError):  # the rules report an agent whose ports are unknown
-            if number := receiver.agents[agent].setting(setting):
+            if number := receiver.agents[agent].setting(setting, 0):
                 yield from (Connection(sender, receiver, Port(one, number, purpose)) for one in protocols)

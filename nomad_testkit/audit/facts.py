@@ -9,20 +9,32 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nomad_testkit.agents.agent import Agent, AgentName
-from nomad_testkit.audit.rule import NotChecked
+from nomad_testkit.audit.on_disk import OnDisk
+from nomad_testkit.audit.rule import NotChecked, Text
 from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
-from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess
+from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess, did_you_mean
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import find_image, find_instances
 
 if TYPE_CHECKING:
+    from nomad_testkit.audit.tokenless import Tokenless
     from nomad_testkit.cluster.host import Host
 
 T = TypeVar("T")
 Json = Mapping[str, Any]
+Found = Iterator[tuple[Sequence["HostFacts"], Text]]
+"""What the rule of a cluster yields."""
+
+_REQUIRED: Any = object()
+_CANNOT_RUN = (126, 127)
+_MISTYPED = re.compile(
+    r"(?im)^.*(: (command )?not found$|syntax error|(unrecognized|unknown|invalid|illegal) (option|command|operation)"
+    r"|flag provided but not defined|^usage:|^try .*--help).*"
+)
+"""How shells and programs reject a command line; the status of a pipeline does not show it."""
 
 
 def known(observed: T | NotChecked) -> T:
@@ -51,6 +63,11 @@ class AgentFacts:
     installed: Agent
     observed: Json | NotChecked = field(repr=False)
     """Its response to GET /v1/agent/self."""
+    on_disk: OnDisk = field(default_factory=OnDisk, repr=False)
+    served: Mapping[int, bytes | NotChecked] = field(default_factory=dict, repr=False)
+    """The certificate, in DER, that it presents on each of its TLS ports."""
+    tokenless: Tokenless | NotChecked = field(default_factory=lambda: NotChecked("needs SSH"), repr=False)
+    """What a Consul agent with ACLs allows a request without a token."""
 
     @property
     def name(self) -> AgentName:
@@ -67,12 +84,24 @@ class AgentFacts:
         """Whether it is a Consul client, or a Nomad agent that runs jobs."""
         return "nomad_clients" in self.host.roles if self.name == "nomad" else not self.is_server
 
-    def setting(self, path: str, default: Any = None) -> Any:
-        """Return a setting in effect, by its path in Nomad's ``config`` or Consul's ``DebugConfig``."""
+    def setting(self, path: str, default: Any = _REQUIRED) -> Any:
+        """Return a setting in effect, by its path in Nomad's ``config`` or Consul's ``DebugConfig``.
+
+        Without a default, a path that the agent does not report raises NotChecked.
+        """
         config = known(self.observed).get("config" if self.name == "nomad" else "DebugConfig")
         if not config:
             raise NotChecked(f"needs a token that may read the configuration of {self.name.title()}'s agents")
-        return at(config, path, default)
+        if default is not _REQUIRED:
+            return at(config, path, default)
+        for key in path.split("."):
+            if config is None:  # a block that is not set
+                break
+            if not isinstance(config, Mapping) or key not in config:
+                hint = did_you_mean(key, list(config)) if isinstance(config, Mapping) else ""
+                raise NotChecked(f"{self.name} reports no setting {path}{hint}")
+            config = config[key]
+        return config
 
     @property
     def version(self) -> tuple[int, ...]:
@@ -140,12 +169,19 @@ class HostFacts:
         return {words[0]: words[1] for words in map(str.split, self.section("unit-files").splitlines()) if words[1:]}
 
     def run(self, command: str) -> str:
-        """Run a command as root and return its output, whatever its status; for rules of your own."""
+        """Run a command as root and return its output, whatever its status; for rules of your own.
+
+        Raise NotChecked if the command does not exist, or if the shell or the program rejects its syntax.
+        """
         known(self.sections)
         try:
-            return self.host.run(command, sudo=True, check=False).stdout.strip()
+            result = self.host.run(command, sudo=True, check=False)
         except (HostError, CommandFailed, NeedsAccess) as error:
             raise NotChecked(str(error)) from error
+        if (rejected := _MISTYPED.search(result.stderr)) or result.status in _CANNOT_RUN:
+            why = rejected[0] if rejected else result.stderr.strip() or f"exit status {result.status}"
+            raise NotChecked(f"cannot run `{command}`: {why[:200]}")
+        return result.stdout.strip()
 
 
 @dataclass(eq=False)
@@ -282,21 +318,21 @@ def each(items: Iterable[T], judge: Callable[[T], Iterable[Any]]) -> Iterator[An
         raise missed
 
 
-def per_agent(judge: Callable[[AgentFacts], Iterable[str]]) -> Callable[[HostFacts], Iterator[str]]:
+def per_agent(judge: Callable[[AgentFacts], Iterable[Text]]) -> Callable[[HostFacts], Iterator[Text]]:
     """Turn the judge of one agent into that of a host."""
 
     @wraps(judge)
-    def of_host(host: HostFacts) -> Iterator[str]:
+    def of_host(host: HostFacts) -> Iterator[Text]:
         return each(host.agents.values(), judge)
 
     return of_host
 
 
-def per_client(judge: Callable[[AgentFacts], Iterable[str]]) -> Callable[[HostFacts], Iterator[str]]:
+def per_client(judge: Callable[[AgentFacts], Iterable[Text]]) -> Callable[[HostFacts], Iterator[Text]]:
     """Turn the judge of a Nomad client into that of a host."""
 
     @wraps(judge)
-    def of_host(host: HostFacts) -> Iterator[str]:
+    def of_host(host: HostFacts) -> Iterator[Text]:
         return each([agent for agent in host.agents.values() if agent.name == "nomad" and agent.is_client], judge)
 
     return of_host

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Literal
 
 Severity = Literal["error", "warning"]
-"""An error is never intended; a warning can be."""
+"""An error is proven, and never intended. A warning can be intended, or is not confirmed."""
 
 
 @dataclass(frozen=True, slots=True)

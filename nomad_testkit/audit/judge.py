@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+import inspect
 import re
-from collections.abc import Iterator, Sequence
-from functools import partial
+import traceback
+from collections.abc import Sequence
 
-from nomad_testkit.audit.facts import ClusterFacts, HostFacts, each
-from nomad_testkit.audit.findings import Finding, Report
-from nomad_testkit.audit.rule import NotChecked, Rule
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.audit.facts import ClusterFacts, Found, HostFacts
+from nomad_testkit.audit.findings import Finding, Report, Severity
+from nomad_testkit.audit.rule import NotChecked, Rule, Suspicion, Text
 from nomad_testkit.redaction import redact
 
 _MEASURE = re.compile(r"(?<![\w./=-])-?\d[\d.:-]*(?![\w/])|\b(tcp|udp)\b")
@@ -18,39 +18,57 @@ _VARIANTS = 3
 
 
 def judge(cluster: ClusterFacts, rules: Sequence[Rule]) -> Report:
-    """Judge the facts by each rule. Raise TestkitError if a rule raises anything but NotChecked."""
+    """Judge the facts by each rule. One that raises anything but NotChecked is an error, and is not checked."""
     findings, not_checked, passed = [], {}, []
     for rule in rules:
-        causes: dict[str, tuple[dict[str, None], dict[str, None]]] = {}
-        try:
-            for hosts, text in _found(cluster, rule):
-                names, texts = causes.setdefault(_MEASURE.sub("", text), ({}, {}))
-                names.update(dict.fromkeys(host.name for host in hosts))
-                texts[redact(text)] = None
-        except NotChecked as why:
-            not_checked[rule.id] = redact(str(why))
-        except Exception as error:
-            raise TestkitError(f"the rule {rule.id} failed: {type(error).__name__}: {redact(str(error))}") from error
-        for names, texts in causes.values():
+        causes: dict[tuple[Severity, str], tuple[dict[str, None], dict[str, None]]] = {}
+        crash = ""
+        for look in _looks(cluster, rule):
+            try:
+                for hosts, text in look:
+                    severity = "warning" if isinstance(text, Suspicion) else rule.severity
+                    names, texts = causes.setdefault((severity, _MEASURE.sub("", str(text))), ({}, {}))
+                    names.update(dict.fromkeys(host.name for host in hosts))
+                    texts[redact(str(text))] = None
+            except NotChecked as why:
+                not_checked[rule.id] = redact(str(why))
+            except Exception as error:
+                crash = redact(f"the rule failed at {_place(rule, error)}: {type(error).__name__}: {error}")
+        if crash:
+            not_checked[rule.id] = crash  # a waiver of the rule must not hide it
+            findings.append(Finding(rule.id, "error", (), crash, "Correct the rule."))
+        for (severity, _), (names, texts) in causes.items():
             found = "; ".join([*texts][:_VARIANTS]) + ("; ..." if len(texts) > _VARIANTS else "")
-            findings.append(Finding(rule.id, rule.severity, tuple(sorted(names, key=_natural)), found, rule.remedy))
+            findings.append(Finding(rule.id, severity, tuple(sorted(names, key=_natural)), found, rule.remedy))
         if not causes and rule.id not in not_checked:
             passed.append(rule.id)
     return Report(tuple(sorted(findings, key=lambda finding: finding.severity)), not_checked, tuple(passed))
 
 
-def _found(cluster: ClusterFacts, rule: Rule) -> Iterator[tuple[Sequence[HostFacts], str]]:
+def _looks(cluster: ClusterFacts, rule: Rule) -> list[Found]:
+    """List a rule's applications, which start when they are iterated; one that raises does not end the others."""
+    if rule.scope == "cluster" or not cluster.hosts:
+        return [_on_cluster(rule, cluster)]
+    return [_on_host(rule, host) for host in cluster.hosts]
+
+
+def _on_cluster(rule: Rule, cluster: ClusterFacts) -> Found:
     if not cluster.hosts:
         raise NotChecked("no host runs")
-    if rule.scope == "cluster":
-        yield from ((list(hosts), str(text)) for hosts, text in rule.judge(cluster) or ())
-    else:
-        yield from each(cluster.hosts, partial(_on_host, rule))
+    yield from ((list(hosts), text) for hosts, text in rule.judge(cluster) or ())
 
 
-def _on_host(rule: Rule, host: HostFacts) -> Iterator[tuple[Sequence[HostFacts], str]]:
+def _on_host(rule: Rule, host: HostFacts) -> Found:
     texts = rule.judge(host) or ()
-    yield from (([host], str(text)) for text in ([texts] if isinstance(texts, str) else texts))
+    yield from (([host], text) for text in ([texts] if isinstance(texts, Text) else texts))
+
+
+def _place(rule: Rule, error: Exception) -> str:
+    """Return the last line of the rule's own file that led to an error, or else where the rule is defined."""
+    code = getattr(inspect.unwrap(rule.judge), "__code__", None)
+    frames = traceback.extract_tb(error.__traceback__)
+    file, first = (code.co_filename, code.co_firstlineno) if code else (frames[-1].filename, 0)
+    return f"{file}:{next((frame.lineno for frame in reversed(frames) if frame.filename == file), first)}"
 
 
 def _natural(name: str) -> tuple[str, int, str]:

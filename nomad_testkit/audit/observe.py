@@ -8,20 +8,23 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import asdict, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from nomad_testkit.agents.agent import Agent, AgentName
-from nomad_testkit.agents.configuration import assignments, read_files
 from nomad_testkit.agents.installation import SCRIPT, parse
 from nomad_testkit.audit.connections import Connection, connections
 from nomad_testkit.audit.facts import AgentFacts, Cloud, ClusterFacts, HostFacts, at
+from nomad_testkit.audit.on_disk import OnDisk
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.script import Wanted, script, sections
+from nomad_testkit.audit.served import served_certificates
+from nomad_testkit.audit.tokenless import ANONYMOUS_ID, Tokenless, ask_tokenless
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
 from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.consul import ConsulClient
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
 
@@ -29,8 +32,9 @@ T = TypeVar("T")
 
 PEERS, AUTOPILOT, TOKENS = "/v1/status/peers", "/v1/operator/autopilot/configuration", "/v1/acl/tokens"
 ANONYMOUS, RAFT = "/v1/acl/policy/anonymous", "/v1/operator/raft/configuration"
+ANONYMOUS_TOKEN = f"/v1/acl/token/{ANONYMOUS_ID}?expanded=true"
 PATHS: dict[AgentName, tuple[str, ...]] = {
-    "consul": (PEERS, RAFT, AUTOPILOT, TOKENS),
+    "consul": (PEERS, RAFT, AUTOPILOT, TOKENS, ANONYMOUS_TOKEN),
     "nomad": (PEERS, RAFT, AUTOPILOT, TOKENS, ANONYMOUS),
 }
 CONSUL_NAME = "consul.service.{domain}"
@@ -112,7 +116,11 @@ def _query(cluster: Cluster, facts: HostFacts) -> None:
         has_consul = cluster.has("dedicated") or one.pid or one.enabled or one.node_name
         if any(role.startswith(name) for role in facts.roles) or (name == "consul" and has_consul):
             observed = _attempt(partial(_self, host, name, has_shell))
-            facts.agents[name] = AgentFacts(facts, one, observed)
+            agent = facts.agents[name] = AgentFacts(facts, one, observed)
+            with suppress(NotChecked):  # the rules report an agent whose settings are unknown
+                agent.served = served_certificates(agent) if has_shell else {}
+                if has_shell and name == "consul" and agent.setting("ACLsEnabled", False):
+                    agent.tokenless = _attempt(partial(_tokenless, cluster, host))
     if "nomad_clients" in facts.roles:
         nomad = facts.agents["nomad"]
         node_id = at(nomad.observed, "stats.client.node_id") or nomad.installed.node_id
@@ -127,13 +135,18 @@ def _self(host: Host, agent: AgentName, has_shell: bool) -> Any:
     return host.api(agent).agent()
 
 
+def _tokenless(cluster: Cluster, host: Host) -> Tokenless:
+    with closing(cast("ConsulClient", host.api_with("consul", None))) as local:
+        return ask_tokenless(local, cluster.consul)
+
+
 def _run_script(facts: HostFacts, sent: Sequence[Connection]) -> None:
     if isinstance(facts.sections, NotChecked):
         return
     probes = dict.fromkeys(
         (one.receiver.host.private_ip, one.port.number) for one in sent if one.port.protocol == "tcp"
     )
-    wanted = _attempt(partial(_as_running, facts.host, list(map(_wanted, facts.agents.values()))))
+    wanted = _attempt(partial(_as_running, facts))
     if isinstance(wanted, NotChecked):
         facts.sections = wanted
         return
@@ -149,16 +162,17 @@ def _run_script(facts: HostFacts, sent: Sequence[Connection]) -> None:
         facts.sections, facts.clock_offset = found, max(clock - time.time(), 0) or min(clock + 1 - started, 0)
 
 
-def _as_running(host: Host, wanted: Sequence[Wanted]) -> list[Wanted]:
-    """Add what the host shows now: the inventory may be older than an agent's last restart. Raises HostError."""
-    installation, current = parse(host.run(SCRIPT, sudo=True, check=False).stdout), []
-    for one in wanted:
-        process = installation.process(one.agent.name, one.agent.unit)
-        agent = replace(process, unit=one.agent.unit) if process else replace(one.agent, pid=0)
-        settings = assignments(agent, read_files(host.ssh, agent.config_paths))
-        keys = [value for path, value in settings if path.endswith("key_file")]
-        current.append(replace(one, agent=agent, configured_keys=keys))
-    return current
+def _as_running(host: HostFacts) -> list[Wanted]:
+    """Read the agents' files as they are now: the inventory may be older than a restart. Raises HostError."""
+    installation, wanted = parse(host.host.run(SCRIPT, sudo=True, check=False).stdout), []
+    for name, facts in host.agents.items():
+        process = installation.process(name, facts.installed.unit)
+        agent = replace(process, unit=facts.installed.unit) if process else replace(facts.installed, pid=0)
+        data_dir, state_dir, certificates = _reported_paths(facts)
+        facts.on_disk = on_disk = OnDisk.read(host.host.ssh, agent, data_dir)
+        keys = [value for path, value in on_disk.values if path.endswith("key_file")]
+        wanted.append(Wanted(agent, state_dir or data_dir, certificates, keys, list(on_disk.needed(name).values())))
+    return wanted
 
 
 def names_to_resolve(host: HostFacts) -> list[str]:
@@ -169,24 +183,19 @@ def names_to_resolve(host: HostFacts) -> list[str]:
     return names
 
 
-def _wanted(agent: AgentFacts) -> Wanted:
+def _reported_paths(agent: AgentFacts) -> tuple[str, str, list[str]]:
+    """Return an agent's data directory, the directory of its state if that is another, and its certificates."""
     try:
         if agent.name == "nomad":
-            tls, volumes = agent.setting("TLSConfig", {}), agent.setting("Client.HostVolumes", ())
-            uses_tls = tls.get("EnableHTTP") or tls.get("EnableRPC")
-            return Wanted(
-                agent.installed,
-                agent.setting("DataDir", ""),
-                _paths([tls] if uses_tls else [], "CAFile", "CertFile"),
-                _paths([tls] if uses_tls else [], "KeyFile"),
-                _paths(volumes if agent.is_client else (), "Path"),
-            )
-        listeners = [agent.setting(f"TLS.{name}", {}) for name in ("InternalRPC", "HTTPS", "GRPC")]
-        older = {name: agent.setting(name) for name in ("CAFile", "CAPath", "CertFile")}  # before 1.12
-        certificates = _paths([*listeners, older], "CAFile", "CAPath", "CertFile")
-        return Wanted(agent.installed, agent.setting("DataDir", ""), certificates)
+            tls = agent.setting("TLSConfig", {})
+            blocks = [tls] if tls.get("EnableHTTP") or tls.get("EnableRPC") else []
+        else:
+            blocks = [agent.setting(f"TLS.{name}", {}) for name in ("InternalRPC", "HTTPS", "GRPC")]
+            blocks.append({name: agent.setting(name, "") for name in ("CAFile", "CAPath", "CertFile")})  # before 1.12
+        state_dir = agent.setting("Server.DataDir" if agent.is_server else "Client.StateDir", "")
+        return agent.setting("DataDir", ""), state_dir, _paths(blocks, "CAFile", "CAPath", "CertFile")
     except NotChecked:
-        return Wanted(agent.installed, agent.installed.data_dir)
+        return agent.installed.data_dir, "", []
 
 
 def _paths(blocks: Iterable[Any], *keys: str) -> list[str]:

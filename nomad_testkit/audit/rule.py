@@ -23,6 +23,30 @@ class NotChecked(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Suspicion:
+    """What a rule yields instead of a text if it has no proof. It is a warning, whatever the rule's severity."""
+
+    found: str
+    unconfirmed: str
+    """What would make it a defect, such as ``that the agent uses the file``."""
+
+    def __str__(self) -> str:
+        return f"{self.found} (not confirmed: {self.unconfirmed})"
+
+
+Text = str | Suspicion
+
+
+def unless(doubt: str, found: str) -> Text:
+    """Return a text as proven, or as a suspicion if something is not confirmed.
+
+    >>> unless("", "no swap"), str(unless("that it is needed", "no swap"))
+    ('no swap', 'no swap (not confirmed: that it is needed)')
+    """
+    return Suspicion(found, doubt) if doubt else found
+
+
+@dataclass(frozen=True, slots=True)
 class Rule:
     """A rule, as `rule` has registered it."""
 
@@ -35,15 +59,25 @@ class Rule:
     on_images: bool
     """Whether it also judges a host that has booted from an image without user data."""
     judge: Callable[[Any], Iterable[Any] | None]
+    proof: str = ""
+    """The evidence on which it reports an error."""
 
 
 def rule(
-    id: str, severity: Severity, *, remedy: str, scope: Scope = "host", topic: str = OWN, on_images: bool = False
+    id: str,
+    severity: Severity,
+    *,
+    remedy: str,
+    scope: Scope = "host",
+    topic: str = OWN,
+    on_images: bool = False,
+    proof: str = "",
 ) -> Callable[[Callable[[Any], Iterable[Any] | None]], Rule]:
     """Register a function as a rule; its docstring is the reason. Raise UsageError for a wrong argument.
 
     The function of a host's rule takes `HostFacts`, and yields a text for each defect. That of a cluster's rule takes
-    `ClusterFacts`, and yields pairs of the affected `HostFacts` and a text.
+    `ClusterFacts`, and yields pairs of the affected `HostFacts` and a text. `proof` describes the evidence for an
+    error.
 
     >>> @rule("swap-on", "warning", remedy="Remove the swap file from the image.")  # doctest: +SKIP
     ... def swap_on(host):
@@ -65,7 +99,7 @@ def rule(
         # pytest may import a conftest.py twice in one process.
         if id in _RULES and _origin(_RULES[id].judge) != _origin(judge):
             raise UsageError(f"rule {id!r}: expected a new id, found that of {':'.join(_origin(_RULES[id].judge))}")
-        _RULES[id] = Rule(id, severity, scope, topic, reason, remedy, on_images and scope == "host", judge)
+        _RULES[id] = Rule(id, severity, scope, topic, reason, remedy, on_images and scope == "host", judge, proof)
         return _RULES[id]
 
     return register

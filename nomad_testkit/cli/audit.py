@@ -29,8 +29,8 @@ _INDENT = " " * 9
 def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_json: bool) -> None:
     """Find security holes, and defects that will show after a restart, a lost host or a few weeks.
 
-    The audit is read-only. An error is always a defect; a warning may be intentional. The exit code is 1 if there is an
-    error (with --strict, also a warning), or if no rule could be checked.
+    The audit is read-only. An error is a proven defect; a warning may be intentional, or says what was not confirmed.
+    The exit code is 1 if there is an error (with --strict, also a warning), or if no rule could be checked.
 
     Waivers are read from the pytest configuration and nomad-testkit.ini, and custom rules from conftest.py. The
     files read are listed on standard error.
@@ -66,7 +66,7 @@ def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_
 
 
 def _list(rules: Sequence[Rule], *, as_json: bool) -> None:
-    keys = ("id", "severity", "topic", "reason", "remedy", "on_images")
+    keys = ("id", "severity", "topic", "reason", "remedy", "on_images", "proof")
     rows = [["RULE", "SEVERITY", "TOPIC"], *([one.id, one.severity, one.topic] for one in rules)]
     answer({"rules": [{key: getattr(one, key) for key in keys} for one in rules]}, columns(rows), as_json=as_json)
 
@@ -89,7 +89,7 @@ def _lines(result: Result, reasons: Mapping[str, str]) -> Iterator[str]:
             continue
         word = entry.status.split()[0]
         yield click.style(word.ljust(len(_INDENT)), fg=_COLORS.get(word, "yellow")) + str(entry)
-        if entry.status in ("error", "warning"):
+        if entry.status in ("error", "warning") and entry.hosts:  # a rule that has failed itself has no hosts
             yield _indented(f"why: {reasons[entry.rule]}")
         if entry.remedy:
             yield _indented(f"remedy: {entry.remedy}")

@@ -1,4 +1,4 @@
-"""The rules of the audit that need ACLs; tests/audit has the others."""
+"""The rules of the audit that need ACLs; tests/audit has their other defects and look-alikes."""
 
 from contextlib import ExitStack
 
@@ -21,6 +21,6 @@ def test_an_anonymous_policy_that_writes_and_a_token_that_expires_are_found(noma
         token = nomad.acl.create_token({"Name": "deployer", "Type": "management", "ExpirationTTL": "2h"})
         stack.callback(nomad.acl.delete_token, token["AccessorID"])
         anonymous, expiring = audit(nomad_cluster, chosen).findings
-    assert anonymous.found == 'nomad\'s policy anonymous grants policy = "write"'
+    assert anonymous.found == "nomad's policy anonymous grants submit-job in the namespace audit"
     assert expiring.found.startswith("the nomad token 'deployer' expires on 20")
     assert token["SecretID"] not in expiring.found

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, ClassVar, Literal
 from urllib.parse import quote
@@ -33,6 +33,15 @@ class ConsulClient(AgentClient, OldConsulClient):
         from nomad_testkit.agents.clients.libraries import python_consul2
 
         return python_consul2(self._session)
+
+    def writable(self, resources: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
+        """Select the resources, such as ``("key", "app/")``, that this client may write; it changes nothing.
+
+        The agent's authorizer decides (POST /v1/internal/acl/authorize), for at most 64 resources.
+        """
+        asked = [{"Resource": kind, "Segment": name, "Access": "write"} for kind, name in resources]
+        decided = self._session.decode(self._session.fetch("POST", "/v1/internal/acl/authorize", json=asked))
+        return [(one["Resource"], one.get("Segment", "")) for one in decided if one["Allow"]]
 
     # -- servers
 

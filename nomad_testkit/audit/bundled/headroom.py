@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from fnmatch import fnmatchcase
 from functools import partial
 
 from cryptography import x509
 
 from nomad_testkit.agents.agent import AgentName
-from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, each, per_agent
+from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, Found, HostFacts, each, known, per_agent
 from nomad_testkit.audit.observe import TOKENS
+from nomad_testkit.audit.rule import Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
 
 rule = partial(any_rule, topic="Has headroom")
-Found = Iterator[tuple[Sequence[HostFacts], str]]
 
 SOON = timedelta(days=30)
 _OPEN_FILES, _PROCESSES, _MEMORY = 16384, 1024, 512 * 2**20
@@ -65,15 +67,20 @@ def disk_space(host: HostFacts) -> Iterator[str]:
             yield f"{mount_point} uses {found[3]}% of its inodes"
 
 
-@rule("logs-unbounded", "warning", remedy="Set log_rotate_max_files, and log_level to INFO.")
+@rule("logs-unbounded", "warning", remedy="Log to the journal, or set log_rotate_max_files; set log_level to INFO.")
 @per_agent
-def logs_unbounded(agent: AgentFacts) -> Iterator[str]:
+def logs_unbounded(agent: AgentFacts) -> Iterator[Text]:
     """The agent's logs fill the disk, or push everything else out of the journal."""
     prefix, file = ("Logging.", "LogFilePath") if agent.name == "consul" else ("", "LogFile")
     if (path := agent.setting(prefix + file)) and not agent.setting(f"{prefix}LogRotateMaxFiles"):
         yield f"{agent.name} keeps every file of {path} (log_rotate_max_files)"
     if (level := agent.setting(f"{prefix}LogLevel", "").upper()) in ("DEBUG", "TRACE"):
         yield f"{agent.name} has log_level {level}"
+    rotated = re.findall(r'/[^\s"{]+', agent.host.section("rotated"))
+    for path in dict.fromkeys(agent.section("output").splitlines()):
+        if not any(fnmatchcase(path, pattern) for pattern in rotated):
+            found = f"the output of {agent.name} goes to {path}, which logrotate does not rotate"
+            yield Suspicion(found, "that no other program rotates it")
 
 
 @rule("no-time-sync", "warning", remedy="Enable chrony or systemd-timesyncd.", on_images=True)
@@ -90,30 +97,68 @@ def no_time_sync(host: HostFacts) -> Iterator[str]:
         yield f"the clock differs by {host.clock_offset:.0f} s from that of this machine"
 
 
-@rule("certificate-expires", "error", remedy="Renew the certificate and reload the agent.")
+@rule(
+    "certificate-expires",
+    "error",
+    remedy="Renew the certificate and reload the agent.",
+    proof="The end date of the certificate that the agent presents in a TLS handshake, or of its issuer. Either the "
+    "host has nothing that could renew it, or the renewal is overdue or was not loaded.",
+)
 @per_agent
-def certificate_expires(agent: AgentFacts) -> Iterator[str]:
+def certificate_expires(agent: AgentFacts) -> Iterator[Text]:
     """Within 30 days the agents refuse each other's connections.
 
-    A short-lived certificate does not count while Vault, consul-template, step or certbot runs on the host.
+    A short-lived certificate does not count while a timer or a cron job names its file, or while Vault,
+    consul-template, step or certbot runs on the host.
     """
     agent.setting("DataDir")  # the paths come from its configuration
-    for part in re.split(r"^file ", agent.section("certificates"), flags=re.MULTILINE)[1:]:
-        ends: dict[str, datetime] = {}
-        for pem in _PEM.findall(part):
-            try:
-                certificate = x509.load_pem_x509_certificate(pem.encode())
-            except ValueError:
-                continue
-            # A bundle may keep an old certificate beside its successor.
-            subject, end = certificate.subject.rfc4514_string(), certificate.not_valid_after_utc
-            lifetime = end - certificate.not_valid_before_utc
-            if agent.host.section("renewer") and lifetime <= SOON and end - datetime.now(UTC) > lifetime / 20:
-                continue
-            ends[subject] = max(end, ends.get(subject, end))
+    parts = re.split(r"^file ", agent.section("certificates"), flags=re.MULTILINE)[1:]
+    files = {part.splitlines()[0]: _newest(part) for part in parts}
+    served = {port: x509.load_der_x509_certificate(der) for port, der in agent.served.items() if isinstance(der, bytes)}
+    for path, certificates in files.items():
         # In a large bundle of authorities, most are none of the cluster's.
-        if 0 < len(ends) <= 5 and (end := min(ends.values())) < datetime.now(UTC) + SOON:
-            yield f"{agent.name}'s certificate {part.splitlines()[0]} expires on {end:%Y-%m-%d}"
+        for one in (one for one in certificates if len(certificates) <= 5 and _left(one) < SOON):
+            is_used = any(one == leaf or (one.subject == leaf.issuer != leaf.subject) for leaf in served.values())
+            found = f"{agent.name}'s certificate {path} expires on {one.not_valid_after_utc:%Y-%m-%d}"
+            yield from _unless_renewed(agent, one, found, "" if is_used else "that it is in use; no port presents it")
+    # Consul renews the certificate that its servers have issued.
+    by_servers = agent.setting("AutoEncryptTLS", False) or agent.setting("AutoConfig.Enabled", False)
+    for port, one in served.items():
+        is_due = _left(one) < (_lifetime(one) / 20 if by_servers else SOON)
+        if is_due and not any(one in certificates for certificates in files.values()):
+            found = (
+                f"{agent.name} serves a certificate on port {port} that expires on {one.not_valid_after_utc:%Y-%m-%d}"
+            )
+            yield f"{found}; it has not reloaded its file"
+    for der in agent.served.values():
+        known(der)
+
+
+def _newest(text: str) -> list[x509.Certificate]:
+    """List the certificates of a file; a bundle may keep an old one beside its successor."""
+    certificates = []
+    for pem in _PEM.findall(text):
+        with suppress(ValueError):
+            certificates.append(x509.load_pem_x509_certificate(pem.encode()))
+    return list({one.subject: one for one in sorted(certificates, key=_left)}.values())
+
+
+def _left(certificate: x509.Certificate) -> timedelta:
+    return certificate.not_valid_after_utc - datetime.now(UTC)
+
+
+def _lifetime(certificate: x509.Certificate) -> timedelta:
+    return certificate.not_valid_after_utc - certificate.not_valid_before_utc
+
+
+def _unless_renewed(agent: AgentFacts, certificate: x509.Certificate, found: str, doubt: str) -> Iterator[Text]:
+    if _left(certificate) > _lifetime(certificate) / 20:  # or else its renewal is overdue
+        has_renewer = agent.host.section("renewer") or agent.section("renewed")
+        if has_renewer and _lifetime(certificate) <= SOON:
+            return
+        if has_renewer or int(agent.host.section("scheduled") or 0):
+            doubt = doubt or "that no timer, cron job or daemon of the host renews it"
+    yield unless(doubt, found)
 
 
 @rule("token-expires", "warning", scope="cluster", remedy="Replace the token where an agent or a service uses it.")

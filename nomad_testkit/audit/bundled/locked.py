@@ -8,36 +8,54 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from nomad_testkit.agents.agent import AgentName, healthy_drivers
-from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at, each, known, per_agent, per_client
-from nomad_testkit.audit.observe import ANONYMOUS, TOKENS
-from nomad_testkit.audit.rule import NotChecked
+from nomad_testkit.agents.configuration import values_in
+from nomad_testkit.audit.facts import (
+    AgentFacts,
+    ClusterFacts,
+    Found,
+    HostFacts,
+    Json,
+    at,
+    each,
+    known,
+    per_agent,
+    per_client,
+)
+from nomad_testkit.audit.firewall import blocking_rule
+from nomad_testkit.audit.observe import ANONYMOUS, ANONYMOUS_TOKEN
+from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
+from nomad_testkit.audit.tokenless import written
+from nomad_testkit.modules.ports import Port
 
 rule = partial(any_rule, topic="Is locked")
-Found = Iterator[tuple[Sequence[HostFacts], str]]
 
-_ANONYMOUS_ID = "00000000-0000-0000-0000-000000000002"
-_WRITES = re.compile(r'policy"?\s*[=:]\s*"write"|"(submit-job|alloc-exec|alloc-node-exec)"')
+_WRITES = re.compile(
+    r"(submit|dispatch|scale)-job|alloc-(exec|node-exec|lifecycle)|.*-(write|create|register|delete).*|write|destroy|delete"
+)
+"""Nomad's capabilities that change something."""
+_STRANGER = "203.0.113.1"
+"""An address outside of every private network, by which firewall rules are read."""
 
 
 def _without_acls(agent: AgentFacts) -> str:
     """Return why a request without a token may do anything; empty if it may not."""
-    if not (agent.setting("ACL.Enabled") or agent.setting("ACLsEnabled")):
+    if not (agent.setting("ACL.Enabled", None) or agent.setting("ACLsEnabled", None)):
         return "ACLs are disabled"
-    policy = agent.setting("ACLResolverSettings.ACLDefaultPolicy") or agent.setting("ACLDefaultPolicy")
+    policy = agent.setting("ACLResolverSettings.ACLDefaultPolicy", None) or agent.setting("ACLDefaultPolicy", None)
     return "the ACL default policy is allow" if policy == "allow" else ""
 
 
 def _tls(agent: AgentFacts, listener: str, name: str) -> object:
     """Return a TLS setting of Consul, which before 1.12 had one for all listeners."""
     own = {"InternalRPC": "RPC", "HTTPS": "HTTPS"}[listener]
-    return agent.setting(f"TLS.{listener}.{name}") or agent.setting(name) or agent.setting(name + own)
+    return agent.setting(f"TLS.{listener}.{name}", None) or agent.setting(name, None) or agent.setting(name + own, None)
 
 
 def _open_apis(agent: AgentFacts) -> list[int]:
     """List the ports on which an agent serves other hosts without a client certificate."""
     if agent.name == "nomad":
-        verifies = agent.setting("TLSConfig.EnableHTTP") and agent.setting("TLSConfig.VerifyHTTPSClient")
+        verifies = agent.setting("TLSConfig.EnableHTTP", None) and agent.setting("TLSConfig.VerifyHTTPSClient", None)
         is_local = all(address.startswith("127.") for address in agent.setting("Addresses.HTTP", "").split() or [""])
         return [] if verifies or is_local else [agent.setting("Ports.HTTP")]
     https = () if _tls(agent, "HTTPS", "VerifyIncoming") else agent.setting("HTTPSAddrs", ())
@@ -65,12 +83,21 @@ def _exposed(agent: AgentFacts) -> dict[int, str]:
     return found if agent.host.host.instance.public_ip else {}
 
 
-@rule("api-open-to-world", "error", remedy="Restrict the security group, and enable ACLs.")
+@rule(
+    "api-open-to-world",
+    "error",
+    remedy="Restrict the security group, and enable ACLs.",
+    proof="EC2 reports a public address and a security group that admits the internet, and the agent reports that "
+    "it listens there without ACLs or client certificates.",
+)
 @per_agent
-def api_open_to_world(agent: AgentFacts) -> Iterator[str]:
+def api_open_to_world(agent: AgentFacts) -> Iterator[Text]:
     """Anybody on the internet can run programs on the hosts, or read and change all data."""
+    rules = "" if isinstance(agent.host.sections, NotChecked) else agent.host.section("firewall")
     for port, why in _exposed(agent).items():
-        yield f"{agent.name}'s API on port {port} is public ({why}), and {_without_acls(agent)}"
+        read = blocking_rule(rules, _STRANGER, Port("tcp", port, "API"))
+        found = f"{agent.name}'s API on port {port} is public ({why}), and {_without_acls(agent)}"
+        yield unless(read and f"that a connection passes the host's firewall, which has `{read}`", found)
 
 
 @rule("port-open-to-world", "warning", remedy="Admit only the cluster's hosts and your own networks.")
@@ -94,25 +121,65 @@ def acls_disabled(agent: AgentFacts) -> Iterator[str]:
         yield f"{agent.name}: {why}"
 
 
-@rule("anonymous-may-write", "error", scope="cluster", remedy="Remove the rights to write from the anonymous policy.")
+@rule(
+    "anonymous-may-write",
+    "error",
+    scope="cluster",
+    remedy="Remove the rights to write from the anonymous policy, and from the default token of Consul's agents.",
+    proof="Each Consul agent's own authorization of a request without a token; the capabilities that Nomad has "
+    "parsed from its anonymous policy.",
+)
 def anonymous_may_write(cluster: ClusterFacts) -> Found:
-    """The ACLs are enabled, and protect nothing."""
+    """The ACLs are enabled, but a request without a token can change the cluster."""
 
-    def judge(agent: AgentName) -> Found:
-        servers = cluster.with_role(f"{agent}_servers")
-        if agent == "nomad" and (right := _WRITES.search(at(cluster.response(agent, ANONYMOUS), "Rules", ""))):
-            yield servers, f"nomad's policy anonymous grants {right[0]}"
-        for token in (cluster.response(agent, TOKENS) or ()) if agent == "consul" else ():
-            policies = [policy["Name"] for policy in at(token, "Policies", ())]
-            if token["AccessorID"] == _ANONYMOUS_ID and "global-management" in policies:
-                yield servers, "consul's anonymous token has the policy global-management"
+    def of_agent(agent: AgentFacts) -> Found:
+        if not _without_acls(agent) and (rights := known(agent.tokenless)).writes:
+            token = "the agent's default token" if rights.by_default_token else "the anonymous token"
+            # A default token for a host's own node or services is common.
+            is_narrow = rights.by_default_token and all(name or kind == "session" for kind, name in rights.writes)
+            found = f"consul lets requests without a token write {_listed(rights.writes)}, by {token}"
+            yield [agent.host], unless("that this is more than the host's programs need" * is_narrow, found)
+
+    def judge(name: AgentName) -> Found:
+        servers = cluster.with_role(f"{name}_servers")
+        if name == "nomad":
+            yield from ((servers, text) for text in _of_nomad(cluster.response(name, ANONYMOUS) or {}))
+            return
+        agents = [host.agents[name] for host in cluster.hosts if name in host.agents]
+        asked_none = all(isinstance(agent.tokenless, NotChecked) for agent in agents)
+        if asked_none and (rules := list(written(cluster.response(name, ANONYMOUS_TOKEN) or {}))):
+            found = f"the policies of consul's anonymous token write {_listed(rules)}"
+            yield servers, Suspicion(found, "that an agent authorizes it")
+        yield from each(agents, of_agent)
 
     return each(cluster.agents, judge)
 
 
+def _listed(resources: Sequence[tuple[str, str]]) -> str:
+    return ", ".join(f"{kind} {name}".strip() for kind, name in resources[:12])
+
+
+def _of_nomad(policy: Json) -> Iterator[Text]:
+    if not (parsed := policy.get("RulesJSON")):
+        if rights := [value for _, value in values_in(policy.get("Rules") or "") if _WRITES.fullmatch(value)]:
+            yield Suspicion(f"nomad's policy anonymous has {rights[0]}", "that Nomad grants it; it shows only the text")
+        return
+    rights = [f"{kind.lower()} write" for kind in parsed if at(parsed, f"{kind}.Policy") == "write"]
+    for kind, noun in (("Namespaces", "namespace"), ("NodePools", "node pool")):
+        for block in at(parsed, kind, ()):
+            for one in (block, *at(block, "Variables.Paths", ())):
+                granted = () if "deny" in at(one, "Capabilities", ()) else at(one, "Capabilities", ())
+                what = sorted(filter(_WRITES.fullmatch, granted), key=lambda right: right != "submit-job")
+                rights += [
+                    f"{right}{' of variables' * (one is not block)} in the {noun} {block['Name']}" for right in what[:1]
+                ]
+    if rights:
+        yield f"nomad's policy anonymous grants {', '.join(rights)}"
+
+
 def _encrypts_rpc(agent: AgentFacts) -> bool:
     if agent.name == "nomad":
-        return bool(agent.setting("TLSConfig.EnableRPC"))
+        return bool(agent.setting("TLSConfig.EnableRPC", None))
     return any(
         _tls(agent, "InternalRPC", name) for name in ("VerifyOutgoing", "VerifyIncoming", "VerifyServerHostname")
     )
@@ -124,25 +191,30 @@ def tls_disabled(agent: AgentFacts) -> Iterator[str]:
     """Tokens and jobs cross the network in plain text, and any host can act as an agent."""
     if not _encrypts_rpc(agent):
         yield f"{agent.name}'s RPC does not use TLS"
-    elif agent.name == "nomad" and agent.setting("TLSConfig.RPCUpgradeMode"):
+    elif agent.name == "nomad" and agent.setting("TLSConfig.RPCUpgradeMode", None):
         yield "nomad also accepts RPC without TLS (rpc_upgrade_mode)"
-    elif agent.name == "nomad" and not agent.setting("TLSConfig.EnableHTTP") and _open_apis(agent):
+    elif agent.name == "nomad" and not agent.setting("TLSConfig.EnableHTTP", None) and _open_apis(agent):
         yield "nomad's HTTP API does not use TLS"
     elif agent.name == "consul" and agent.setting("HTTPPort", -1) in _open_apis(agent):
         yield "consul's HTTP API serves other hosts without TLS"
-    version = agent.setting("TLSConfig.TLSMinVersion") or agent.setting("TLS.InternalRPC.TLSMinVersion", "")
+    version = agent.setting("TLSConfig.TLSMinVersion", None) or agent.setting("TLS.InternalRPC.TLSMinVersion", "")
     if version.lower() in ("tls10", "tls11", "tlsv1_0", "tlsv1_1"):
         yield f"{agent.name} accepts {version}"
 
 
-@rule("tls-unverified", "error", remedy="Set verify_server_hostname, and on Consul's servers verify_incoming.")
+@rule(
+    "tls-unverified",
+    "error",
+    remedy="Set verify_server_hostname, and on Consul's servers verify_incoming.",
+    proof="The TLS settings that the running agent reports.",
+)
 @per_agent
 def tls_unverified(agent: AgentFacts) -> Iterator[str]:
     """A client's certificate passes for a server's, or none is needed; either gives access to all data."""
     if not _encrypts_rpc(agent):
         return
     if agent.name == "nomad":
-        off = [] if agent.setting("TLSConfig.VerifyServerHostname") else ["VerifyServerHostname"]
+        off = [] if agent.setting("TLSConfig.VerifyServerHostname", None) else ["VerifyServerHostname"]
     else:
         needed = ("VerifyServerHostname", *["VerifyIncoming"] * agent.is_server)
         off = [name for name in needed if not _tls(agent, "InternalRPC", name)]
@@ -159,19 +231,31 @@ def gossip_unencrypted(agent: AgentFacts) -> Iterator[str]:
     )
     if encrypted == "false":
         yield f"{agent.name}'s gossip is not encrypted"
-    elif encrypted and agent.setting("StaticRuntimeConfig.EncryptVerifyIncoming") is False:
+    elif encrypted and agent.setting("StaticRuntimeConfig.EncryptVerifyIncoming", None) is False:
         yield "consul also accepts unencrypted gossip (encrypt_verify_incoming)"
 
 
-@rule("remote-execution", "error", remedy="Use enable_local_script_checks, and keep disable_remote_exec = true.")
+@rule(
+    "remote-execution",
+    "error",
+    remedy="Use enable_local_script_checks, and keep disable_remote_exec = true.",
+    proof="The settings and listeners that the running agent reports, and its ACLs.",
+)
 @per_agent
-def remote_execution(agent: AgentFacts) -> Iterator[str]:
+def remote_execution(agent: AgentFacts) -> Iterator[Text]:
     """Without ACLs, whoever reaches Consul can run commands on the host."""
-    if agent.name == "consul" and (why := _without_acls(agent)):
-        if agent.setting("EnableRemoteScriptChecks") and not agent.setting("AllowWriteHTTPFrom"):
-            yield f"consul has enable_script_checks = true, and {why}"
-        if agent.setting("DisableRemoteExec") is False:
-            yield f"consul has disable_remote_exec = false, and {why}"
+    if agent.name != "consul":
+        return
+    why = _without_acls(agent)
+    if not why and not isinstance(agent.tokenless, NotChecked) and ("service", "") in agent.tokenless.writes:
+        why = "requests without a token may register services"
+    if why and agent.setting("EnableRemoteScriptChecks"):
+        writers = agent.setting("AllowWriteHTTPFrom", ())
+        if not writers or any(str(one).endswith("/0") for one in writers):
+            doubt = "" if _open_apis(agent) else "that an untrusted program reaches its API, which other hosts do not"
+            yield unless(doubt, f"consul has enable_script_checks = true, and {why}")
+    if _without_acls(agent) and agent.setting("DisableRemoteExec") is False:
+        yield f"consul has disable_remote_exec = false, and {why}"
 
 
 @rule("jobs-get-root", "warning", remedy="Enable ACLs, or disable raw_exec and privileged containers.")
@@ -196,34 +280,51 @@ def consul_as_root(agent: AgentFacts) -> Iterator[str]:
         yield "consul runs as root"
 
 
-@rule("secret-readable", "error", remedy="Keep secrets in files of mode 0600 or 0640.", on_images=True)
+@rule(
+    "secret-readable",
+    "error",
+    remedy="Keep secrets in files of mode 0600 or 0640.",
+    on_images=True,
+    proof="The user nobody has read a secret that the agent loads: from its configuration, key file, environment "
+    "file or command line.",
+)
 @per_agent
-def secret_readable(agent: AgentFacts) -> Iterator[str]:
+def secret_readable(agent: AgentFacts) -> Iterator[Text]:
     """Every user of the host, and so every task without isolation, can read a key or a token."""
-    paths = agent.section("readable").splitlines()
-    for path in (path for path in paths if path.startswith("/")):
-        yield f"{path} has a key or a token, and every user can read it"
+    lines = agent.section("readable").splitlines()
+    real = dict(line.partition("\t")[::2] for line in agent.section("real").splitlines())
+    loaded = {real.get(path, path) for path in agent.on_disk.with_secrets(agent.name)}
+    for path in (path for path in lines if path.startswith("/")):
+        doubt = "" if path in loaded or f"used {path}" in lines else "that it is in use"
+        yield unless(doubt, f"{path} has a key or a token, and every user can read it")
     if agent.section("arguments"):
         yield f"the command line of {agent.name} has a key or a token"
-    if "unchecked" in paths:
+    if "unchecked" in lines:
         raise NotChecked("needs chroot and the user nobody")
-    if not agent.host.is_image:
-        agent.setting("DataDir")  # some paths come from its configuration
 
 
-@rule("config-writable", "error", remedy="Run `chmod o-w` on it.", on_images=True)
+@rule(
+    "config-writable",
+    "error",
+    remedy="Run `chmod o-w` on it.",
+    on_images=True,
+    proof="The kernel grants the user nobody write access to the binary, the unit, a configuration file or their "
+    "directory.",
+)
 @per_agent
 def config_writable(agent: AgentFacts) -> Iterator[str]:
     """Every user of the host can take over the agent at its next start."""
     for path in dict.fromkeys(agent.section("writable").splitlines()):
+        if path == "unchecked":
+            raise NotChecked("needs chroot and the user nobody")
         yield f"every user can write to {path}"
 
 
 @rule("secret-in-user-data", "warning", remedy="Let the user data fetch secrets from Secrets Manager or SSM.")
-def secret_in_user_data(host: HostFacts) -> Iterator[str]:
+def secret_in_user_data(host: HostFacts) -> Iterator[Text]:
     """Tasks read the user data from the metadata service, and so does everybody who may describe the instance."""
     if host.section("user-data"):
-        yield "the user data has a private key, a gossip key or a token"
+        yield Suspicion("the user data has a private key, a gossip key or a token", "that it is in use")
 
 
 @rule("imdsv1", "warning", remedy='Set http_tokens = "required" in the metadata options.')

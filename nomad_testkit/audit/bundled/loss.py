@@ -5,19 +5,18 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from functools import partial
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.audit.bundled.restart import seconds
-from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at, each, known, per_agent, per_client
+from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, Found, HostFacts, at, each, known, per_agent, per_client
 from nomad_testkit.audit.observe import AUTOPILOT, PEERS, RAFT
-from nomad_testkit.audit.rule import NotChecked
+from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
 
 rule = partial(any_rule, topic="Survives a loss")
-Found = Iterator[tuple[Sequence[HostFacts], str]]
 
 _REPLACING = ("Launch", "HealthCheck", "ReplaceUnhealthy")
 
@@ -43,15 +42,28 @@ def single_server(cluster: ClusterFacts) -> Found:
             yield servers, f"{agent} has 1 voter"
 
 
-@rule("even-voters", "error", scope="cluster", remedy="Run three or five servers, and remove dead peers.")
+@rule(
+    "even-voters",
+    "error",
+    scope="cluster",
+    remedy="Run three or five servers, and remove dead peers.",
+    proof="The voters in the leader's Raft configuration.",
+)
 def even_voters(cluster: ClusterFacts) -> Found:
     """An even number of voters tolerates no more failures than one fewer; two tolerate none."""
     for agent, servers, count in _voters(cluster):
         if count and count % 2 == 0:
-            yield servers, f"{agent} has {count} voters, of which {(count - 1) // 2} may fail"
+            doubt = "that all peers vote" if isinstance(cluster.observed[agent, RAFT], NotChecked) else ""
+            yield servers, unless(doubt, f"{agent} has {count} voters, of which {(count - 1) // 2} may fail")
 
 
-@rule("quorum-in-one-zone", "error", scope="cluster", remedy="Spread the servers over three availability zones.")
+@rule(
+    "quorum-in-one-zone",
+    "error",
+    scope="cluster",
+    remedy="Spread the servers over three availability zones.",
+    proof="The zones in which EC2 has placed the servers.",
+)
 def quorum_in_one_zone(cluster: ClusterFacts) -> Found:
     """The outage of one availability zone leaves too few servers for a quorum."""
     for agent in cluster.agents:
@@ -66,14 +78,20 @@ def quorum_in_one_zone(cluster: ClusterFacts) -> Found:
             yield there, f"{count} of {len(servers)} {agent} servers are in the zone {zone}"
 
 
-@rule("bootstrap-too-low", "error", scope="cluster", remedy="Set bootstrap_expect to the number of servers.")
+@rule(
+    "bootstrap-too-low",
+    "error",
+    scope="cluster",
+    remedy="Set bootstrap_expect to the number of servers.",
+    proof="The value that the running server reports.",
+)
 def bootstrap_too_low(cluster: ClusterFacts) -> Found:
     """Replacements that start with an empty disk can elect a leader of their own, and split the cluster."""
 
     def judge(agent: AgentFacts) -> Found:
         count = len(cluster.with_role(f"{agent.name}_servers"))
-        expect = agent.setting("Server.BootstrapExpect") or agent.setting("BootstrapExpect") or 0
-        expect = 1 if agent.setting("Bootstrap") else expect
+        expect = agent.setting("Server.BootstrapExpect", None) or agent.setting("BootstrapExpect", None) or 0
+        expect = 1 if agent.setting("Bootstrap", None) else expect
         if 0 < expect <= count // 2:
             yield [agent.host], f"{agent.name} has bootstrap_expect = {expect} with {count} servers"
 
@@ -123,7 +141,9 @@ def no_retry_join(cluster: ClusterFacts) -> Found:
 
     def judge(agent: AgentFacts) -> Found:
         part = "Server" if agent.is_server else "Client"
-        limit = agent.setting("RetryJoinMaxAttemptsLAN") or agent.setting(f"{part}.ServerJoin.RetryMaxAttempts")
+        limit = agent.setting("RetryJoinMaxAttemptsLAN", None) or agent.setting(
+            f"{part}.ServerJoin.RetryMaxAttempts", None
+        )
         if limit and _joins(agent):
             yield [agent.host], f"{agent.name} gives up joining after {limit} attempts (retry_max)"
         elif not _joins(agent) and not _joins_by_consul(agent):
@@ -164,22 +184,64 @@ def _selects(query: Mapping[str, str], tag: Mapping[str, str]) -> bool:
     return all(pattern == "hidden" or fnmatchcase(tag[part], pattern) for part, pattern in wanted.items())
 
 
-@rule("join-tag-unmatched", "error", scope="cluster", remedy="Give the servers the tag, with propagate_at_launch.")
+@rule(
+    "join-tag-unmatched",
+    "error",
+    scope="cluster",
+    remedy="Give the servers the tag, with propagate_at_launch.",
+    proof="The running agent's retry_join selects none of the tags that EC2 reports for the cluster's hosts.",
+)
 def join_tag_unmatched(cluster: ClusterFacts) -> Found:
     """The next agent that starts looks for a tag that no server has."""
 
     def judge(agent: AgentFacts) -> Found:
-        pairs = (re.findall(r'(\w+)=("[^"]*"|\S*)', join) for join in _joins(agent))
-        queries = [{name: value.strip('"') for name, value in one} for one in pairs]
+        queries = [_unhidden(agent, _query(join)) for join in _joins(agent)]
         if not queries or _joins_by_consul(agent) or not all(one.get("provider") == "aws" for one in queries):
             return
-        servers = cluster.with_role(f"{agent.name}_servers")
-        tags = [tag for host in servers for tag in cluster.cloud.instance(host).get("Tags", ())]
+        # A Consul agent can join by any member.
+        members = [host for host in cluster.hosts if "consul" in host.agents and host is not agent.host]
+        hosts = {*cluster.with_role(f"{agent.name}_servers"), *(members if agent.name == "consul" else ())}
+        tags = [tag for host in hosts for tag in cluster.cloud.instance(host).get("Tags", ())]
         if not any(_selects(query, tag) for query in queries for tag in tags):
             values = ", ".join(query.get("tag_value", "") for query in queries)
-            yield [agent.host], f"{agent.name} joins by tag_value={values}, which no server has under that tag_key"
+            is_here = all(query.get("region", cluster.cloud.region) == cluster.cloud.region for query in queries)
+            found = f"{agent.name} joins by tag_value={values}, which no server has under that tag_key"
+            yield [agent.host], unless("" if is_here else "that the other region has no such host", found)
 
     return each(_others(cluster), judge)
+
+
+def _query(join: str) -> dict[str, str]:
+    return {name: value.strip('"') for name, value in re.findall(r'(\w+)=("[^"]*"|\S*)', join.replace('\\"', '"'))}
+
+
+def _unhidden(agent: AgentFacts, query: dict[str, str]) -> dict[str, str]:
+    """Complete a query by the agent's files, since Consul hides tag_key."""
+    given = [value for path, value in agent.on_disk.values if path == "retry_join"]
+    same = [one for one in map(_query, given) if one | {"tag_key": "hidden"} == query]
+    return same[0] if len(same) == 1 else query
+
+
+@rule(
+    "gossip-key-stale",
+    "error",
+    scope="cluster",
+    remedy="Put the current key into the setting encrypt, on the hosts and wherever new hosts get it.",
+    proof="The key in the parsed configuration is not in the agent's keyring, and no other host is configured with "
+    "one that is.",
+)
+def gossip_key_stale(cluster: ClusterFacts) -> Found:
+    """The gossip key was rotated, and a new host that gets the configured one cannot join."""
+
+    def judge(agent: AgentFacts) -> Found:
+        known(agent.host.sections)
+        keyring = agent.on_disk.keyring
+        if keyring and (key := agent.on_disk.gossip_key) and key not in keyring:
+            others = [host.agents[agent.name].on_disk.gossip_key for host in cluster.hosts if agent.name in host.agents]
+            doubt = "that new hosts get it; some have the current key" * any(one and one in keyring for one in others)
+            yield [agent.host], unless(doubt, f"{agent.name}'s configured gossip key is not in its keyring")
+
+    return each([agent for host in cluster.hosts for agent in host.agents.values()], judge)
 
 
 @rule(
@@ -189,7 +251,7 @@ def join_tag_unmatched(cluster: ClusterFacts) -> Found:
 def server_leaves(agent: AgentFacts) -> Iterator[str]:
     """A server that leaves at each stop shrinks the peer set, and a restart of several loses the quorum for good."""
     if agent.is_server and not (agent.name == "nomad" and agent.is_client) and (setting := _leaves(agent)):
-        yield f"the {agent.name} server leaves at its unit's stop signal ({setting})"
+        yield f"the {agent.name} server leaves when its unit stops ({setting})"
 
 
 @rule("client-stays", "warning", remedy="Let Consul clients leave when they stop (leave_on_terminate = true).")
@@ -203,27 +265,36 @@ def client_stays(agent: AgentFacts) -> Iterator[str]:
 
 def _leaves(agent: AgentFacts) -> str:
     """Return the setting by which an agent leaves when systemd stops it; empty if it does not."""
-    if agent.name == "consul" and agent.stop_signal == "Int":
+    if agent.name == "consul" and "leave" in agent.section("stop"):
+        return "ExecStop runs `consul leave`"
+    signal = "Int" if _interrupts(agent) else agent.stop_signal
+    if agent.name == "consul" and signal == "Int":
         return "" if agent.setting("SkipLeaveOnInt") else "SkipLeaveOnInt = false"
-    return f"LeaveOn{agent.stop_signal} = true" if agent.setting(f"LeaveOn{agent.stop_signal}") else ""
+    return f"LeaveOn{signal} = true" if agent.setting(f"LeaveOn{signal}") else ""
+
+
+def _interrupts(agent: AgentFacts) -> bool:
+    """Return whether the unit's ExecStop, or a script that it names, sends SIGINT."""
+    return bool(re.search(r"SIGINT|kill", agent.section("stop")))
 
 
 @rule("no-drain", "warning", remedy="Set drain_on_shutdown and leave_on_terminate, or drain in a lifecycle hook.")
 @per_client
-def no_drain(agent: AgentFacts) -> Iterator[str]:
+def no_drain(agent: AgentFacts) -> Iterator[Text]:
     """A client that is scaled in loses its allocations instead of migrating them."""
-    drain, host = agent.setting("Client.Drain"), agent.host
+    drain, host = agent.setting("Client.Drain", None), agent.host
     # ExecStop may choose the signal, so that a mere restart does not drain.
-    signals = ("Int", "Term") if agent.unit.get("ExecStop") else (agent.stop_signal,)
+    signals = ("Int", "Term") if _interrupts(agent) else (agent.stop_signal,)
     if drain is not None and any(agent.setting(f"LeaveOn{signal}") for signal in signals):
         deadline, stop = at(drain, "Deadline", "1h"), agent.unit.get("TimeoutStopUSec", "infinity")
         if seconds(deadline) > seconds(stop):
             yield f"the drain may take {deadline}, but systemd kills nomad after {stop} (TimeoutStopSec)"
         return
-    group = None if host.section("drain") else host.cloud.scaling_group(host)
+    group = None if int(host.section("drain") or 0) else host.cloud.scaling_group(host)
     if group and not any("TERMINATING" in hook["LifecycleTransition"] for hook in host.cloud.lifecycle_hooks(group)):
         unused = f"drain_on_shutdown has no effect without LeaveOn{agent.stop_signal}"
-        yield f"{'no drain_on_shutdown' if drain is None else unused}, and its group has no lifecycle hook"
+        found = f"{'no drain_on_shutdown' if drain is None else unused}, and its group has no lifecycle hook"
+        yield Suspicion(found, "that no other program drains it")
 
 
 @rule("spot-servers", "warning", remedy="Run servers on on-demand instances.")
@@ -255,7 +326,12 @@ def may_shrink_below_quorum(cluster: ClusterFacts) -> Found:
             yield servers, f"min_size is {size} for {len(servers)} servers"
 
 
-@rule("image-gone", "error", remedy="Point the launch template at an AMI that exists.")
+@rule(
+    "image-gone",
+    "error",
+    remedy="Point the launch template at an AMI that exists.",
+    proof="EC2 does not know the AMI of the group's launch template.",
+)
 def image_gone(host: HostFacts) -> Iterator[str]:
     """The auto scaling group cannot launch a replacement."""
     cloud = host.cloud

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Iterator
 from functools import partial
 
 from nomad_testkit.agents.configuration import without_values
-from nomad_testkit.audit.facts import AgentFacts, HostFacts, per_agent
-from nomad_testkit.audit.rule import NotChecked
+from nomad_testkit.audit.facts import AgentFacts, HostFacts, known, per_agent
+from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
 
 rule = partial(any_rule, topic="Survives a restart")
@@ -16,13 +17,24 @@ rule = partial(any_rule, topic="Survives a restart")
 _VOLATILE = re.compile(r"/(tmp|var/tmp|run|dev/shm)(/|$)")
 _OF_THE_COMMAND_LINE = re.compile(r"without (providing|configuring|enabling)|(cannot|must) be set without")
 """The validator misses a setting that an option may supply."""
+_RELOADED = re.compile(r"(services?|checks?|watches|acl\.tokens|node_meta|limits)\..*|log_level|.*_(file|path)")
+"""Settings that a reload applies, and that the agents do not report."""
+_CRASHES = {"2", "KILL", "SEGV", "ABRT"}
+"""How an agent ends when it crashes; 2 is the status of a panic in Go."""
+_START_SECONDS = 1.0
+"""A wrapper, or systemd itself, may write a file between the start of the process and that of the agent."""
 
 
-@rule("agent-not-running", "error", remedy="Read the journal of its unit, remove the cause and start it.")
+@rule(
+    "agent-not-running",
+    "error",
+    remedy="Read the journal of its unit, remove the cause and start it.",
+    proof="The host has no such process, and the agent's API does not respond.",
+)
 @per_agent
 def agent_not_running(agent: AgentFacts) -> Iterator[str]:
     """An agent that is down has used up the margin for the next failure."""
-    if not agent.section("binary"):
+    if not agent.section("binary") and isinstance(agent.observed, NotChecked):  # one in a container still responds
         yield f"no process runs `{agent.name} agent`; its unit is {agent.unit.get('ActiveState', 'missing')}"
 
 
@@ -34,28 +46,73 @@ def no_unit(agent: AgentFacts) -> Iterator[str]:
         yield f"{agent.name} runs outside of a systemd unit of its own"
 
 
-@rule("unit-not-enabled", "error", remedy="Run `systemctl enable` for the unit, in the image or the user data.")
+@rule(
+    "unit-not-enabled",
+    "error",
+    remedy="Run `systemctl enable` for the unit, in the image or the user data; correct its conditions.",
+    proof="systemd's graph has no path from the default target to the unit, a unit that it requires cannot be "
+    "loaded, or systemd evaluates its conditions as false.",
+)
 @per_agent
-def unit_not_enabled(agent: AgentFacts) -> Iterator[str]:
+def unit_not_enabled(agent: AgentFacts) -> Iterator[Text]:
     """The agent is gone after a reboot: user data runs only at the first boot."""
-    state = agent.unit.get("UnitFileState", "enabled")
-    if state not in ("enabled", "alias", "generated", "indirect") and not agent.section("wanted"):
-        yield f"{agent.unit['Id']} is {state or 'not installed'} (UnitFileState), so it is not enabled at boot"
-
-
-@rule("no-restart", "error", remedy="Set Restart=on-failure, and allow several starts.", on_images=True)
-@per_agent
-def no_restart(agent: AgentFacts) -> Iterator[str]:
-    """An agent that crashes stays down."""
     if not (unit := agent.unit):
         return
+    state = unit.get("UnitFileState") or "not installed"
+    why = "but no unit of the boot wants it" if state == "enabled" else "so it is not enabled at boot"
+    yield from _unless_it_boots(agent.section("boot"), f"{unit['Id']} is {state} (UnitFileState), {why}")
+    for other, load in re.findall(r"Id=(\S+)\nLoadState=(not-found|masked|bad-setting)", agent.section("required")):
+        yield f"{unit['Id']} requires {other}, which is {load}"
+    verdicts = agent.section("conditions")
+    has_failed = re.search(r"^(Conditions|Asserts) failed", verdicts, re.MULTILINE)
+    for condition, value, result in re.findall(r"(\w+=\|?!?(.*)) (failed|succeeded)\.$", verdicts, re.MULTILINE):
+        if result == "failed" and has_failed:
+            doubt = "that it also fails at boot, when the directory is new" if _VOLATILE.match(value) else ""
+            yield unless(doubt, f"systemd would not start {unit['Id']} again: {condition} fails")
+        elif re.fullmatch(r"\w+FirstBoot=(yes|true|1|on)", condition):
+            yield f"systemd would not start {unit['Id']} again: {condition} fails"
+        elif result == "succeeded" and _VOLATILE.match(value) and "=!" not in condition:
+            yield Suspicion(f"{unit['Id']} has {condition}, which a reboot deletes", "that nothing creates it at boot")
+
+
+def _unless_it_boots(starters: str, found: str) -> Iterator[Text]:
+    """Judge what the script's `at_boot` printed."""
+    if starters != "graph":
+        yield unless(starters and f"that {starters.splitlines()[0]} does not start it at boot", found)
+
+
+@rule(
+    "no-restart",
+    "error",
+    remedy="Set Restart=on-failure, and allow several starts.",
+    on_images=True,
+    proof="The restart policy of the unit that systemd has loaded.",
+)
+@per_agent
+def no_restart(agent: AgentFacts) -> Iterator[Text]:
+    """An agent that crashes stays down."""
+    if not (unit := agent.unit) or unit.get("UpheldBy"):
+        return
+    handler = unit.get("OnFailure") or unit.get("FailureAction", "none").replace("none", "")
+    doubt = handler and f"that its handler of failures, {handler}, does not start it"
+    excepting = ["RestartPreventExitStatus", *["SuccessExitStatus"] * (unit["Restart"] == "on-failure")]
     if unit["Restart"] not in ("always", "on-failure"):
-        yield f"{unit['Id']} has Restart={unit['Restart']}"
-    elif unit.get("StartLimitBurst") == "1" and unit.get("StartLimitIntervalUSec") != "0":
-        yield f"{unit['Id']} has StartLimitBurst=1 within {unit.get('StartLimitIntervalUSec')}"
+        yield unless(doubt, f"{unit['Id']} has Restart={unit['Restart']}")
+    elif name := next((name for name in excepting if _CRASHES & {*unit.get(name, "").split()}), None):
+        yield unless(doubt, f"{unit['Id']} has {name}={unit[name]}, which includes crashes")
+    elif unit["Restart"] == "on-failure" and "ignore_errors=yes" in unit.get("ExecStart", ""):
+        yield f"{unit['Id']} has Restart=on-failure, but ExecStart=- ignores every failure"
+    elif unit.get("StartLimitBurst") == "1" and (span := unit.get("StartLimitIntervalUSec", "0")) != "0":
+        yield Suspicion(f"{unit['Id']} has StartLimitBurst=1 within {span}", "that a crash falls into this time")
 
 
-@rule("kill-mode", "error", remedy="Set KillMode=process in Nomad's unit.", on_images=True)
+@rule(
+    "kill-mode",
+    "error",
+    remedy="Set KillMode=process in Nomad's unit.",
+    on_images=True,
+    proof="KillMode of the unit that systemd has loaded, on a Nomad client.",
+)
 @per_agent
 def kill_mode(agent: AgentFacts) -> Iterator[str]:
     """A restart of a Nomad client kills its executors and log collectors, and with them its tasks."""
@@ -68,24 +125,38 @@ def kill_mode(agent: AgentFacts) -> Iterator[str]:
 @per_agent
 def abrupt_stop(agent: AgentFacts) -> Iterator[str]:
     """An agent that is killed can neither hand over its leadership nor leave."""
-    if (unit := agent.unit) and unit["KillSignal"] not in ("2", "15"):
+    if not (unit := agent.unit):
+        return
+    if unit["KillSignal"] not in ("2", "15") and not agent.section("stop"):
         yield f"{unit['Id']} has KillSignal={unit['KillSignal']}"
-    elif unit and seconds(unit["TimeoutStopUSec"]) < 2:
+    elif kills := re.search(r"kill +(-s +|-)(SIG)?(KILL|9)\b", unit.get("ExecStop", "").partition("\n")[0]):
+        yield f"{unit['Id']} stops with `{kills[0]}` (ExecStop)"
+    elif seconds(unit["TimeoutStopUSec"]) < 2:
         yield f"{unit['Id']} has TimeoutStopSec={unit['TimeoutStopUSec']}"
 
 
 @rule("bound-to-consul", "warning", remedy="Use Wants= and After= for Consul in Nomad's unit.", on_images=True)
 @per_agent
 def bound_to_consul(agent: AgentFacts) -> Iterator[str]:
-    """Systemd stops Nomad whenever Consul's unit stops, and does not start it again with Consul."""
-    for kind in ("Requires", "BindsTo", "PartOf") if agent.name == "nomad" else ():
-        if bound := re.search(r"\S*consul\S*\.service", agent.unit.get(kind, "")):
-            yield f"{agent.unit['Id']} has {kind}={bound[0]}"
+    """Systemd stops Nomad whenever Consul's unit stops, or starts it before Consul, which it then misses."""
+    consul = agent.host.agents.get("consul")
+    if agent.name != "nomad" or not (unit := agent.unit) or not consul or not (other := consul.unit.get("Id")):
+        return
+    for kind in ("Requires", "BindsTo", "PartOf"):
+        if other in unit.get(kind, "").split():
+            yield f"{unit['Id']} has {kind}={other}"
+    if other not in f"{unit.get('After', '')} {agent.section('after')}".split():
+        yield f"{unit['Id']} is not ordered after {other} (After)"
 
 
-@rule("config-invalid", "error", remedy="Correct the configuration before the agent restarts.")
+@rule(
+    "config-invalid",
+    "error",
+    remedy="Correct the configuration before the agent restarts.",
+    proof="The agent's own validator rejects files that have changed since the agent started.",
+)
 @per_agent
-def config_invalid(agent: AgentFacts) -> Iterator[str]:
+def config_invalid(agent: AgentFacts) -> Iterator[Text]:
     """The agent runs, but will reject the configuration on disk at its next start."""
     status, _, output = agent.section("validate").partition("\n")
     if status == "0" or agent.section("missing") or (agent.section("binary") and not agent.section("paths")):
@@ -94,49 +165,104 @@ def config_invalid(agent: AgentFacts) -> Iterator[str]:
         raise NotChecked(f"needs a running {agent.name} that can validate its configuration")
     if _OF_THE_COMMAND_LINE.search(output):
         raise NotChecked(f"{agent.name} cannot validate its files without its command line")
+    doubt = _prepared(agent)
+    if not _changed(agent, 0) and not agent.section("binary").endswith(" (deleted)") and "denied" not in output:
+        doubt = "that it fails with its command line; it has started with these files"
     lines = [line.strip() for line in output.splitlines() if line.strip() and not line.startswith("WARNING")]
-    yield f"{agent.name} rejects its configuration: {without_values(' '.join(lines))[:400]}"
+    yield unless(doubt, f"{agent.name} rejects its configuration: {without_values(' '.join(lines))[:400]}")
 
 
-@rule("file-missing", "error", remedy="Restore the file, or remove the reference to it.")
+def _prepared(agent: AgentFacts) -> str:
+    """Return the doubt that remains if the unit runs a command before the agent; the bundled one only waits."""
+    commands = [line for line in agent.unit.get("ExecStartPre", "").splitlines() if "wait_for_consul.py" not in line]
+    return "that the unit's ExecStartPre does not write the file anew" if commands else ""
+
+
+def _changed(agent: AgentFacts, slack: float) -> list[str]:
+    """List the files and directories of the configuration that have changed since the agent started."""
+    clocks, *files = agent.section("changes").splitlines() or [""]
+    if len(words := clocks.split()) != 3:
+        return []
+    uptime, now, ticks = map(float, words)
+    started = now - uptime + ticks / 100
+    return [path for at, _, path in (line.partition(" ") for line in files) if float(at) > started + slack]
+
+
+@rule(
+    "file-missing",
+    "error",
+    remedy="Restore the file, or remove the reference to it.",
+    proof="The loaded unit or the parsed configuration names the path, and it does not exist or the agent's user "
+    "cannot read it.",
+)
 @per_agent
-def file_missing(agent: AgentFacts) -> Iterator[str]:
-    """The agent does not start without its binary, configuration, certificates and host volumes."""
-    for path in dict.fromkeys(agent.section("missing").splitlines()):
-        yield f"{path} does not exist, and {agent.name} needs it"
-    agent.setting("DataDir")  # some paths come from its configuration
+def file_missing(agent: AgentFacts) -> Iterator[Text]:
+    """The agent does not start without its binary, configuration, certificates, keys and host volumes."""
+    for section, state in (("missing", "does not exist"), ("unreadable", "is not readable for the agent's user")):
+        for path in dict.fromkeys(agent.section(section).splitlines()):
+            yield unless(_prepared(agent), f"{path} {state}, and {agent.name} needs it")
 
 
 @rule("change-pending", "warning", remedy="Restart the agent at a time of your choice, servers first.")
 @per_agent
-def change_pending(agent: AgentFacts) -> Iterator[str]:
+def change_pending(agent: AgentFacts) -> Iterator[Text]:
     """The next restart, perhaps an unplanned one, applies a change that nobody has seen working."""
     if (binary := agent.section("binary")).endswith(" (deleted)") and not agent.section("missing"):
         yield f"{binary.removesuffix(' (deleted)')} was replaced while {agent.name} runs"
     if agent.unit.get("NeedDaemonReload") == "yes":
         yield f"{agent.unit['Id']} has changed on disk (NeedDaemonReload)"
+    start = re.search(r"argv\[\]=\S+ (agent [^$]*?) ; ", agent.unit.get("ExecStart", ""))
+    if start and agent.unit["MainPID"] != "0" and start[1].split() != " ".join(agent.on_disk.arguments).split():
+        yield f"{agent.unit['Id']} has another command line than the running {agent.name} (ExecStart)"
+    if not (changed := _changed(agent, _START_SECONDS)) or agent.section("validate").partition("\n")[0] != "0":
+        return  # config-invalid reports files that the agent rejects
+    for file in agent.setting("Files", ()):
+        if file.startswith("/") and file not in agent.on_disk.files and posixpath.dirname(file) in changed:
+            yield f"{file} was removed while {agent.name} runs"
+    reported = known(agent.observed)["config" if agent.name == "nomad" else "DebugConfig"]
+    for file in (file for file in agent.on_disk.files if file in changed):
+        settings = list(agent.on_disk.compared(agent.name, file, reported))
+        differing = [one for one in settings if one[2] is not None and one[1].lower() != one[2].lower()]
+        for name, value, running in differing:
+            yield f"{file} has {name} = {value}, and {agent.name} runs with {running or 'none'}"
+        if not differing and any(running is None and not _RELOADED.fullmatch(name) for name, _, running in settings):
+            yield Suspicion(f"{file} was written after {agent.name} started", "that a setting in it is not in effect")
 
 
-@rule("data-not-durable", "error", remedy="Keep the directory on a disk that is mounted at boot.", on_images=True)
+@rule(
+    "data-not-durable",
+    "error",
+    remedy="Keep the directory on a disk that is mounted at boot.",
+    on_images=True,
+    proof="The kernel's mount table has the agent's state on a file system in memory.",
+)
 @per_agent
-def data_not_durable(agent: AgentFacts) -> Iterator[str]:
+def data_not_durable(agent: AgentFacts) -> Iterator[Text]:
     """A reboot loses the Raft state of a server, and the identity and tasks of a client."""
-    for path in (path for path in agent.section("paths").splitlines() if _VOLATILE.match(path)):
-        yield f"{agent.name}'s configuration {path} is in a temporary directory"
+    for path in agent.section("paths").splitlines():
+        if _VOLATILE.match(path) and not path.startswith("/run/credentials/"):  # systemd fills that at each start
+            found = f"{agent.name}'s configuration {path} is in a temporary directory"
+            yield Suspicion(found, "that nothing writes it at boot")
     if not (lines := agent.section("data").splitlines())[1:]:
         return
     (target, kind, source, *_), where = [*lines[1].split(), "", "", ""], f"{agent.name}'s data directory {lines[0]}"
     # The volumes of an embedded EC2 are kept in memory, and mounted by it.
     is_volume = agent.host.is_embedded and source.startswith("vol-")
-    if _VOLATILE.match(lines[0]):
-        yield f"{where} is in a temporary directory ({kind})"
-    elif kind in ("tmpfs", "ramfs") and not is_volume and target != "/":
+    if kind in ("tmpfs", "ramfs") and not is_volume and target != "/":
         yield f"{where} is on {kind}"
+    elif _VOLATILE.match(lines[0]):
+        yield Suspicion(f"{where} is in a temporary directory ({kind})", "that the host cleans it")
     elif "at-boot" not in lines and not (is_volume and target.startswith("/volumes/")):
-        yield f"{where} is on {target}, which neither /etc/fstab nor an enabled unit mounts"
+        found = f"{where} is on {target}, which neither /etc/fstab nor an enabled unit mounts"
+        yield Suspicion(found, "that no script mounts it at boot")
 
 
-@rule("dev-mode", "error", remedy="Start the agent without -dev, and with a data directory.")
+@rule(
+    "dev-mode",
+    "error",
+    remedy="Start the agent without -dev, and with a data directory.",
+    proof="The agent reports DevMode.",
+)
 @per_agent
 def dev_mode(agent: AgentFacts) -> Iterator[str]:
     """An agent in development mode keeps its state in memory."""
@@ -144,13 +270,17 @@ def dev_mode(agent: AgentFacts) -> Iterator[str]:
         yield f"{agent.name} runs with -dev"
 
 
-@rule("docker-not-enabled", "error", remedy="Run `systemctl enable docker` in the image.")
-def docker_not_enabled(host: HostFacts) -> Iterator[str]:
+@rule(
+    "docker-not-enabled",
+    "error",
+    remedy="Run `systemctl enable docker` in the image.",
+    proof="systemd's graph has no path from the default target to the running docker.service.",
+)
+def docker_not_enabled(host: HostFacts) -> Iterator[Text]:
     """After a reboot the client has no docker driver."""
     if "nomad_clients" in host.roles and host.section("docker") == "active":
-        states = host.unit_files()
-        if "enabled" not in (states.get("docker.service"), states.get("docker.socket")):
-            yield f"docker.service runs, but is {states.get('docker.service', 'not installed')}"
+        state = host.unit_files().get("docker.service", "not installed")
+        yield from _unless_it_boots(host.section("docker.boot"), f"docker.service runs, but is {state}")
 
 
 def seconds(span: str) -> float:

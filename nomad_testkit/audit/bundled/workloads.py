@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import cache, partial
 
 from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.audit.connections import JOBS, Connection, connections
-from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts, at, each, known, per_client
-from nomad_testkit.audit.observe import AWS_NAME, names_to_resolve
-from nomad_testkit.audit.rule import NotChecked
+from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, Found, HostFacts, at, each, known, per_client
+from nomad_testkit.audit.firewall import blocking_rule
+from nomad_testkit.audit.observe import AWS_NAME, CONSUL_NAME
+from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
-from nomad_testkit.modules.ports import Port
+from nomad_testkit.downloads.agents.versions import upgrade_steps
 
 rule = partial(any_rule, topic="Runs workloads")
-Found = Iterator[tuple[Sequence[HostFacts], str]]
 
 _RUNTIME = re.compile(r"(docker|containerd|podman)\.(service|socket)")
 _NEEDS_A_KERNEL = re.compile(
@@ -26,6 +26,7 @@ _NEEDS_A_KERNEL = re.compile(
 )
 """Units that fail on an embedded EC2, whose hosts have no kernel, clock or devices of their own."""
 _DEFAULT_CNI_PATHS = ("", "/opt/cni/bin", "/opt/cni/bin:/usr/libexec/cni")
+_FAILED_PROBES = 3
 _MHZ = (1000, 6500)
 """The plausible speeds of one core."""
 
@@ -35,11 +36,19 @@ def _failed(host: HostFacts) -> list[str]:
     return [unit for unit in units if not (host.is_embedded and _NEEDS_A_KERNEL.fullmatch(unit))]
 
 
-@rule("runtime-failed", "error", remedy="Read its journal, and correct its configuration.", on_images=True)
-def runtime_failed(host: HostFacts) -> Iterator[str]:
+@rule(
+    "runtime-failed",
+    "error",
+    remedy="Read its journal, and correct its configuration.",
+    on_images=True,
+    proof="systemd reports the runtime as failed, and Nomad has loaded its driver.",
+)
+def runtime_failed(host: HostFacts) -> Iterator[Text]:
     """The client is ready, but runs no container."""
     if ("nomad_clients" in host.roles or host.is_image) and (units := list(filter(_RUNTIME.fullmatch, _failed(host)))):
-        yield f"failed: {', '.join(units)}"
+        drivers = " ".join(at(host.observed_node, "Drivers", {}))
+        is_used = any(unit.partition(".")[0] in drivers for unit in units)
+        yield unless("" if is_used else "that a driver of Nomad needs it", f"failed: {', '.join(units)}")
 
 
 @rule("unit-failed", "warning", remedy="Read its journal; correct the unit, or remove it.", on_images=True)
@@ -51,22 +60,41 @@ def unit_failed(host: HostFacts) -> Iterator[str]:
             yield f"{unit} has failed"
 
 
-@rule("driver-unhealthy", "error", remedy="Repair the driver's runtime, or disable the driver.")
+@rule(
+    "driver-unhealthy",
+    "error",
+    remedy="Repair the driver's runtime and run the client as root, or disable the driver.",
+    proof="Nomad's own fingerprint of the driver.",
+)
 @per_client
-def driver_unhealthy(agent: AgentFacts) -> Iterator[str]:
+def driver_unhealthy(agent: AgentFacts) -> Iterator[Text]:
     """Jobs that need the driver are not placed on this client."""
     drivers = at(agent.host.node, "Drivers", {})
     for name, state in drivers.items():
         if state.get("Detected") and not state.get("Healthy"):
             yield f"the driver {name} is unhealthy: {state.get('HealthDescription')}"
+        elif "as root" in (reason := state.get("HealthDescription") or ""):
+            yield Suspicion(f"nomad does not run as root, and has no driver {name}: {reason}", "that a job needs it")
     if not any(state.get("Detected") for state in drivers.values()):
         yield "no task driver is detected"
 
 
-@rule("cni-missing", "warning", remedy="Install the CNI reference plugins in cni_path.")
+@rule(
+    "cni-missing",
+    "warning",
+    remedy="Install the CNI reference plugins in cni_path; for Connect, set Consul's ports.grpc.",
+)
 @per_client
-def cni_missing(agent: AgentFacts) -> Iterator[str]:
-    """No job with a bridge network or a service mesh can run. It applies to clients with containers or a cni_path."""
+def cni_missing(agent: AgentFacts) -> Iterator[Text]:
+    """No job with a bridge network or a service mesh can run. It applies to clients with containers or a cni_path.
+
+    Where Consul's files enable Connect, its sidecars also need Consul's gRPC port.
+    """
+    consul = agent.host.agents.get("consul")
+    # Consul reports Connect as enabled by default, so only its files show that somebody wants it.
+    wants_mesh = consul and dict(consul.on_disk.values).get("connect.enabled") == "true"
+    if consul and wants_mesh and not (consul.setting("GRPCAddrs", ()) or consul.setting("GRPCTLSAddrs", ())):
+        yield Suspicion("consul enables connect, but has no gRPC port (ports.grpc)", "that a job has a sidecar")
     path, node = agent.setting("Client.CNIPath", ""), agent.host.node
     if path in _DEFAULT_CNI_PATHS and not {"docker", "podman"} & set(healthy_drivers(node)):
         return
@@ -127,10 +155,17 @@ def client_ineligible(agent: AgentFacts) -> Iterator[str]:
         yield "the node is draining" if agent.host.node.get("Drain") else "the node is ineligible"
 
 
-@rule("resources-implausible", "warning", remedy="Correct cpu_total_compute, memory_total_mb or the block reserved.")
+@rule(
+    "resources-implausible",
+    "warning",
+    remedy="Correct cpu_total_compute, memory_total_mb or the block reserved; reserve the dynamic ports in the kernel.",
+)
 @per_client
 def resources_implausible(agent: AgentFacts) -> Iterator[str]:
-    """A client that offers too little stays idle, and one that offers too much is overloaded."""
+    """A client that offers too little stays idle, one that offers too much is overloaded.
+
+    A task cannot listen on a port that the kernel has given to an outgoing connection.
+    """
     host, node = agent.host, agent.host.node
     cores = int(at(node, "Attributes", {}).get("cpu.numcores") or 0)
     offered = {"MHz": at(node, "NodeResources.Cpu.CpuShares", 0), "MiB": at(node, "NodeResources.Memory.MemoryMB", 0)}
@@ -147,76 +182,145 @@ def resources_implausible(agent: AgentFacts) -> Iterator[str]:
     memory = int(host.section("memory").split()[0]) // 1024 if agent.setting("Client.MemoryMB") else 0
     if memory and not 0.5 <= offered["MiB"] / memory <= 1.1:
         yield f"the node offers {offered['MiB']} MiB of memory, and the host has {memory} MiB"
+    first, last = agent.setting("Client.MinDynamicPort", 0), agent.setting("Client.MaxDynamicPort", 0)
+    if ephemeral := re.match(r"(\d+)\s+(\d+)\s*(.*)", host.section("ephemeral")):
+        shared = set(range(max(first, int(ephemeral[1])), min(last, int(ephemeral[2])) + 1))
+        for low, high in re.findall(r"(\d+)(?:-(\d+))?", ephemeral[3]):
+            shared -= set(range(int(low), int(high or low) + 1))
+        if shared:
+            yield f"ip_local_port_range {ephemeral[1]}-{ephemeral[2]} overlaps the dynamic ports {first}-{last}"
 
 
-@rule("job-address-local", "error", remedy="Set network_interface to the interface of the host's own address.")
+@rule(
+    "job-address-local",
+    "error",
+    remedy="Set network_interface to the interface of the host's own address.",
+    proof="Every host network in Nomad's fingerprint has a loopback or link-local address.",
+)
 @per_client
-def job_address_local(agent: AgentFacts) -> Iterator[str]:
+def job_address_local(agent: AgentFacts) -> Iterator[Text]:
     """Services are registered with an address that no other host can reach."""
-    networks = [one for one in at(agent.host.node, "NodeResources.Networks", ()) if one.get("Mode", "host") == "host"]
+    node = agent.host.node
+    offered = [one for network in at(node, "NodeResources.NodeNetworks", ()) for one in at(network, "Addresses", ())]
+    if any(one["Alias"] != "default" and not _is_local(one["Address"]) for one in offered):
+        return  # jobs choose a host network for what they publish
+    networks = [one for one in at(node, "NodeResources.Networks", ()) if one.get("Mode", "host") == "host"]
     for network in [one for one in networks if one.get("IP")][:1]:
-        address, device = ipaddress.ip_address(network["IP"]), network.get("Device", "")
-        if address.is_loopback or address.is_link_local or re.match(r"docker|nomad|br-|cni|podman", device):
-            yield f"the ports of jobs are bound to {address} on {device}"
+        address, device = network["IP"], network.get("Device", "")
+        found = f"the ports of jobs are bound to {address} on {device}"
+        if _is_local(address):
+            yield found
+        elif re.match(r"docker|nomad|br-|cni|podman", device) and address not in agent.host.host.addresses:
+            yield Suspicion(found, "that other hosts have no route to it")
 
 
-def _firewall(host: HostFacts, port: Port) -> str:
-    """Describe the rule of a host's own firewall that drops or rejects what a probe cannot tell from an open port."""
-    lines = [line.strip() for line in host.section("firewall").splitlines()]
-    for line in lines:
-        listed = re.search(rf"\b(?:{port.protocol}|th)\b.*dports? ([\d{{}} ,:-]+)", line)
-        ranges = re.findall(r"(\d+)(?:[:-](\d+))?", listed[1]) if listed else ()
-        if any(int(first) <= port.number <= int(last or first) for first, last in ranges):
-            if "accept" in line.lower():
-                return ""
-            # A rule for some senders or interfaces may spare the cluster.
-            if not re.search(r"saddr|-s |(?<!! )-i |iif(name)? (?!!=)", line):
-                return f"its firewall has `{line}`"
-    # A busy agent reports failed probes too, so they count only behind a firewall that denies by default.
-    denies = any(re.search(r"hook input.*policy drop|^:INPUT DROP", line) for line in lines)
-    is_gossip = port.protocol == "udp" and port.purpose != JOBS
-    return "its agents log `UDP probes failed`" if is_gossip and denies and int(host.section("udp") or 0) >= 10 else ""
+def _is_local(text: str) -> bool:
+    return (address := ipaddress.ip_address(text)).is_loopback or address.is_link_local
+
+
+def _by_cloud(cluster: ClusterFacts, connection: Connection) -> tuple[str, str]:
+    """Return the security group or network ACL that blocks a connection, and what remains unconfirmed."""
+    receiver, port = connection.receiver, connection.port
+    why = cluster.cloud.obstacle(connection.sender, receiver, port) if cluster.cloud.exists else ""
+    if not why or port.purpose != JOBS:
+        return why, ""
+    # Such as a load balancer.
+    admits_others = any(
+        one["IpProtocol"] == "-1" or one.get("FromPort", 0) <= port.number <= one.get("ToPort", 0)
+        for _, one in cluster.cloud.inbound_rules(receiver)
+    )
+    return why, "that jobs call each other on these ports" if admits_others or port.protocol == "udp" else ""
+
+
+def _by_probe(connection: Connection, read: str) -> tuple[str, str]:
+    """Return how a TCP connection failed, and what remains unconfirmed; `read` is the rule that seems to stop it."""
+    sender, receiver, port = connection.sender, connection.receiver, connection.port
+    output = sender.section(f"probe {receiver.host.private_ip}:{port.number}")
+    if "started" not in output:
+        raise NotChecked(f"needs bash and timeout on {sender.name}")
+    if re.search(r"^open$", output, re.MULTILINE):
+        return "", ""
+    if "refused" not in output:
+        why = output.rpartition(": ")[2] if ": " in output else "connections time out"
+        quoted = f" (`{read}`)" if read else ""
+        return why + (f"; a firewall on a host drops them{quoted}" if read or receiver.cloud.exists else ""), ""
+    # Nothing listens on most ports of jobs, so that a refusal usually shows that the packet has arrived.
+    why = f"connections are refused; its firewall has `{read}`"
+    if "reject" in read.lower() and (output.startswith("icmp") or port.purpose != JOBS):
+        return why, ""
+    return (why, "that the firewall sent the reset") if re.search(r"tcp.reset", read) else ("", "")
+
+
+def _by_gossip(connection: Connection, read: str) -> tuple[str, str]:
+    """Return the rule that stops UDP, and what remains unconfirmed. The agents probe each other all the time."""
+    agent = connection.receiver.agents.get("consul" if "Consul" in connection.port.purpose else "nomad")
+    if not read or agent is None:
+        return "", ""
+    # A busy agent reports failed probes too, so they count only behind such a rule.
+    if connection.port.purpose != JOBS and int(agent.section("udp") or 0) >= _FAILED_PROBES:
+        return f"its agent logs `UDP probes failed`, and its firewall has `{read}`", ""
+    return f"its firewall has `{read}`", "that a packet was lost"
 
 
 def _closed(cluster: ClusterFacts, *, of_jobs: bool) -> Found:
     def judge(connection: Connection) -> Found:
         sender, receiver, port = connection.sender, connection.receiver, connection.port
-        why = cluster.cloud.obstacle(sender, receiver, port) if cluster.cloud.exists else ""
-        if not why and port.protocol == "tcp":
-            output = sender.section(f"probe {receiver.host.private_ip}:{port.number}")
-            if "started" not in output:
-                raise NotChecked(f"needs bash and timeout on {sender.name}")
-            if not re.search(r"^open$|refused", output, re.MULTILINE):
-                why = output.rpartition(": ")[2] if ": " in output else "connections time out"
-                why += "; a firewall on a host drops them" if cluster.cloud.exists else ""
-            elif "refused" in output:
-                why = _firewall(receiver, port)
-        elif not why:
-            why = _firewall(receiver, port)
-            if not why and not cluster.cloud.exists:
-                raise NotChecked("needs an EC2 API for UDP")
+        stands_in = of_jobs and "nomad_clients" not in sender.roles
+        why, doubt = _by_cloud(cluster, connection)
+        if why and stands_in:
+            return
+        if not why:
+            rules = "" if isinstance(receiver.sections, NotChecked) else receiver.section("firewall")
+            read = blocking_rule(rules, sender.host.private_ip, port) if sender is not receiver else ""
+            why, doubt = (_by_probe if port.protocol == "tcp" else _by_gossip)(connection, read)
+            if not why and port.protocol == "udp":
+                known(receiver.sections)
+                if not cluster.cloud.exists:
+                    raise NotChecked("needs an EC2 API for UDP")
+            if why and stands_in and not blocking_rule(rules, receiver.host.private_ip, port):
+                doubt = "that a second client could not reach it either"
+        if {one.installed.address for one in receiver.agents.values()} - {receiver.host.private_ip, ""}:
+            doubt = doubt or "that the cluster uses this address; an agent advertises another"
         if why:
             said = f"{sender.group} cannot reach {receiver.group} on {port.protocol} {port.number} ({port.purpose})"
-            yield [receiver], f"{said}: {why}"
+            yield [receiver], unless(doubt, f"{said}: {why}")
 
     yield from each([one for one in connections(cluster) if (one.port.purpose == JOBS) == of_jobs], judge)
     for agent in (agent for host in cluster.hosts for agent in host.agents.values()):
         agent.setting("DataDir")  # without its configuration, its ports were unknown
 
 
-@rule("agent-port-closed", "error", scope="cluster", remedy="Open the port between these hosts.")
+@rule(
+    "agent-port-closed",
+    "error",
+    scope="cluster",
+    remedy="Open the port between these hosts.",
+    proof="A TCP connection from another host fails, EC2's rules block it, or the agent's own UDP probes fail "
+    "behind a firewall rule for the port.",
+)
 def agent_port_closed(cluster: ClusterFacts) -> Found:
     """The agents work around a closed port until a server changes: over TCP instead of UDP, or by another server."""
     return _closed(cluster, of_jobs=False)
 
 
-@rule("job-ports-closed", "warning", scope="cluster", remedy="Open Nomad's dynamic port range between the clients.")
+@rule(
+    "job-ports-closed",
+    "error",
+    scope="cluster",
+    remedy="Open Nomad's dynamic port range between the clients.",
+    proof="A TCP connection from another host is dropped or rejected, or the security groups admit nobody.",
+)
 def job_ports_closed(cluster: ClusterFacts) -> Found:
     """Services pass their health checks, which are local, but no other host can call them."""
     return _closed(cluster, of_jobs=True)
 
 
-@rule("dns-broken", "error", remedy="Forward the names outside of Consul's domain to the VPC's resolver.")
+@rule(
+    "dns-broken",
+    "error",
+    remedy="Forward the names outside of Consul's domain to the VPC's resolver.",
+    proof="A lookup by the host's resolver fails.",
+)
 def dns_broken(host: HostFacts) -> Iterator[str]:
     """The host can neither pull images nor find its servers by tag."""
     if not host.cloud.exists:
@@ -227,16 +331,24 @@ def dns_broken(host: HostFacts) -> Iterator[str]:
 
 @rule(
     "consul-dns-not-forwarded",
-    "warning",
+    "error",
     remedy="Forward Consul's domain to its agent, as setup-systemd-resolved does.",
+    proof="A lookup by the host's resolver fails although a forwarder for the domain is configured.",
 )
-def consul_dns_not_forwarded(host: HostFacts) -> Iterator[str]:
+def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text]:
     """Tasks cannot find services by their names in Consul."""
-    if "nomad_clients" in host.roles and "consul" in host.agents:
-        known(host.agents["consul"].observed)
-        for name in (name for name in names_to_resolve(host) if name.startswith("consul.")):
-            if host.section(f"resolve {name}") in ("2", "124"):
-                yield f"{name} does not resolve"
+    if (consul := host.agents.get("consul")) is None:
+        return
+    domain = consul.setting("DNSDomain", "consul").strip(".")
+    if host.section(f"resolve {(name := CONSUL_NAME.format(domain=domain))}") not in ("2", "124"):
+        return
+    forwarder = re.search(rf'(?m)^([^:]+):[^#\n]*[~/"]{re.escape(domain)}\.?([/"\s]|$)', host.section("forwarders"))
+    visible = () if isinstance(consul.tokenless, NotChecked) else consul.tokenless.services
+    if forwarder:
+        doubt = "that other names fail; the ACLs hide this one" if visible and "consul" not in visible else ""
+        yield unless(doubt, f"{name} does not resolve, although {forwarder[1]} forwards .{domain}")
+    elif "nomad_clients" in host.roles:
+        yield Suspicion(f"{name} does not resolve", "that tasks use such names; no forwarder is configured")
 
 
 @rule("version-skew", "warning", scope="cluster", remedy="Finish the upgrade: first all servers, then the clients.")
@@ -249,8 +361,11 @@ def version_skew(cluster: ClusterFacts) -> Found:
 
     def judge(agent: AgentFacts) -> Found:
         own, oldest = agent.version, oldest_server(agent.name)
-        if own[:2] > oldest[:2] or (agent.is_server and own != oldest) or (own[0], own[1] + 2) < oldest[:2]:
-            versions = [".".join(map(str, version)) for version in (own, oldest)]
+        if not (own and oldest):
+            raise NotChecked(f"needs the versions of {agent.name}")
+        versions = [".".join(map(str, version)) for version in (own, oldest)]
+        is_behind = len(upgrade_steps(agent.name, versions[0], versions[1])) > 1
+        if own[:2] > oldest[:2] or (agent.is_server and own != oldest) or is_behind:
             yield [agent.host], f"{agent.name} is v{versions[0]}, and the oldest server v{versions[1]}"
 
     return each(

@@ -1,13 +1,5 @@
 # Agents that run with a bad configuration. Nomad reports the next minor version.
-version=$(nomad version | sed -n 's/^Nomad v\([0-9.]*\).*/\1/p')
-next=$(echo "$version" | awk -F. '{ print $1 "." $2 + 1 "." $3 }')
-python3 - "$version" "$next" <<'END'
-import os, pathlib, sys
-new = pathlib.Path("/opt/nomad/bin/new")
-new.write_bytes(new.with_name("nomad").read_bytes().replace(*map(str.encode, sys.argv[1:])))
-new.chmod(0o755)
-os.replace(new, new.with_name("nomad"))
-END
+shift_version +1
 mkdir /srv/volume
 cat > /opt/nomad/config/zz.hcl <<'END'
 log_file = "/var/log/nomad.log"
@@ -26,9 +18,15 @@ END
 servers=$(consul members | awk '$4 == "server" { print $2 }')
 sed -i "s/SERVER/$(echo "$servers" | sed -n '1s/:.*//p')/" /opt/nomad/config/zz.hcl
 join_by $servers
-echo '{"leave_on_terminate": false, "enable_script_checks": true}' > /opt/consul/config/zz.json
-printf '[Service]\nUser=root\n' | drop_in consul
+echo '{"leave_on_terminate": false, "enable_script_checks": true, "connect": {"enabled": true}}' > /opt/consul/config/zz.json
+serve_https 2
+never_drain
+printf '[Service]\nUser=root\nStandardOutput=append:/var/log/consul.log\n' | drop_in consul
+printf '[Service]\nExecStartPost=-/opt/nomad/bin/nomad node drain -disable -self\nSuccessExitStatus=SIGKILL\n' | drop_in nomad
 restart consul
 restart nomad
 service docker "ExecStart=/bin/sleep infinity"
 systemctl start docker
+issue 365
+rm /opt/consul/https-key.pem
+printf '[Unit]\nConditionPathExists=/etc/consul.d/consul.hcl\n' | drop_in consul condition

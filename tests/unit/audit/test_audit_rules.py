@@ -3,20 +3,23 @@
 
 from types import SimpleNamespace
 
+import audit_rows
 import pytest
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.audit import AgentFacts, ClusterFacts, HostFacts, NotChecked, Rule, rule, rules
-from nomad_testkit.audit.bundled.workloads import _firewall
 from nomad_testkit.audit.connections import connections
 from nomad_testkit.audit.facts import Cloud
+from nomad_testkit.audit.firewall import blocking_rule
 from nomad_testkit.audit.judge import judge
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.audit.rule import Suspicion
+from nomad_testkit.errors import UsageError
 from nomad_testkit.modules.ports import Port
 
 UNIT = "Id=agent.service\nLoadState=loaded\n"
 EMBEDDED = {"container": "systemd-nspawn"}
 APT = 'APT::Periodic::Unattended-Upgrade "1";\nUnattended-Upgrade::Origins-Pattern:: "origin=Debian";\n'
+DENYING = "table inet f {\nchain in {\ntype filter hook input priority 0; policy drop;\n"
 TIMER = {"unit-files": "apt-daily-upgrade.timer enabled enabled"}
 
 
@@ -24,7 +27,8 @@ def host(name="clients-0", agent="nomad", role="nomad_clients", sections=None, c
     instance = SimpleNamespace(group=name.partition("-")[0], availability_zone=zone)
     real = SimpleNamespace(instance=instance, private_ip=name)
     facts = HostFacts(real, name, frozenset([role]), Cloud(), sections=sections or {})  # type: ignore[arg-type]
-    observed = {"config" if agent == "nomad" else "DebugConfig": {"DataDir": "/d", **(config or {})}}
+    defaults = {"DataDir": "/d", "EnableRemoteScriptChecks": False, "DisableRemoteExec": True}
+    observed = {"config" if agent == "nomad" else "DebugConfig": defaults | (config or {})}
     facts.agents[agent] = AgentFacts(facts, Agent(agent), observed)
     return facts
 
@@ -43,7 +47,11 @@ def report(rule_id, *hosts):
         ("data-not-durable", {"nomad.data": "/data\n/data tmpfs vol-1\nat-boot", **EMBEDDED}, None),
         ("data-not-durable", {"nomad.paths": "/run/nomad.hcl"}, "/run/nomad.hcl"),
         ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=enabled-runtime"}, "enabled-runtime"),
-        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=static", "nomad.wanted": "stack.service"}, None),
+        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=static", "nomad.boot": "graph"}, None),
+        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=enabled"}, "no unit of the boot wants it"),
+        ("unit-not-enabled", {"nomad.unit": UNIT, "nomad.boot": "/etc/rc.local"}, "not confirmed: that /etc/rc.local"),
+        ("no-restart", {"nomad.unit": UNIT + "Restart=no\nOnFailure=again.service"}, "not confirmed"),
+        ("no-restart", {"nomad.unit": UNIT + "Restart=no\nUpheldBy=stack.target"}, None),
         ("no-restart", {"nomad.unit": UNIT + "Restart=on-abnormal"}, "Restart=on-abnormal"),
         (
             "no-restart",
@@ -120,10 +128,20 @@ def test_hosts_with_one_cause_are_one_finding_and_one_without_a_shell_hides_none
         ("-A INPUT -s 10.0.0.0/8 -p udp --dport 8301 -j ACCEPT\n-A INPUT -p udp --dport 8301 -j DROP", False),
         ("-A INPUT -i eth1 -p udp --dport 8301 -j DROP", False),
         ("tcp dport 8301 drop\nudp dport 18301 drop", False),
+        ("ip saddr { 10.0.0.0/8, 127.0.0.0/8 } accept\nudp dport 8301 drop", False),
+        ("ip saddr 192.168.0.0/16 accept\nudp dport 8301 drop", True),
+        ("ip saddr != 10.0.0.0/8 udp dport 8301 drop", False),
+        ("ip saddr @friends accept\nudp dport 8301 drop", False),
+        (DENYING + 'iif "lo" accept\nct state established,related accept\ntcp dport 22 accept', True),
+        (DENYING + "udp dport { 4648, 8300-8302 } accept", False),
+        ("chain out {\ntype filter hook output priority 0;\nudp dport 8301 drop", False),
+        (":INPUT DROP [0:0]\n:FORWARD DROP [0:0]\n-A FORWARD -o docker0 -j ACCEPT", True),
+        (":INPUT ACCEPT [0:0]\n:FORWARD DROP [0:0]\n-A DOCKER-ISOLATION-STAGE-2 -j DROP", False),
+        ("table ip a {\nudp dport 8301 accept\ntable ip b {\nudp dport 8301 drop", True),
     ],
 )
 def test_a_hosts_firewall_is_read_in_its_order(rules_, is_closed):
-    assert bool(_firewall(host(sections={"firewall": rules_}), Port("udp", 8301, "gossip"))) is is_closed
+    assert bool(blocking_rule(rules_, "10.0.0.5", Port("udp", 8301, "gossip"))) is is_closed
 
 
 def test_the_datacenter_of_connected_servers_is_not_their_zone():
@@ -142,10 +160,53 @@ def test_no_rule_passes_without_hosts():
     assert judge(ClusterFacts([], Cloud()), rules()).passed == ()
 
 
-def test_a_rule_that_fails_is_named():
-    broken = Rule("mine", "error", "host", "", "why", "how", False, lambda host: host.typo)
-    with pytest.raises(TestkitError, match="the rule mine failed: AttributeError"):
-        judge(ClusterFacts([host()], Cloud()), [broken])
+def own(name, function):
+    return Rule(name, "error", "host", "", "why", "how", False, function)
+
+
+def test_a_rule_that_raises_fails_alone_with_its_line():
+    def broken(host):
+        return host.agents["vault"]
+
+    found = judge(ClusterFacts([host()], Cloud()), [own("broken", broken), own("next", lambda host: "swap")])
+    said = f"the rule failed at {__file__}:{broken.__code__.co_firstlineno + 1}: KeyError: 'vault'"
+    assert [(one.rule, one.severity, one.found) for one in found.findings] == [
+        ("broken", "error", said),
+        ("next", "error", "swap"),
+    ]
+    assert (found.not_checked, found.passed) == ({"broken": said}, ())
+
+
+def test_a_mistyped_setting_is_not_checked():
+    agent = host(config={"Telemetry": {"PrometheusMetrics": False}, "Drain": None}).agents["nomad"]
+    assert [agent.setting("Drain.Deadline"), agent.setting("Other", None)] == [None, None]
+    with pytest.raises(NotChecked, match=r"no setting Telemetry\.prometheus_metrics.*PrometheusMetrics"):
+        agent.setting("Telemetry.prometheus_metrics")
+
+
+def test_a_suspicion_is_a_warning_of_its_own():
+    mine = own("mine", lambda host: ["swap", Suspicion("swap", "that it is used")])
+    found = [(one.severity, one.found) for one in judge(ClusterFacts([host()], Cloud()), [mine]).findings]
+    assert found == [("error", "swap"), ("warning", "swap (not confirmed: that it is used)")]
+
+
+def test_every_rule_has_a_defect_and_a_look_alike_and_every_error_a_proof():
+    bundled = [one for one in rules() if one.judge.__module__.startswith("nomad_testkit.")]
+    defects = [*audit_rows.FROM_THE_START, *audit_rows.PLANTED, *audit_rows.LEAVING, *audit_rows.ENCRYPTED]
+    assert {one.rule for one in defects} == {one.id for one in bundled}
+    assert {*audit_rows.LOOK_ALIKES, *audit_rows.ENCRYPTED_LOOK_ALIKES} == {one.id for one in bundled}
+    errors = {one.id for one in bundled if one.severity == "error"}
+    assert {one.id for one in bundled if one.proof} == errors
+    assert {one.rule for one in defects if one.verdict == "error"} == errors
+
+
+@pytest.mark.parametrize(
+    ("client", "is_skewed"), [("1.11.3", False), ("1.10.0", False), ("1.9.7", True), ("2.1.0", True)]
+)
+def test_nomad_2_0_follows_1_11(client, is_skewed):
+    server = host("servers-0", role="nomad_servers", config={"Version": {"Version": "2.0.0"}})
+    found = report("version-skew", server, host(config={"Version": {"Version": client}}))
+    assert (bool(found.findings), found.not_checked) == (is_skewed, {})
 
 
 @pytest.mark.parametrize(
