@@ -99,7 +99,8 @@ class OnDisk:
         last = {name: path for path, pairs in self.files.items() for name, _ in pairs}
         counts = Counter(name for name, _ in self.files[file])
         for name, value in dict(self.files[file]).items():
-            if last[name] != file or {name, name.rpartition(".")[2]} & overridden:
+            # Consul reports bootstrap_expect = 1 as bootstrap = true.
+            if last[name] != file or name.startswith("bootstrap") or {name, name.rpartition(".")[2]} & overridden:
                 continue
             running = _find(reported, _REPORTED_AS[agent].get(name, name))
             # The agents convert durations and expand templates, and hide secrets.

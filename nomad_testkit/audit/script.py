@@ -77,7 +77,8 @@ boots() (  # a unit, and those that it was reached from: whether systemd's graph
 with_scripts() {  # the commands on standard input and the scripts that they name, without comments
   commands=$(cat)
   { echo "$commands"; echo "$commands" | grep -oE '/[^ ;"'\'']+' | sort -u | while read -r one; do
-    [ ! -f "$one" ] || grep -hI -m 2000 . "$one"; done; } | grep -vE '^\s*#'
+    case $one in /proc/*|/sys/*) ;; *) [ ! -f "$one" ] || grep -hI -m 2000 . "$one";; esac
+  done; } | grep -vE '^\s*#'
 }
 at_boot() {  # a unit: `graph`, or else the files that may start it
   boots "$1" && echo graph ||
@@ -188,6 +189,9 @@ agent() (  # name, unit, binary, data directory, process id, then the configurat
   unset IFS; set +f
   section $name.renewed  # the certificates that a timer or a cron job names
   [ -z "$certificates" ] || scheduled | with_scripts | grep -oF "$certificates" | sort -u
+  section $name.watched  # those that another running service names
+  [ -z "$certificates" ] || systemctl list-units --type=service --state=running --plain --no-legend | cut -d ' ' -f 1 |
+    grep -vxF "$unit" | xargs -r systemctl show -p ExecStart --value -- | with_scripts | grep -oF "$certificates"
   if [ -d "$data" ]; then
     for one in "$data/raft" "$data/server/raft" "$data/client"; do  # a link or a mount may lead the state elsewhere
       [ ! -d "$one" ] || [ "$(stat -Lc %m "$one/")" = "$(stat -Lc %m "$data/")" ] || data=$one

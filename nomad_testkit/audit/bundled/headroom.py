@@ -156,7 +156,7 @@ def _unless_renewed(agent: AgentFacts, certificate: x509.Certificate, found: str
         has_renewer = agent.host.section("renewer") or agent.section("renewed")
         if has_renewer and _lifetime(certificate) <= SOON:
             return
-        if has_renewer or int(agent.host.section("scheduled") or 0):
+        if has_renewer or agent.section("watched") or int(agent.host.section("scheduled") or 0):
             doubt = doubt or "that no timer, cron job or daemon of the host renews it"
     yield unless(doubt, found)
 

@@ -60,10 +60,13 @@ def unit_not_enabled(agent: AgentFacts) -> Iterator[Text]:
         return
     state = unit.get("UnitFileState") or "not installed"
     why = "but no unit of the boot wants it" if state == "enabled" else "so it is not enabled at boot"
-    yield from _unless_it_boots(agent.section("boot"), f"{unit['Id']} is {state} (UnitFileState), {why}")
+    starters = "" if state == "masked" else agent.section("boot")  # its links lead nowhere
+    yield from _unless_it_boots(starters, f"{unit['Id']} is {state} (UnitFileState), {why}")
     for other, load in re.findall(r"Id=(\S+)\nLoadState=(not-found|masked|bad-setting)", agent.section("required")):
         yield f"{unit['Id']} requires {other}, which is {load}"
     verdicts = agent.section("conditions")
+    if verdicts and not re.search(r"(succeeded|failed)\.$", verdicts, re.MULTILINE):
+        raise NotChecked("needs systemd 243, which evaluates the conditions of a unit")
     has_failed = re.search(r"^(Conditions|Asserts) failed", verdicts, re.MULTILINE)
     for condition, value, result in re.findall(r"(\w+=\|?!?(.*)) (failed|succeeded)\.$", verdicts, re.MULTILINE):
         if result == "failed" and has_failed:
@@ -212,7 +215,8 @@ def change_pending(agent: AgentFacts) -> Iterator[Text]:
     if agent.unit.get("NeedDaemonReload") == "yes":
         yield f"{agent.unit['Id']} has changed on disk (NeedDaemonReload)"
     start = re.search(r"argv\[\]=\S+ (agent [^$]*?) ; ", agent.unit.get("ExecStart", ""))
-    if start and agent.unit["MainPID"] != "0" and start[1].split() != " ".join(agent.on_disk.arguments).split():
+    runs = binary and agent.unit.get("MainPID") != "0"
+    if start and runs and start[1].split() != " ".join(agent.on_disk.arguments).split():
         yield f"{agent.unit['Id']} has another command line than the running {agent.name} (ExecStart)"
     if not (changed := _changed(agent, _START_SECONDS)) or agent.section("validate").partition("\n")[0] != "0":
         return  # config-invalid reports files that the agent rejects

@@ -50,6 +50,7 @@ def report(rule_id, *hosts):
         ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=static", "nomad.boot": "graph"}, None),
         ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=enabled"}, "no unit of the boot wants it"),
         ("unit-not-enabled", {"nomad.unit": UNIT, "nomad.boot": "/etc/rc.local"}, "not confirmed: that /etc/rc.local"),
+        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=masked", "nomad.boot": "graph"}, "is masked"),
         ("no-restart", {"nomad.unit": UNIT + "Restart=no\nOnFailure=again.service"}, "not confirmed"),
         ("no-restart", {"nomad.unit": UNIT + "Restart=no\nUpheldBy=stack.target"}, None),
         ("no-restart", {"nomad.unit": UNIT + "Restart=on-abnormal"}, "Restart=on-abnormal"),
