@@ -185,6 +185,8 @@ def test_a_rule_that_cannot_ask_an_agent_does_not_pass(after: Report) -> None:
 @pytest.mark.usefixtures("after")
 def test_servers_that_leave_make_the_voters_even_and_then_single(cluster: Cluster) -> None:
     chosen = [rule for rule in rules() if rule.id in ("even-voters", "single-server")]
+    for host in cluster.hosts:  # or each audit would wait for its probes
+        host.run("nft flush ruleset", sudo=True)
     for host, defect, voters in zip(cluster.servers[:0:-1], LEAVING, (2, 1), strict=True):
         host.run("consul leave", timeout=WITHIN)
 
