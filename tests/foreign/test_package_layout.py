@@ -44,6 +44,9 @@ def test_its_cluster_passes(user: Project, image: str) -> None:
         up = user.start_module("nomad_testkit", "up", example, "--ami", image, "--name", "foreign")
         assert up.await_end(SECONDS) == 0, up.text
         assert json_answer("check")["holds"] is True
+        audited = json_answer("audit")
+        assert (audited["holds"], audited["not_checked"]) == (True, []), audited
+        assert "scheduler.service is not ordered after discovery.service" in str(audited["findings"])
         status, output = user.run(*SUITE, "-m", "colocated", "--nomad-attach", "foreign", within=SECONDS)
         assert status == 0, output
         assert not skipped(output), output

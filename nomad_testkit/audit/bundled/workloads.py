@@ -229,7 +229,8 @@ def _by_cloud(cluster: ClusterFacts, connection: Connection) -> tuple[str, str]:
         one["IpProtocol"] == "-1" or one.get("FromPort", 0) <= port.number <= one.get("ToPort", 0)
         for _, one in cluster.cloud.inbound_rules(receiver)
     )
-    return why, "that jobs call each other on these ports" if admits_others or port.protocol == "udp" else ""
+    is_proven = port.protocol == "tcp" and connection.sender is not receiver and not admits_others
+    return why, "" if is_proven else "that jobs call each other on these ports"
 
 
 def _by_probe(connection: Connection, read: str) -> tuple[str, str]:
@@ -308,7 +309,8 @@ def agent_port_closed(cluster: ClusterFacts) -> Found:
     "error",
     scope="cluster",
     remedy="Open Nomad's dynamic port range between the clients.",
-    proof="A TCP connection from another host is dropped or rejected, or the security groups admit nobody.",
+    proof="A TCP connection from another host is dropped or rejected, or the security groups of several "
+    "clients admit nobody.",
 )
 def job_ports_closed(cluster: ClusterFacts) -> Found:
     """Services pass their health checks, which are local, but no other host can call them."""
