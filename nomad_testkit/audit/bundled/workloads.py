@@ -222,15 +222,8 @@ def _by_cloud(cluster: ClusterFacts, connection: Connection) -> tuple[str, str]:
     """Return the security group or network ACL that blocks a connection, and what remains unconfirmed."""
     receiver, port = connection.receiver, connection.port
     why = cluster.cloud.obstacle(connection.sender, receiver, port) if cluster.cloud.exists else ""
-    if not why or port.purpose != JOBS:
-        return why, ""
-    # Such as a load balancer.
-    admits_others = any(
-        one["IpProtocol"] == "-1" or one.get("FromPort", 0) <= port.number <= one.get("ToPort", 0)
-        for _, one in cluster.cloud.inbound_rules(receiver)
-    )
-    is_proven = port.protocol == "tcp" and connection.sender is not receiver and not admits_others
-    return why, "" if is_proven else "that jobs call each other on these ports"
+    # Upstream's modules open no port for jobs: a team may use only static ports, a load balancer or batch jobs.
+    return why, "that jobs call each other on these ports" if why and port.purpose == JOBS else ""
 
 
 def _by_probe(connection: Connection, read: str) -> tuple[str, str]:
@@ -309,8 +302,7 @@ def agent_port_closed(cluster: ClusterFacts) -> Found:
     "error",
     scope="cluster",
     remedy="Open Nomad's dynamic port range between the clients.",
-    proof="A TCP connection from another host is dropped or rejected, or the security groups of several "
-    "clients admit nobody.",
+    proof="A TCP connection that the security groups admit is dropped or rejected by a firewall on a host.",
 )
 def job_ports_closed(cluster: ClusterFacts) -> Found:
     """Services pass their health checks, which are local, but no other host can call them."""
