@@ -18,6 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         suite:
+          - audit-extensive
           - docs
           - faults-extensive
           - hosts-extensive

@@ -73,11 +73,13 @@ def nomad_cluster(
 
 
 @pytest.fixture
-def healthy(nomad_cluster: Cluster, heal: float) -> Iterator[None]:
+def healthy(nomad_cluster: Cluster, heal: float, request: pytest.FixtureRequest) -> Iterator[None]:
     """Require a healthy cluster before each test, and after it: a host that stays broken is that test's failure."""
     require_health(nomad_cluster, heal)
+    failures = request.session.testsfailed
     yield
-    require_health(nomad_cluster, heal)
+    if request.session.testsfailed == failures:
+        require_health(nomad_cluster, heal)
 
 
 @pytest.fixture(name="heal")
