@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
 
 ANONYMOUS_ID = "00000000-0000-0000-0000-000000000002"
+_ANONYMOUS_SECRET = "anonymous"  # noqa: S105 (the same in every cluster)
 _GLOBAL = ("acl", "operator", "keyring", "mesh", "peering")
 _NAMED = ("key", "service", "node", "agent", "event", "query", "session")
 _BATCH = 64
@@ -24,24 +25,30 @@ _BATCH = 64
 class Tokenless:
     """The rights of such a request to one agent."""
 
-    by_default_token: bool
-    """Whether the agent substitutes its default token for the anonymous one."""
-    writes: Sequence[tuple[str, str]]
-    """The resources that it may write, each with a name or a prefix; empty for all."""
+    by_default: Sequence[tuple[str, str]]
+    """The resources that the agent's default token may write, each with a name or a prefix; empty for all."""
+    by_anonymous: Sequence[tuple[str, str]]
+    """Those of the anonymous token. A default token takes its place, but anybody may send its secret."""
     services: Sequence[str]
     """The services that it sees, as DNS does."""
 
 
 def ask_tokenless(local: ConsulClient, privileged: ConsulClient) -> Tokenless:
     """Ask an agent by a client without a token; `privileged` may read policies. Raises AgentApiError."""
-    accessor, asked = ANONYMOUS_ID, [(resource, "") for resource in (*_GLOBAL, *_NAMED)]
+    accessor = ANONYMOUS_ID
     with suppress(AgentApiError):  # some versions do not show the anonymous token to itself
         accessor = local.get("/v1/acl/token/self")["AccessorID"]
+    by_default = _writes(local, privileged, accessor, None) if accessor != ANONYMOUS_ID else []
+    by_anonymous = _writes(local, privileged, ANONYMOUS_ID, _ANONYMOUS_SECRET)
+    return Tokenless(by_default, by_anonymous, list(local.get("/v1/catalog/services", stale="")))
+
+
+def _writes(local: ConsulClient, privileged: ConsulClient, accessor: str, token: str | None) -> list[tuple[str, str]]:
+    asked = [(resource, "") for resource in (*_GLOBAL, *_NAMED)]
     with suppress(AgentApiError):  # the policies only suggest which names to ask about
         asked += written(privileged.get(f"/v1/acl/token/{accessor}", expanded="true"))
     asked = list(dict.fromkeys(asked))
-    writes = [one for at in range(0, len(asked), _BATCH) for one in local.writable(asked[at : at + _BATCH])]
-    return Tokenless(accessor != ANONYMOUS_ID, writes, list(local.get("/v1/catalog/services", stale="")))
+    return [one for at in range(0, len(asked), _BATCH) for one in local.writable(asked[at : at + _BATCH], token=token)]
 
 
 def written(token: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

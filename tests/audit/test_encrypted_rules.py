@@ -81,7 +81,6 @@ def after(cluster: Cluster, before: Report) -> Report:
     opening = f"""
         consul acl policy create -name open -rules 'key_prefix "app/" {{ policy = "write" }}'
         consul acl token update -accessor-id {ANONYMOUS_ID} -policy-name open
-        consul acl set-agent-token default anonymous
         until consul kv put -token anonymous app/planted yes; do sleep 0.2; done
         consul keyring -remove "$(cat /etc/nomad-testkit/consul-gossip.key)"
     """

@@ -132,7 +132,7 @@ ENCRYPTED = [
         "anonymous-may-write", ERROR, SERVERS, "nomad's policy anonymous grants submit-job in the namespace default"
     ),
     Defect("anonymous-may-write", ERROR, "servers-0", "write acl, operator, .*by the agent's default token"),
-    Defect("anonymous-may-write", ERROR, "servers-1", "write key app/, by the anonymous token"),
+    Defect("anonymous-may-write", ERROR, f"clients-0 {SERVERS}", "write key app/, by the anonymous token"),
     Defect("token-expires", WARNING, SERVERS, "the nomad token 'deployer' expires on 20"),
     Defect("gossip-key-stale", ERROR, f"clients-0 {SERVERS}", "consul's configured gossip key is not in its keyring"),
     Defect("file-missing", ERROR, "servers-2", "consul/tls/agent-key.pem is not readable"),

@@ -34,13 +34,13 @@ class ConsulClient(AgentClient, OldConsulClient):
 
         return python_consul2(self._session)
 
-    def writable(self, resources: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
-        """Select the resources, such as ``("key", "app/")``, that this client may write; it changes nothing.
+    def writable(self, resources: Sequence[tuple[str, str]], *, token: str | None = None) -> list[tuple[str, str]]:
+        """Select the resources, such as ``("key", "app/")``, that this client or a `token` may write.
 
-        The agent's authorizer decides (POST /v1/internal/acl/authorize), for at most 64 resources.
+        The agent's authorizer decides (POST /v1/internal/acl/authorize), for at most 64; nothing changes.
         """
         asked = [{"Resource": kind, "Segment": name, "Access": "write"} for kind, name in resources]
-        decided = self._session.decode(self._session.fetch("POST", "/v1/internal/acl/authorize", json=asked))
+        decided = self._session.decode(self.send("POST", "/v1/internal/acl/authorize", asked, token=token))
         return [(one["Resource"], one.get("Segment", "")) for one in decided if one["Allow"]]
 
     # -- servers

@@ -133,12 +133,16 @@ def anonymous_may_write(cluster: ClusterFacts) -> Found:
     """The ACLs are enabled, but a request without a token can change the cluster."""
 
     def of_agent(agent: AgentFacts) -> Found:
-        if not _without_acls(agent) and (rights := known(agent.tokenless)).writes:
-            token = "the agent's default token" if rights.by_default_token else "the anonymous token"
+        if _without_acls(agent):
+            return
+        rights, found = known(agent.tokenless), "consul lets requests without a token write {}, by {} token"
+        if rights.by_anonymous:
+            yield [agent.host], found.format(_listed(rights.by_anonymous), "the anonymous")
+        if rights.by_default:
             # A default token for a host's own node or services is common.
-            is_narrow = rights.by_default_token and all(name or kind == "session" for kind, name in rights.writes)
-            found = f"consul lets requests without a token write {_listed(rights.writes)}, by {token}"
-            yield [agent.host], unless("that this is more than the host's programs need" * is_narrow, found)
+            is_narrow = all(name or kind == "session" for kind, name in rights.by_default)
+            doubt = "that this is more than the host's programs need" * is_narrow
+            yield [agent.host], unless(doubt, found.format(_listed(rights.by_default), "the agent's default"))
 
     def judge(name: AgentName) -> Found:
         servers = cluster.with_role(f"{name}_servers")
@@ -247,7 +251,8 @@ def remote_execution(agent: AgentFacts) -> Iterator[Text]:
     if agent.name != "consul":
         return
     why = _without_acls(agent)
-    if not why and not isinstance(agent.tokenless, NotChecked) and ("service", "") in agent.tokenless.writes:
+    rights = agent.tokenless
+    if not why and not isinstance(rights, NotChecked) and ("service", "") in (*rights.by_default, *rights.by_anonymous):
         why = "requests without a token may register services"
     if why and agent.setting("EnableRemoteScriptChecks"):
         writers = agent.setting("AllowWriteHTTPFrom", ())

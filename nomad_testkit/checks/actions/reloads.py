@@ -64,6 +64,8 @@ def _try_at(host: Host, agent: AgentName, signal_seconds: float) -> tuple[Outcom
         return NotLookedAt("an agent that serves the certificate in its file: a reload would hide the defect"), True
     try:
         reload = _Reload(host, agent, signal_seconds)
+        if not reload.runs():  # whatever stops it later is not the reload
+            return Broken(f"it cannot be reloaded: {host.unit_state(agent)}"), True
         outcome = reload.run(config)
         if reload.runs():
             return outcome, True

@@ -89,11 +89,13 @@ def failure_of(cluster: Cluster, host: Host, expected: Expected, within: float) 
 def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pending | Broken:
     if why := _other_identity(host, expected) or _crashing(cluster, host):
         return Broken(why)
-    if not isinstance(response := response_of(cluster, nodes_of(cluster), host), Ok):
+    response = response_of(cluster, nodes_of(cluster), host)
+    if isinstance(response, Pending) and not has_booted(host):
+        return Pending(f"{_awaited(host)}; {response.seen}")
+    if not isinstance(response, Ok):
         return response
     if expected.has_booted and not has_booted(host):
-        jobs = host.run("systemctl list-jobs --no-legend", sudo=True).stdout.splitlines()
-        return Pending(f"its boot waits for {', '.join(job.split()[1] for job in jobs if 'running' in job)}")
+        return Pending(_awaited(host))
     now, absent = units(host) if expected.units else {}, Unit("inactive", stays=False)
     active = [name for name, unit in expected.units.items() if unit.active == "active"]
     if failed := [name for name in active if now.get(name, absent).active == "failed"]:
@@ -104,6 +106,11 @@ def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pendin
     ]
     lost += sorted(expected.belongings - belongings(cluster, host)) if expected.belongings else []
     return Pending(f"it is missing {'; '.join(lost)}{_driver_reasons(cluster, host, lost)}") if lost else Ok(None)
+
+
+def _awaited(host: Host) -> str:
+    jobs = host.run("systemctl list-jobs --no-legend", sudo=True).stdout.splitlines()
+    return f"its boot waits for {', '.join(job.split()[1] for job in jobs if 'running' in job) or 'systemd'}"
 
 
 def _other_identity(host: Host, expected: Expected) -> str:
