@@ -74,7 +74,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("require", "if again and not failing:", "if False:"),
     ],
     ("cluster/check.py", "checks_unseen"): [
-        ("require", "if not held:", "if False:"),
+        ("require", "if not held.keys() - first:", "if False:"),
         ("observed_or_not", "is_shared(cluster) and (", "("),
         ("Check.verdict", "isinstance(verdict, Broken | NotLookedAt)", "isinstance(verdict, Broken)"),
     ],

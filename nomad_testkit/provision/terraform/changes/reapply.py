@@ -358,6 +358,7 @@ def settle(
     )
     divisible = [group.name for group in groups if group.instance_ids and group.name in new]
     _assign_roles(cluster, example, state, groups, divisible, context, deadline.child(WITHIN))
+    cluster.disturbances.touch(cluster.hosts)  # Terraform stops and starts an instance to change it in place
     require_healthy(cluster, within=deadline.child(WITHIN).remaining())
 
 
