@@ -70,7 +70,6 @@ def failure_of(cluster: Cluster, host: Host, expected: Expected, within: float) 
 
     try:
         wait_until(str(host), probe, deadline=Deadline.after(within), interval=_INTERVAL)
-        cluster.disturbances.forget([host])
         if host in cluster.nomad_clients and _run_job(cluster, host, within):
             # Only now is the servers' entry for the node certain to be newer than the boot.
             wait_until(str(host), probe, deadline=Deadline.after(within), interval=_INTERVAL)
@@ -81,8 +80,6 @@ def failure_of(cluster: Cluster, host: Host, expected: Expected, within: float) 
         )
     except CheckFailed as error:
         return _with_errors(cluster, host, f"it cannot run a job: {error}")
-    finally:
-        cluster.disturbances.forget([host])
     return ""
 
 

@@ -89,29 +89,30 @@ def reboot_clients(cluster: Cluster, clients: Sequence[Host], *, within: float) 
 
 
 def _reboot(cluster: Cluster, hosts: Sequence[Host], within: float) -> None:
-    with ThreadPoolExecutor(len(hosts), thread_name_prefix="nomad-testkit-reboot") as pool:
-        before = list(pool.map(partial(_expected, cluster, within), hosts))
-        try:
-            with Repairs() as repairs:
-                for host in (host for host in hosts if host in cluster.nomad_clients):
-                    node = once_started(partial(node_of, cluster, host))
-                    if node["SchedulingEligibility"] == "eligible":  # `drain_on_shutdown` would leave it ineligible
-                        repairs.plan(f"keep {host} eligible", make_eligible, cluster, [host], node=node["ID"])
-                with instances.reboot(cluster, hosts, by_shell=not cluster.has("ec2")):
+    """Reboot those of some hosts that work, and raise CheckFailed for them and for the others."""
+    broken = _failures(cluster, dict.fromkeys(hosts, Expected(frozenset())), within)
+    failures = {f"{host} is broken before its reboot": why for host, why in broken.items()}
+    before = {host: Expected.of(cluster, host) for host in hosts if not broken[host]}
+    try:
+        with Repairs() as repairs:
+            for host in (host for host in before if host in cluster.nomad_clients):
+                node = once_started(partial(node_of, cluster, host))
+                if node["SchedulingEligibility"] == "eligible":  # `drain_on_shutdown` would leave it ineligible
+                    repairs.plan(f"keep {host} eligible", make_eligible, cluster, [host], node=node["ID"])
+            if before:
+                with instances.reboot(cluster, list(before), by_shell=not cluster.has("ec2")):
                     pass
-                cluster.disturbances.forget(hosts)  # each is judged below, and must not delay another's job
-                failures = pool.map(lambda host, its: failure_of(cluster, host, its, within), hosts, before)
-                _raise(
-                    {f"{host} did not come back from a reboot": why for host, why in zip(hosts, failures, strict=True)}
-                )
-        finally:
-            cluster.disturbances.forget(hosts)
+            after = _failures(cluster, before, within)
+            _raise(failures | {f"{host} did not come back from a reboot": why for host, why in after.items()})
+    finally:
+        cluster.disturbances.forget(hosts)
 
 
-def _expected(cluster: Cluster, within: float, host: Host) -> Expected:
-    if why := failure_of(cluster, host, Expected(frozenset()), within):
-        raise CheckFailed(f"{host} is broken before its reboot: {why}")
-    return Expected.of(cluster, host)
+def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float) -> dict[Host, str]:
+    cluster.disturbances.forget(expected)  # each is judged here, and must not delay another's job
+    with ThreadPoolExecutor(len(expected) or 1, thread_name_prefix="nomad-testkit-reboot") as pool:
+        found = pool.map(lambda host: failure_of(cluster, host, expected[host], within), expected)
+        return dict(zip(expected, found, strict=True))
 
 
 def _raise(failures: Mapping[str, str]) -> None:
