@@ -17,6 +17,8 @@ class Disturbances:
         self._numbers = count()
         self._faults: set[int] = set()
         self._touched: dict[str, int] = {}
+        self.reported: set[str] = set()
+        """The ids of hosts whose failure has been reported; it must not count against the next server too."""
 
     def touch(self, hosts: Iterable[Host]) -> None:
         """Record that what the servers know of some hosts may be out of date."""
@@ -40,7 +42,7 @@ class Disturbances:
             self._touched = {host: last for host, last in self._touched.items() if pending.get(host) != last}
 
     def forget(self, hosts: Iterable[Host]) -> None:
-        """Forget hosts whose failure has been reported."""
+        """Forget hosts that the caller judges itself."""
         with self._lock:
             for host in hosts:
                 self._touched.pop(host.instance_id, None)

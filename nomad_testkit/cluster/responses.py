@@ -121,4 +121,5 @@ def _doubted(cluster: Any, touched: Sequence[Host], nodes: Mapping[str, Row]) ->
     """List the clients that may have lost their servers without anyone noticing."""
     if not any(host in cluster.nomad_servers for host in touched):
         return []
-    return [host for host in cluster.nomad_clients if nodes.get(host.instance_id, {}).get("Status") == "ready"]
+    ready = {name for name, node in nodes.items() if node["Status"] == "ready"} - cluster.disturbances.reported
+    return [host for host in cluster.nomad_clients if host.instance_id in ready]

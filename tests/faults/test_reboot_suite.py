@@ -14,8 +14,8 @@ NEVER_ENABLED = """
 printf '[Service]\\nExecStart=/bin/sleep infinity\\n' > /etc/systemd/system/exporter.service; systemctl start exporter
 """
 NOT_IN_FSTAB = f"""
-mkdir /srv/db; mount -t tmpfs disk /srv/db
-printf 'client {{\\n host_volume "db" {{\\n path = "/srv/db"\\n }}\\n}}' > /opt/nomad/config/zz.hcl; {RESTART} nomad
+mkdir /srv/db; mount -t tmpfs disk /srv/db; mkdir -p VOLUME
+printf 'client {{\\n host_volume "db" {{\\n path = "VOLUME"\\n }}\\n}}' > /opt/nomad/config/zz.hcl; {RESTART} nomad
 """
 DRAINS = f"""
 printf 'leave_on_interrupt = true\\nleave_on_terminate = true\\n' > /opt/nomad/config/zz.hcl
@@ -59,9 +59,17 @@ def test_a_sound_cluster_passes_and_stays_healthy(project: Project) -> None:
     assert (status, " 1 passed, 1 skipped" in text, "deploying" in text) == (0, True, False), text
 
 
+def test_a_dead_client_is_not_blamed_on_the_servers_or_on_another_client(project: Project) -> None:
+    up(project, "colocated", 3)
+    plant(project, "clients-0", NOT_IN_FSTAB.replace("VOLUME", "/srv/db/below"))
+    status, text = project.run(*SUITE, "-m", "reboot", within=SECONDS)
+    assert (status, " 1 failed, 2 passed" in text) == (1, True), text
+    assert "nomad does not start: ==> Error starting agent" in text
+
+
 def test_lost_units_mounts_and_eligibility_are_named(project: Project) -> None:
     up(project, "colocated", 1)
-    plant(project, "clients-0", NEVER_ENABLED + NOT_IN_FSTAB)
+    plant(project, "clients-0", NEVER_ENABLED + NOT_IN_FSTAB.replace("VOLUME", "/srv/db"))
     plant(project, "clients-1", DRAINS)
     status, text = project.run(*SUITE, "-m", "reboot", "-k", "come_back", within=SECONDS)
     assert (status, " 1 failed, 1 passed" in text) == (1, True), text

@@ -112,7 +112,9 @@ def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float
     cluster.disturbances.forget(expected)  # each is judged here, and must not delay another's job
     with ThreadPoolExecutor(len(expected) or 1, thread_name_prefix="nomad-testkit-reboot") as pool:
         found = pool.map(lambda host: failure_of(cluster, host, expected[host], within), expected)
-        return dict(zip(expected, found, strict=True))
+        failures = dict(zip(expected, found, strict=True))
+    cluster.disturbances.reported.update(host.instance_id for host, why in failures.items() if why)
+    return failures
 
 
 def _raise(failures: Mapping[str, str]) -> None:
