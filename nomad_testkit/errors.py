@@ -258,7 +258,8 @@ def first_sentence(text: str) -> str:
 
 def notes_of(error: BaseException) -> list[str]:
     """Return the notes that were added to an error on its way, such as a remedy."""
-    return [str(note) for note in getattr(error, "__notes__", None) or ()]
+    notes = getattr(error, "__notes__", None)  # any library may have put anything there
+    return [note for note in notes if isinstance(note, str)] if isinstance(notes, list | tuple) else []
 
 
 def full_message(error: BaseException) -> str:
