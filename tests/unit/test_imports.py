@@ -45,7 +45,7 @@ PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_t
 INSIDE = {
     "test_ami": "amis.inspection audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
-    "test_cluster": "targets.base agents.agent checks.actions audit.result plugin.audit_hooks",
+    "test_cluster": "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks",
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
     "test_backups": "jobs.job suite.own_clusters",
     "test_encrypted": (

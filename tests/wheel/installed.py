@@ -273,7 +273,8 @@ def test_the_suite_runs_against_an_example_and_an_ami_of_the_users_own(
     assert "nomad_testkit: servers=1 (nomad_servers in pytest.ini)" in lines
     assert f"nomad_testkit: ami={own_ami} (option --nomad-ami)" in lines
     assert json.loads((folder / "amis.json").read_text()) == [own_ami] * 2
-    outcome = re.search(r"(\d+) passed(?:, \d+ deselected)? in ", lines[-1])
+    # The example has neither ACLs nor TLS to try.
+    outcome = re.search(r"(\d+) passed, 2 skipped, \d+ deselected in ", lines[-1])
     assert outcome is not None
     assert int(outcome[1]) >= 8
     imported = [Path(name) for name in json.loads((folder / "imported.json").read_text())]

@@ -28,6 +28,7 @@ from nomad_testkit.checks import (
 )
 from nomad_testkit.checks.healing import LeaderReelected, RefusesWrites, RunsElsewhere
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.responses import AgentsRespond
 from nomad_testkit.errors import UsageError
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.targets.network import Instance
@@ -46,14 +47,14 @@ VALUES: Mapping[str, Any] = {
 
 
 def every_check() -> Iterator[type[Check[Any]]]:
-    """Walk all checks that there are in the package, wherever they are defined."""
+    """Walk all checks that there are in the package, wherever they are defined, but the wait before a verdict."""
     for module in pkgutil.iter_modules(nomad_testkit.checks.__path__, "nomad_testkit.checks."):
         importlib.import_module(module.name)
     left: list[type[Check[Any]]] = list(Check.__subclasses__())
     while left:
         one = left.pop()
         left += one.__subclasses__()
-        if one.__module__.startswith("nomad_testkit.") and not inspect.isabstract(one):
+        if one.__module__.startswith("nomad_testkit.") and not inspect.isabstract(one) and one is not AgentsRespond:
             yield one
 
 

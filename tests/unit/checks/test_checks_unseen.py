@@ -214,8 +214,8 @@ def test_pytest_skips_the_test_and_counts_the_checks(
     result.assert_outcomes(passed=1, skipped=1)
     result.stdout.fnmatch_lines(
         [
-            "nomad_testkit: 2 of 3 checks not looked at: Disk; needs SSH",
             "SKIPPED [[]1] *test_pytest_skips*.py:22: Disk(): not looked at: needs SSH",
+            "nomad_testkit: 2 of 3 checks not looked at: Disk; needs SSH",
         ],
         consecutive=False,
     )

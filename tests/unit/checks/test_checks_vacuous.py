@@ -17,6 +17,7 @@ import nomad_testkit
 from nomad_testkit.checks import Check, ClusterView, NodesReady, Verdict
 from nomad_testkit.checks.registration import Registered, ServiceView
 from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.responses import AgentsRespond
 from nomad_testkit.errors import HostError, UsageError
 from nomad_testkit.wait import Ok
 
@@ -33,7 +34,8 @@ def bundled() -> list[type[Check[Any]]]:
     for kind in classes:
         classes += kind.__subclasses__()
     own = {kind for kind in classes if kind.__module__.startswith("nomad_testkit.") and not inspect.isabstract(kind)}
-    return sorted(own, key=lambda kind: kind.__name__)
+    # This one is no verdict but the wait before one: if no host was touched, there is nothing to wait for.
+    return sorted(own - {AgentsRespond}, key=lambda kind: kind.__name__)
 
 
 class SilentHost(RecordedHost):

@@ -150,9 +150,9 @@ def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
 @pytest.mark.parametrize(
     ("ini", "suites"),
     [
-        ("", "ami or rollout or audit or colocated"),
-        ("nomad_example = nomad-consul-separate-cluster", "ami or rollout or audit or separate"),
-        ("nomad_example = nomad-consul-encrypted-cluster", "ami or rollout or audit or encrypted"),
+        ("", "ami or rollout or audit or colocated or reboot"),
+        ("nomad_example = nomad-consul-separate-cluster", "ami or rollout or audit or separate or reboot"),
+        ("nomad_example = nomad-consul-encrypted-cluster", "ami or rollout or audit or encrypted or reboot"),
         ("nomad_template = .", "ami"),
     ],
 )
