@@ -170,8 +170,9 @@ def test_a_host_that_hangs_delays_nobody(tmp_path: Path, released: threading.Eve
     hanging = FakeHost("i-1")
     hanging.run = lambda command, **_: released.wait() and SimpleNamespace(status=0, stdout="too late")  # type: ignore[method-assign]
     other = tmp_path / "evidence" / "servers-1-i-2"
+    everything = files(gathered(tmp_path / "alone", FakeHost("i-2")) / "servers-0-i-2")
     # Nobody waits for the hanging host once the other one has told everything.
-    folder = gathered(tmp_path, hanging, FakeHost("i-2"), deadline=until(lambda: len(files(other)) == 11))
+    folder = gathered(tmp_path, hanging, FakeHost("i-2"), deadline=until(lambda: files(other) >= everything))
     assert "servers-0-i-1/nomad-journal.log: not collected in time" in (folder / "incomplete.txt").read_text()
 
 
