@@ -242,6 +242,8 @@ def _phase(report: pytest.TestReport) -> PhaseFacts:
 
     # Only the reports that pytest-xdist makes for tests of dead workers lack it.
     facts: Facts = getattr(report, _ATTRIBUTE, None) or _texts(report)
+    if report.failed and "message" not in facts:  # it was skipped, as the last of its suite
+        facts = facts | _texts(report)
     return PhaseFacts(
         nodeid=report.nodeid,
         phase=str(report.when),

@@ -50,6 +50,7 @@ def test_a_suite_that_was_asked_for_must_test_something(
     result = run(project, *arguments, "--junitxml=junit.xml")
     said = r'message="[^"]*;([^"]*) tested nothing, since all its tests were skipped: needs three servers'
     assert re.findall(said, (project.path / "junit.xml").read_text()) == untested, result.stdout.str()
+    assert re.findall(r"^\d\. (.*) tested nothing, since", result.stdout.str(), re.MULTILINE) == untested
     assert result.ret == bool(untested)
 
 
