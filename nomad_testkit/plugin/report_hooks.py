@@ -267,7 +267,8 @@ def _texts(report: pytest.TestReport) -> Facts:
         for text in said:  # the page shows it separately
             message = re.sub(rf"\n*-* ?{_ATTRIBUTE} ?-*\n{re.escape(text)}", "", message)
         facts["message"] = redacted(message)
-        facts["headline"] = redacted(str(crash.message)) if crash else facts["message"]
+        plain = report.longrepr if isinstance(report.longrepr, str) else message  # without a worker's name above it
+        facts["headline"] = redacted(str(crash.message) if crash else plain)
         facts["notes"] = list(getattr(report, NOTES, ()))
     elif hasattr(report, "wasxfail"):
         facts["headline"] = redacted(str(report.wasxfail).removeprefix("reason: "))
