@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -9,8 +10,12 @@ from typing import Generic, TypeVar
 
 from nomad_testkit.errors import BrokenError, WaitTimeout
 
+logger = logging.getLogger(__name__)
+
 T = TypeVar("T")
 Clock = Callable[[], float]
+REMINDER_SECONDS = 10.0
+"""A wait logs this often that it goes on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +95,7 @@ def wait_until(
     started = deadline.clock()
     tries = 0
     place = f" on {where}" if where else ""
-    last = ""
+    last, reminded = "", 0.0
     while True:
         final = deadline.passed
         answer = probe()
@@ -113,5 +118,8 @@ def wait_until(
             )
             late.cause = f"{what}: {last or 'nothing was seen'}, after {elapsed:.0f} s"
             raise late
+        if elapsed - reminded >= REMINDER_SECONDS:
+            reminded = elapsed
+            logger.info("waiting for %s%s, at most %.0f s more: %s", what, place, deadline.remaining(), last)
         sleep(min(interval, deadline.remaining()))
         interval = max(interval, min(interval * 1.5, longest))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, TextIO
@@ -44,13 +45,19 @@ class LiveProgress:
         self._write, self._terminal, self._prefix = write, terminal, prefix
         self._quiet, self._color, self._redirect = quiet, color, redirect
         self._console: Console | None = None
+        self._shown = float("-inf")
+
+    @property
+    def silent_seconds(self) -> float:
+        """The seconds since the last line; 0 while a live area is shown."""
+        return time.monotonic() - self._shown if self._console is None else 0.0
 
     def __call__(self, line: str) -> None:
         """Show one line with the prefix, or several without it. A deployment goes on if nobody reads them any more."""
         single = "\n" not in line
         if self._quiet and single:
             return
-        text = f"{self._prefix}{line}" if single else line
+        text, self._shown = f"{self._prefix}{line}" if single else line, time.monotonic()
         if self._console is None:
             with suppress(BrokenPipeError):
                 self._write(text)

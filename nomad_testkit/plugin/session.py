@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
+import threading
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
@@ -31,6 +32,7 @@ ASKED_FOR = pytest.StashKey[tuple[str, ...]]()
 """The topologies of the current test's marks."""
 FINDINGS = pytest.StashKey[list[dict[str, Any]]]()
 """The entries of an audit that a test has recorded."""
+_PROGRESS = pytest.StashKey["Progress"]()
 CLUSTER_FIXTURES = ("nomad_target", "nomad_cluster")
 """The fixtures that open a target."""
 LINES = "nomad_testkit"
@@ -84,6 +86,12 @@ def join_workers(config: pytest.Config) -> WorkerGroup:
 
 def progress_of(config: pytest.Config) -> Progress:
     """Return what shows progress: on the terminal, through the controller from a worker, or else in the log."""
+    if _PROGRESS not in config.stash:  # only one, since a line of another would garble its live area
+        config.stash[_PROGRESS] = _new_progress(config)
+    return config.stash[_PROGRESS]
+
+
+def _new_progress(config: pytest.Config) -> Progress:
     from nomad_testkit.deployment.progress import LiveProgress
 
     quiet = config.get_verbosity() < 0
@@ -93,8 +101,10 @@ def progress_of(config: pytest.Config) -> Progress:
     if reporter is None:
         return logger.info
 
+    lock = threading.RLock()  # capturing is suspended for the whole process
+
     def write(text: str) -> None:
-        with _uncaptured(config):
+        with lock, _uncaptured(config):
             write_lines(reporter, text)
 
     def terminal() -> TextIO | None:
