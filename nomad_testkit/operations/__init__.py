@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from nomad_testkit.downloads.agents import Agent, get_agent
 from nomad_testkit.old_names import provide_old_names
+from nomad_testkit.operations.aging.used_cluster import Aged, aged
 from nomad_testkit.operations.backup import Backup, restore, save
 from nomad_testkit.operations.drain import drained, node_id
 from nomad_testkit.operations.health import require_healthy
@@ -20,11 +21,13 @@ from nomad_testkit.operations.rollout.rolling import roll
 from nomad_testkit.operations.upgrades import upgrade
 
 __all__ = [
+    "Aged",
     "Agent",
     "Backup",
     "Baseline",
     "Loss",
     "Traffic",
+    "aged",
     "cut_power",
     "drained",
     "get_agent",

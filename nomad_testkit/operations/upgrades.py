@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import logging
 import shlex
+import time
 import warnings
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import Check, RunsVersion
 from nomad_testkit.checks.per_agent import hosts_of, servers_of
 from nomad_testkit.cluster.agent_logs import last_errors, with_errors
@@ -20,6 +23,7 @@ from nomad_testkit.downloads.agents import Agent, identify
 from nomad_testkit.downloads.agents.versions import is_newer, upgrade_steps
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import AgentApiError, BrokenError, CommandFailed, DeployError, UsageError, WaitTimeout
+from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.faults.agent_config import RESTART_SECONDS
 from nomad_testkit.operations.health import (
     WITHIN,
@@ -35,7 +39,10 @@ logger = logging.getLogger(__name__)
 
 ANSWER_SECONDS = 60.0
 """How long a new program that was started may take until it answers."""
-_NOMAD_GUIDE = "https://developer.hashicorp.com/nomad/docs/upgrade"
+_GUIDES = {
+    "consul": "https://developer.hashicorp.com/consul/docs/upgrading/instructions",
+    "nomad": "https://developer.hashicorp.com/nomad/docs/upgrade",
+}
 
 
 def upgrade(cluster: Cluster, binary: Agent | Path, *, between: Callable[[Host], None] | None = None) -> None:
@@ -64,7 +71,9 @@ def upgrade(cluster: Cluster, binary: Agent | Path, *, between: Callable[[Host],
         raise DeployError(f"nothing was upgraded, since the version on some hosts is unknown: {error}") from error
     for host in old:
         host.unit_of(agent.name)  # a host without one must not end the upgrade halfway
-    _warn_of_steps(agent, set(old.values()))
+    for version in set(old.values()):
+        if text := _skipped_versions(agent.name, version, agent.version):
+            warnings.warn(text, stacklevel=2)  # nothing has changed yet, so ``-W error`` may stop it
     require_healthy(cluster)
     while servers:
         leader = await_leader(cluster, agent.name)
@@ -76,16 +85,40 @@ def upgrade(cluster: Cluster, binary: Agent | Path, *, between: Callable[[Host],
     require_healthy(cluster)
 
 
-def _warn_of_steps(agent: Agent, running: set[str]) -> None:
-    """Warn if an upgrade needs steps in between, which a test may leave out on purpose."""
-    steps = {version: upgrade_steps(agent.name, version, agent.version)[:-1] for version in running}
-    for version, between in steps.items():
-        if between:
-            warnings.warn(
-                f"{agent.name} supports an upgrade over two minor versions at most ({_NOMAD_GUIDE}), and this one is "
-                f"from {version} to {agent.version}; upgrade to {', then '.join(between)} first",
-                stacklevel=3,
-            )
+@cache
+def _warn_once(run_id: str, agent: AgentName, running: str, wanted: str) -> None:
+    if not (text := _skipped_versions(agent, running, wanted)):
+        return
+    logger.warning("%s", text)
+    name, expected = f"SupportedUpgrade {agent}", "an upgrade that the guide allows"
+    # It neither passes nor fails: one rehearsal cannot show that an unsupported step is safe.
+    emit(CheckEvent(run_id, name, expected, f"warning: {text}", False, time.time(), 0.0, looked_at=False))
+    try:
+        warnings.warn(text, stacklevel=3)
+    except UserWarning:  # ``-W error`` must not end a rollout halfway
+        warnings.showwarning(text, UserWarning, __file__, 0)
+
+
+def warn_of_skipped_versions(cluster: Cluster, agent: AgentName, running: str, wanted: str) -> None:
+    """Warn if an upgrade skips more minor versions than the guide allows, which a test may do on purpose.
+
+    The warning goes to the log, to pytest's summary and to the report, once for each cluster. Never raises.
+    """
+    _warn_once(cluster.run_id, agent, running, wanted)
+
+
+def _skipped_versions(agent: AgentName, running: str, wanted: str) -> str:
+    """Describe the steps that an upgrade needs in between; empty if there are none, or if a version is unknown."""
+    try:
+        between = upgrade_steps(agent, running, wanted)[:-1]
+    except ValueError:
+        return ""
+    if not between:
+        return ""
+    return (
+        f"{agent} supports an upgrade over two minor versions at most ({_GUIDES[agent]}), and this one is from "
+        f"{running} to {wanted}; upgrade to {', then '.join(between)} first"
+    )
 
 
 def _check_program(agent: Agent, hosts: list[Host]) -> dict[Host, str]:

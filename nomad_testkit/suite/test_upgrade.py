@@ -1,4 +1,4 @@
-"""Consul is upgraded in place, host by host, while the cluster is used.
+"""Consul is upgraded in place, host by host, while the cluster is used. The new servers start from old snapshots.
 
     pytest -m operations
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -19,7 +20,7 @@ from nomad_testkit.checks import AllocationsRunning, RunsVersion, ServiceHealthy
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.faults import watching_leaders, writing
 from nomad_testkit.jobs.probes import probe_job
-from nomad_testkit.operations import Agent, get_agent, upgrade
+from nomad_testkit.operations import Agent, aged, get_agent, upgrade
 from nomad_testkit.suite.own_clusters import need_agent, need_clients, own_cluster
 from nomad_testkit.targets import Target, open_target
 
@@ -67,6 +68,7 @@ def test_consul_is_upgraded_host_by_host_and_nothing_is_lost(nomad_cluster: Clus
     clients, servers = len(nomad_cluster.clients), nomad_cluster.consul_servers
     followers, steps = set(servers) - {leader_of(nomad_cluster, "consul")}, []
     with (
+        aged(nomad_cluster) if nomad_cluster.has("dedicated") else nullcontext(),
         probe_job(nomad_cluster, "http", count=clients) as job,
         watching_leaders(nomad_cluster) as watch,
         writing(nomad_cluster) as workload,
