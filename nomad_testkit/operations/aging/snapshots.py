@@ -65,7 +65,7 @@ def advance_index(cluster: Cluster, agent: AgentName) -> bool:
     without a change if there is none.
     """
     leader = await_leader(cluster, agent)
-    before = None
+    before = -1
 
     def last() -> int:
         return once_started(lambda: raft_index(leader, agent, "last_log_index"))

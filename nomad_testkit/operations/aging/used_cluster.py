@@ -64,16 +64,17 @@ def _snapshot(index: int) -> str:
     return f"one at {index}" if index else "none"
 
 
-@dataclass(frozen=True)
+@dataclass
 class _Before:
     """The servers of one agent at the time of their snapshots."""
 
     agent: AgentName
     objects: Objects
     versions: Mapping[Host, str]
-    snapshots: tuple[int, ...]
-    """Empty if new servers can still replay the log."""
-    control: str
+    advanced: bool
+    """Whether a snapshot drops the log, which new servers could otherwise replay."""
+    snapshots: tuple[int, ...] = ()
+    control: str = ""
     """The path of a job that was stopped after the snapshots. Only Nomad's garbage collector removes that one too."""
 
 
@@ -82,12 +83,24 @@ class Aged:
 
     def __init__(self, cluster: Cluster, before: list[_Before], within: float) -> None:
         self._cluster, self._before, self._within = cluster, before, within
-        self.verified = False
+        self._verified = False
+
+    def take_snapshots(self) -> None:
+        """Let the old servers write their snapshots again, with the jobs that have started since. It undoes no write.
+
+        Raises AgentApiError.
+        """
+        for before in self._before:
+            if before.advanced:
+                before.snapshots = tuple(write_snapshots(self._cluster, before.agent).values())
+                logger.info("%s's servers have a snapshot at index %d", before.agent.title(), min(before.snapshots))
+            if any(one.what == STOPPED_JOB for one in before.objects.stored):
+                before.control = stop_a_job(before.objects, f"after-{max(before.snapshots, default=0)}")
 
     def verify(self) -> None:
         """Raise CheckFailed unless each new server has loaded a snapshot, and every server has all the state."""
         __tracebackhide__ = True
-        self.verified = True
+        self._verified = True
         self._cluster.refresh()
         logger.info("reading the state from before the snapshots back from every server")
         if checks := [check for before in self._before for check in self._checks(before)]:
@@ -151,11 +164,7 @@ def _age(cluster: Cluster, agent: AgentName, objects: Objects, within: float) ->
         _not_judged(cluster, f"StateKept {agent}", f"needs a token that may write {', '.join(objects.refused)}")
     if objects.stored:  # a snapshot has only what its server has applied
         cluster.require(StateKept(agent, tuple(objects.stored)), within=min(within, READ_SECONDS))
-    snapshots = tuple(write_snapshots(cluster, agent).values()) if advanced else ()
-    if snapshots:
-        logger.info("%d %s servers have written a snapshot, at index %d", len(snapshots), agent.title(), min(snapshots))
-    control = stop_a_job(objects, "control") if any(one.what == STOPPED_JOB for one in objects.stored) else ""
-    return _Before(agent, objects, _versions(cluster, agent), snapshots, control)
+    return _Before(agent, objects, _versions(cluster, agent), advanced)
 
 
 @contextmanager
@@ -184,6 +193,7 @@ def aged(cluster: Cluster, *, within: float = WITHIN) -> Iterator[Aged]:
             stack.callback(objects.delete)
             before.append(_age(cluster, agent, objects, within))
         state = Aged(cluster, before, within)
+        state.take_snapshots()
         yield state
-        if not state.verified:
+        if not state._verified:
             state.verify()
