@@ -318,8 +318,13 @@ class Cluster(OldCluster):
 
         server = self._leading("nomad")
         with submitted(server.nomad, job, **overrides) as made:
-            made.follow(lambda: server.nomad if server in self.nomad_servers else self.nomad)
+            made.follow(lambda: server.nomad if server in self.nomad_servers else self.nomad, gone=self._gone)
             yield made
+
+    def _gone(self) -> set[str]:
+        """Return the addresses of the hosts that no longer run; a new host may have got one of them."""
+        former = () if self.is_connected else self.former_hosts.values()
+        return {one for host in former for one in host.addresses}.difference(*(host.addresses for host in self.hosts))
 
     def describe(self) -> dict[str, Any]:
         """Return what another process needs to use or destroy this cluster, as JSON types and without secrets."""

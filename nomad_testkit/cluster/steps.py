@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -14,6 +15,8 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.events import ClusterEvent, StepEvent, emit, has_listeners, under_way
 
 logger = logging.getLogger(__name__)
+
+PROGRESS_SECONDS = 20.0
 
 
 @contextmanager
@@ -30,7 +33,7 @@ def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iter
     logger.info("step: %s", what)
     now = time.time()
     event = StepEvent(cluster.run_id, what, now, now, tuple(host.instance_id for host in hosts), drain, failed=True)
-    with under_way(event):
+    with under_way(event), _progress(what):
         try:
             yield
             event = replace(event, failed=False)
@@ -38,6 +41,22 @@ def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iter
             cluster.disturbances.touch(hosts)
             emit(replace(event, ended=time.time()))
             note_hosts(cluster)
+
+
+@contextmanager
+def _progress(what: str) -> Iterator[None]:
+    """Log now and then that a step is not over."""
+    over, began = threading.Event(), time.monotonic()
+
+    def report() -> None:
+        while not over.wait(PROGRESS_SECONDS):
+            logger.info("step: %s, for %.0f s now", what, time.monotonic() - began)
+
+    threading.Thread(target=report, name="report progress", daemon=True).start()
+    try:
+        yield
+    finally:
+        over.set()
 
 
 def draining(cluster: Cluster, *hosts: Host) -> AbstractContextManager[None]:

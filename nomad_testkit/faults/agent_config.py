@@ -41,13 +41,15 @@ def add_config(
 
     own = {host.instance_id: files[host.instance_id] for host in hosts}
     paths = ", ".join(sorted({path for _, path in own.values()}))
-    repairs.plan(f"remove {paths} from {', '.join(own)}", _remove, cluster, hosts, files=own)
+    repairs.plan(f"remove {paths} from {', '.join(own)}", remove_config, cluster, hosts, files=own)
     at_once(hosts, add)
     cluster.disturbances.touch(hosts)
 
 
 @undoes("remove agent configuration", UndoOrder.HOST)
-def _remove(cluster: Cluster, hosts: Sequence[Host], *, files: Mapping[str, Sequence[str]]) -> None:
+def remove_config(cluster: Cluster, hosts: Sequence[Host], *, files: Mapping[str, Sequence[str]]) -> None:
+    """Remove the files of `config_files`, and restart their agents."""
+
     def remove(host: Host) -> None:
         unit, path = files[host.instance_id]
         if not is_terminated(cluster, host):

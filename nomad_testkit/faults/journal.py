@@ -70,6 +70,16 @@ class FaultJournal:
                     self._lock.release()
                 self._journal = self._lock = None
 
+    def abandon(self, keys: Sequence[str]) -> None:
+        """Leave some faults to `recover`, as a killed process would: move them to a journal that nobody locks."""
+        own = self._journal
+        if own is None:
+            return
+        unlocked = Journal(own.path.with_name(f"abandoned-{secrets.token_hex(3)}.jsonl"))
+        for entry in (entry for entry in own.left() if entry.name in keys):
+            unlocked.record(entry.kind, entry.name, **entry.facts)
+            self.undone(entry.name)
+
     def _open(self) -> None:
         if not self._run_folder.is_dir():
             raise FaultError(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
@@ -13,6 +14,8 @@ from nomad_testkit.errors import FaultError, TestkitError
 from nomad_testkit.faults.journal import FaultJournal
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import as_target
+
+logger = logging.getLogger(__name__)
 
 UNDO: dict[str, Undo] = {}
 """Every way to undo a fault, by the name that journals have for it."""
@@ -68,18 +71,52 @@ class Repairs:
     """The steps that undo a fault, the last one first; also a context manager that runs them at its end.
 
     A step is added before its part of the fault is made, which may have an effect even when it reports an error.
-    The context manager raises FaultError if a step fails, or adds that as a note to the error of its block.
+    The context manager raises FaultError if a step fails, or adds that as a note to the error of its block. It finishes
+    the steps after one interrupt. After a second one it leaves them to `recover`, and lists them in a note.
     """
 
     def __init__(self, *, of_fault: bool = False) -> None:
         self._left: list[Repair] = []
         self._of_fault = of_fault
+        self._recorded: dict[Callable[[], None], tuple[Cluster, str]] = {}
+        """The cluster and the journal's key of each step that other processes know."""
 
     def __enter__(self) -> Repairs:
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        raise_left(self.run(), error)
+        self.finish(error)
+
+    def finish(self, error: BaseException | None) -> None:
+        """Run every step at the end of a block, which has raised `error`. Raises FaultError and KeyboardInterrupt."""
+        if isinstance(error, KeyboardInterrupt) and self._left:
+            logger.warning("interrupted; undoing this first, unless you interrupt again: %s", self._listed("; "))
+        try:
+            raise_left(self.run(), error)
+        except KeyboardInterrupt as interrupt:
+            if isinstance(error, KeyboardInterrupt):
+                self._abandon(interrupt)
+            else:
+                self.finish(interrupt)
+            raise
+
+    def _listed(self, separator: str) -> str:
+        return separator.join(what for what, _ in reversed(self._left))
+
+    def _abandon(self, interrupt: KeyboardInterrupt) -> None:
+        self._left = [(what, run) for what, run in self._left if run in self._recorded]
+        if not self._left:
+            return
+        recorded = [self._recorded[run] for _, run in self._left]
+        cluster, steps = recorded[0][0], self._listed("\n- ")
+        FaultJournal.of(cluster).abandon([key for _, key in recorded])
+        note = (
+            f"interrupted again; this is left to do in {cluster.run_id}:\n- {steps}\n"
+            f"unless the cluster is destroyed, `nomad-testkit check --name {cluster.run_id}` does it"
+        )
+        self._left = []
+        logger.warning("%s", note)
+        interrupt.add_note(note)
 
     def plan(
         self,
@@ -111,6 +148,7 @@ class Repairs:
                 end()
             journal.undone(key)
 
+        self._recorded[run] = (cluster, key)
         self.add(what, run)
 
     def add(self, what: str, run: Callable[[], None]) -> None:

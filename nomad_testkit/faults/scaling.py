@@ -86,6 +86,28 @@ def await_termination(cluster: Cluster, name: str, ids: Collection[str]) -> None
     cluster.refresh()
 
 
+def await_launch(cluster: Cluster, group: str) -> bool:
+    """Wait until a group has begun all its launches, and return whether it has: one may fail, or never come."""
+    autoscaling = as_target(cluster.target).client("autoscaling")
+
+    def launched() -> Ok[bool] | Pending:
+        facts = scaling_group(cluster, group)
+        if len(members(facts)) >= facts["DesiredCapacity"]:
+            return Ok(True)
+        last = autoscaling.describe_scaling_activities(AutoScalingGroupName=group, MaxRecords=1)["Activities"]
+        return Ok(False) if last and last[0]["StatusCode"] in ("Failed", "Cancelled") else Pending("too few members")
+
+    with suppress(WaitTimeout):
+        return wait_until("the last launch", launched, deadline=Deadline.after(LAUNCH_SECONDS), interval=_INTERVAL)
+    return False
+
+
+@undoes("restore group zones", UndoOrder.INSTANCE, ssh=False)
+def restore_zones(cluster: Cluster, hosts: Sequence[Host], *, group: str, zones: Json) -> None:
+    """Give a group its subnets or availability zones back."""
+    update(cluster, group, **zones)
+
+
 @undoes("restore group size", UndoOrder.INSTANCE, ssh=False)
 def restore_size(
     cluster: Cluster, hosts: Sequence[Host], *, group: str, desired: int, largest: int, known: Sequence[str]
@@ -94,17 +116,7 @@ def restore_size(
 
     A lower desired capacity alone would let the group choose, and it prefers the old hosts, which hold the quorum.
     """
-
-    def launched() -> Ok[None] | Pending:
-        facts = scaling_group(cluster, group)
-        if len(members(facts)) >= facts["DesiredCapacity"]:
-            return Ok(None)
-        autoscaling = as_target(cluster.target).client("autoscaling")
-        last = autoscaling.describe_scaling_activities(AutoScalingGroupName=group, MaxRecords=1)["Activities"]
-        return Ok(None) if last and last[0]["StatusCode"] in ("Failed", "Cancelled") else Pending("too few members")
-
-    with suppress(WaitTimeout):
-        wait_until("the last launch", launched, deadline=Deadline.after(LAUNCH_SECONDS), interval=_INTERVAL)
+    await_launch(cluster, group)
     facts = scaling_group(cluster, group)
     present = members(facts)
     # AWS lowers the desired capacity at once, and may still list a terminated member as in service.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -58,9 +58,12 @@ class Job(OldJob):
     def nomad(self, nomad: NomadClient) -> None:
         self.follow(lambda: nomad)
 
-    def follow(self, server: Callable[[], NomadClient]) -> None:
-        """Call `server` for the API from now on, since a job may outlive the server that it was submitted to."""
-        self._server = server
+    def follow(self, server: Callable[[], NomadClient], *, gone: Callable[[], Collection[str]] = tuple) -> None:
+        """Call `server` for the API from now on, since a job may outlive the server that it was submitted to.
+
+        `gone` returns the addresses of hosts that no longer run, which Nomad may take minutes to notice.
+        """
+        self._server, self._gone = server, gone
 
     @property
     def name(self) -> str:
@@ -164,6 +167,7 @@ class Job(OldJob):
 
         The job itself is stopped first, so that it starts no more children. Raises AgentApiError, and WaitTimeout that
         names the allocations that still run. A job that kept its id is left alone once somebody else has replaced it.
+        Allocations on hosts that are gone are not awaited.
         """
         deadline = within if isinstance(within, Deadline) else Deadline.after(within)
         if not wait_until(f"the owner of {self.id}", self._is_own, deadline=deadline):
@@ -217,6 +221,8 @@ class Job(OldJob):
                 for allocation in self.nomad.job_allocations(job_id)
                 if allocation["ClientStatus"] not in _ENDED
             ]
+            dead = self._dead_nodes() if left else ()
+            left = [allocation for allocation in left if allocation["NodeID"] not in dead]
             # A job that is purged before its last evaluation can leave a deployment, of which servers of 1.11.3 crash.
             if not left and any(
                 evaluation["Status"] == "pending"
@@ -236,6 +242,13 @@ class Job(OldJob):
             for alloc in left
         )
         return Pending("; ".join(names))
+
+    def _dead_nodes(self) -> set[str]:
+        """List the nodes that will not report the end of an allocation, which Nomad then shows as running for good."""
+        with suppress(AgentApiError):  # a token may lack node:read
+            gone = self._gone()
+            return {node["ID"] for node in self.nomad.nodes() if node["Status"] == "down" or node["Address"] in gone}
+        return set()
 
 
 def _submission(spec: Mapping[str, Any]) -> str | None:

@@ -13,6 +13,7 @@ from nomad_testkit.cluster.check import Unanswered
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, CheckFailed
+from nomad_testkit.operations.equipment import equipped
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 T = TypeVar("T")
@@ -51,6 +52,7 @@ def require_healthy(cluster: Cluster, *more: Check[Any], within: float = WITHIN)
     for agent in cluster.agents:
         if not servers_of(cluster, agent):
             raise CheckFailed(f"{cluster.run_id} has no running {agent.title()} server")
+    wait_until("the new hosts", lambda: equipped(cluster), deadline=Deadline.after(within), where=cluster.run_id)
     cluster.require(*server_checks(cluster), *client_checks(cluster), *more, within=within)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -122,7 +123,13 @@ def _await_size(cluster: Cluster, group: str, count: int) -> None:
 
 
 def _leaders(cluster: Cluster, group: str) -> list[Host]:
-    return [host for host in {await_leader(cluster, agent) for agent in cluster.agents} if host.instance.group == group]
+    """List the leaders in a group, unless their protection would make it take a server from an emptier zone."""
+    hosts, leaders = cluster.in_groups(group), {await_leader(cluster, agent) for agent in cluster.agents}
+    zones = Counter(host.instance.availability_zone for host in hosts)
+    fullest = [host for host in hosts if zones[host.instance.availability_zone] == max(zones.values())]
+    if leaders.issuperset(fullest):
+        leaders.remove(fullest[0])
+    return [host for host in hosts if host in leaders]
 
 
 @contextmanager

@@ -8,18 +8,21 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.agents.vault import get_vault
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.faults.agent_config import add_config, config_files
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.operations.drain import node_ids_of
+from nomad_testkit.operations.drain import node_id, node_ids_of
+from nomad_testkit.operations.equipment import new_hosts_equipped
 from nomad_testkit.operations.health import WITHIN, await_leader, once_started
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -43,6 +46,7 @@ vault {{
   }}
 }}
 """
+_UNREACHED = "Nomad has not reached Vault; the security groups must allow outbound TCP 8200"
 _SECRET = re.compile(rf"({'|'.join(_MOUNTS)})/data/[^?]*[^?/]")
 
 
@@ -87,6 +91,8 @@ class Vault:
 def dev_vault(cluster: Cluster, *, progress: Progress = lambda line: None) -> Iterator[Vault]:
     """Start Vault for a block, and configure the cluster's Nomad agents for it, which restarts them before and after.
 
+    Hosts that join during the block are configured too, and Vault follows a rotation of Nomad's keys.
+
     Raises Lacking unless the cluster is on the embedded target, and UsageError for a Nomad before 1.7; nothing is
     changed then. If this process is killed, Vault ends with it, and the next user of the cluster restores the agents.
     """
@@ -102,22 +108,31 @@ def dev_vault(cluster: Cluster, *, progress: Progress = lambda line: None) -> It
     config = _CONFIG.format(address=ADDRESS, auth=_AUTH, audience=_AUDIENCE)
     with dev_server(cloud, get_vault(progress=progress)) as api, Repairs() as repairs:
         vault = Vault(api, ADDRESS)
-        _trust(vault, once_started(lambda: cluster.nomad.get("/.well-known/jwks.json"))["keys"])
+        _trust(vault)
+        follow_keys = partial(_follow_keys, cluster, vault, [])
+        once_started(follow_keys)
         repairs.add("wait for Nomad", lambda: _await_agents(cluster, with_vault=False))
         for hosts in filter(None, (servers, clients)):
             add_config(cluster, hosts, files, config, repairs)
             await_leader(cluster, "nomad")
         _await_agents(cluster, with_vault=True)
-        yield vault
+        with new_hosts_equipped(cluster, files, config, repairs, lacks=partial(_lacks, cluster), meanwhile=follow_keys):
+            yield vault
 
 
-def _trust(vault: Vault, keys: Sequence[Mapping[str, str]]) -> None:
-    """Let Vault accept the identities that Nomad signs with these keys."""
+def _follow_keys(cluster: Cluster, vault: Vault, trusted: list[str]) -> None:
+    """Give Vault the public keys of Nomad, unless they are the `trusted` ones. Raises AgentApiError."""
+    # Not by their URL, which may need a client certificate.
+    pems = sorted(_pem(key) for key in cluster.nomad.get("/.well-known/jwks.json")["keys"] if key["kty"] == "RSA")
+    if pems != trusted:
+        vault.request("POST", f"auth/{_AUTH}/config", {"jwt_validation_pubkeys": pems, "default_role": _ROLE})
+        trusted[:] = pems
+
+
+def _trust(vault: Vault) -> None:
+    """Let Vault accept the identities of Nomad's tasks."""
     vault.request("POST", "sys/mounts/kv", {"type": "kv", "options": {"version": "2"}})
     vault.request("POST", f"sys/auth/{_AUTH}", {"type": "jwt"})
-    # Not by their URL, which may need a client certificate.
-    pems = [_pem(key) for key in keys if key["kty"] == "RSA"]
-    vault.request("POST", f"auth/{_AUTH}/config", {"jwt_validation_pubkeys": pems, "default_role": _ROLE})
     role = {
         "role_type": "jwt",
         "bound_audiences": [_AUDIENCE],
@@ -154,18 +169,25 @@ def _pem(key: Mapping[str, str]) -> str:
     return public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
 
 
+def _lacks(cluster: Cluster, host: Host) -> str:
+    """Return why a new host cannot run tasks that use Vault yet; empty if it can. Raises AgentApiError."""
+    if host.instance.group not in cluster.roles.nomad_clients:
+        return ""
+    return "" if "vault.version" in cluster.nomad.node(node_id(host))["Attributes"] else _UNREACHED
+
+
 def _await_agents(cluster: Cluster, *, with_vault: bool) -> None:
     """Wait until the restarted clients are ready, and have reported whether they reach Vault."""
 
     def probe() -> Ok[None] | Pending:
         try:
-            for host, node_id in zip(cluster.nomad_clients, node_ids_of(cluster, cluster.nomad_clients), strict=True):
+            for host, known in zip(cluster.nomad_clients, node_ids_of(cluster, cluster.nomad_clients), strict=True):
                 host.nomad.version()
-                node = cluster.nomad.node(node_id)
+                node = cluster.nomad.node(known)
                 if node["Status"] != "ready":
                     return Pending(f"{host} is {node['Status']}")
                 if with_vault and "vault.version" not in node["Attributes"]:
-                    return Pending(f"{host} has not reached Vault; its security groups must allow outbound TCP 8200")
+                    return Pending(f"{host}: {_UNREACHED}")
         except AgentApiError as error:
             return Pending(str(error))
         return Ok(None)

@@ -88,6 +88,13 @@ def prepare_image(target: Target, example: Example) -> None:
         target.image(example)
 
 
+def own_image_for(target: Target, example: Example) -> str | None:
+    """Return the target's own AMI that fits an example, such as one with Docker; None if it has none."""
+    from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+    return target.own_image_for(example) if isinstance(target, EmbeddedTarget) else target.own_image
+
+
 def is_own_image(target: Target, image_id: str) -> bool:
     """Whether the target has built this AMI for itself, with or without Docker."""
     if not target.own_image:

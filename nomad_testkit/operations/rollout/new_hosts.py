@@ -21,6 +21,7 @@ from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
+from nomad_testkit.operations.equipment import equipped
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.targets.aws.errors import probe_aws
 from nomad_testkit.targets.base import as_target
@@ -129,6 +130,8 @@ def await_new_hosts(
         if down := [str(host) for host in new if not watch.is_up(host)]:
             return Pending(f"SSH does not answer on {', '.join(down)}")
         verdict = all_of([HostsJoined(tuple(new), tuple(sorted(drivers))).verdict(cluster)])
+        if isinstance(verdict, Ok) and isinstance(lacking := equipped(cluster), Pending):
+            return lacking
         if isinstance(verdict, Ok):
             verdict = all_of(verdicts(cluster, server_checks(cluster)))
         # An agent that is enabled in the image answers before the user data has restarted it with its role.

@@ -4,27 +4,35 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 from urllib.parse import quote
 
 from nomad_testkit.agents.agent import AgentName, serf_status
-from nomad_testkit.checks import AllocationsRunning
+from nomad_testkit.checks import AllocationsRunning, Verdict
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.scheduling import JobView
+from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import step
-from nomad_testkit.errors import AgentApiError
+from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
 from nomad_testkit.faults.changes import keep_ineligible, make_eligible
+from nomad_testkit.faults.instances import suspend
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.faults.scaling import await_termination, members, restore_size, scale_in, scaling_group, update
+from nomad_testkit.faults.scaling import await_termination, members, restore_size, scale_in, scaling_group
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.operations.drain import drain_nodes, node_ids_of, running_on
 from nomad_testkit.operations.health import await_leader, once_started, server_checks
+from nomad_testkit.operations.rollout.balancing import Handover
 from nomad_testkit.operations.rollout.new_hosts import await_new_hosts
+from nomad_testkit.operations.rollout.zones import launch_successors
+from nomad_testkit.operations.upgrades import warn_of_skipped_versions
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 UNDO_DRAIN_SECONDS = 30.0
@@ -62,24 +70,37 @@ class Replacer:
         """
         cluster, facts = self.cluster, scaling_group(self.cluster, group)
         known, desired, largest = list(members(facts)), facts["DesiredCapacity"], facts["MaxSize"]
-        allocations = [alloc for node in self._nodes(candidates).values() for alloc in running_on(cluster, node)]
+        old = in_order(cluster, candidates)[:count]
+        allocations = {host: running_on(cluster, node) for host, node in self._nodes(candidates).items()}
+        drivers = {driver for own in allocations.values() for alloc in own for driver in _drivers(alloc)}
+        leaving = [alloc for host in old for alloc in allocations.get(host, ())]
+        self._await_deployments(leaving)
+        system = running_jobs(cluster, [alloc["Job"] for alloc in leaving if alloc["Job"]["Type"] == "system"])
+        handover = Handover.observe(cluster, facts, old)
         with Repairs() as repairs:
+            suspend(cluster, group, ["AZRebalance"], repairs)
             sizes = {"desired": desired, "largest": largest}
             repairs.plan(f"restore the size of {group}", restore_size, cluster, [], group=group, known=known, **sizes)
             with step(cluster, f"launch {count} of {candidates[0].instance.group}"):
-                update(cluster, group, DesiredCapacity=desired + count, MaxSize=max(largest, desired + count))
-                drivers = {driver for alloc in allocations for driver in _drivers(alloc)}
+                launch_successors(cluster, facts, old)
                 new = await_new_hosts(cluster, group, known, count, drivers=drivers, within=self.within)
-            old = in_order(cluster, candidates)[:count]
+            _warn_of_versions(cluster, old[0], new[:1])
 
             def drain_surplus() -> None:
                 # `restore_size` terminates the new hosts then, and jobs may have moved there.
                 if scaling_group(cluster, group)["DesiredCapacity"] == desired + count:
+                    handover.give_up(new, UNDO_DRAIN_SECONDS)
                     self._drain(self._nodes(new), UNDO_DRAIN_SECONDS)
 
             repairs.add("drain the new hosts", drain_surplus)
-            if self.drain:
+            self._require(f"wait for the system jobs on {', '.join(map(str, new))}", system)
+            handover.await_system_jobs(leaving, self.within)
+            if self.drain and self._nodes(old):
+                handover.leave(repairs)
                 self._move_jobs(group, old, repairs)
+                handover.await_all(self.within)
+            # Only now: a drain takes about as long.
+            self._require("wait for the system jobs to keep running", [KeepsRunning(one.job) for one in system])
             how = "" if self.drain or not self._nodes(old) else " without a drain"
             with step(cluster, f"terminate {', '.join(map(str, old))}{how}", *old):
                 for host in old:
@@ -99,6 +120,21 @@ class Replacer:
             probe = partial(_remove_dead_servers, self.cluster, agent)
             wait_until(f"{agent} to remove terminated servers", probe, deadline=Deadline.after(self.within))
         self.cluster.require(*server_checks(self.cluster), within=self.within)
+
+    def _await_deployments(self, allocations: Iterable[Mapping[str, Any]]) -> None:
+        """Let some allocations' deployments end: Nomad fails one if an allocation is drained before it is healthy."""
+        jobs = {(alloc["Namespace"], alloc["JobID"]) for alloc in allocations if alloc.get("DeploymentID")}
+
+        def probe() -> Ok[None] | Pending:
+            for namespace, job in jobs:
+                for one in once_started(partial(self.cluster.nomad.in_namespace(namespace).job_deployments, job)):
+                    if one["Status"] == "running" and "manual promotion" not in one["StatusDescription"]:
+                        return Pending(job)
+            return Ok(None)
+
+        if isinstance(waits := probe(), Pending):
+            with step(self.cluster, f"wait for the deployment of {waits.seen}"), suppress(WaitTimeout):
+                wait_until("the deployments", probe, deadline=Deadline.after(self.within), interval=0.5)
 
     def _nodes(self, hosts: Sequence[Host]) -> dict[Host, str]:
         clients = [host for host in hosts if host in self.cluster.nomad_clients]
@@ -125,8 +161,30 @@ class Replacer:
 
             repairs.plan(f"end the drain of {host}", undo, cluster, [host], instead=unless_terminated, node=node)
         self._drain(nodes, self.within)
+        self._require(f"wait for the services of {', '.join(map(str, old))}", jobs)
+
+    def _require(self, what: str, jobs: Sequence[AllocationsRunning]) -> None:
         if jobs:
-            cluster.require(*jobs, within=self.within)
+            with step(self.cluster, what):
+                self.cluster.require(*jobs, within=self.within)
+
+
+@dataclass(frozen=True)
+class KeepsRunning(AllocationsRunning):
+    """Nomad has no deployment for a system job on a new client: a task that is about to exit counts as running."""
+
+    def judge(self, observed: JobView) -> Verdict:
+        verdict, state = super().judge(observed), observed.answers[0].value
+        young = [str(one) for one in state.running if 0 <= state.asked_at - one.started_at < STEADY_SECONDS]
+        return Pending(f"only just started: {'; '.join(young)}") if young and isinstance(verdict, Ok) else verdict
+
+
+def _warn_of_versions(cluster: Cluster, old: Host, new: Iterable[Host]) -> None:
+    """Warn of a step that the upgrade guides do not allow; only a host that runs tells an AMI's versions."""
+    for host in new:
+        for agent in agents_on(cluster, host):
+            with suppress(AgentApiError, HostError):
+                warn_of_skipped_versions(cluster, agent, old.api(agent).version(), host.api(agent).version())
 
 
 def _drivers(alloc: Mapping[str, Any]) -> list[str]:

@@ -53,7 +53,8 @@ def roll(
 
     Servers come first, Consul's before Nomad's, one at a time and the leader last. Each is terminated once autopilot
     considers its successor a healthy voter. Clients follow, `batch` of a group at a time: their successors are ready
-    before they are drained. Without `drain` they are left to their own lifecycle hooks and `drain_on_shutdown`.
+    and run the system jobs before they leave their load balancers and are drained. Each successor is launched in its
+    predecessor's subnet. Without `drain` clients are left to their own lifecycle hooks and `drain_on_shutdown`.
     `groups` limits the rollout to some groups of the example. `within` is the time in seconds for each wait, and the
     deadline of each drain. `between` is called with each host that has been replaced.
 

@@ -166,10 +166,14 @@ class EmbeddedTarget(OnEc2):
         For an example with Docker, the cloud's own has that too, and is built at first use. Raise DeployError if the
         cloud does not have the AMI, and the errors of building an image.
         """
-        chosen = self._ami or example.ami_id or (self._with_docker() if example.docker else self.own_image)
+        chosen = self._ami or example.ami_id or self.own_image_for(example)
         if find_image(self.client("ec2"), chosen) is None:
             raise DeployError(f"there is no image {chosen} in the embedded EC2; {self.remedy_for(chosen)}")
         return chosen
+
+    def own_image_for(self, example: Example) -> str:
+        """Return the cloud's own AMI with all that an example needs. Raise as `image`."""
+        return self._with_docker() if example.docker else self.own_image
 
     def _with_docker(self) -> str:
         from nomad_testkit.targets.embedded.docker_image import docker_image

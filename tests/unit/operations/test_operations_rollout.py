@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from api_lab import AMI, DEBIAN, REGION, Lab, cloud_lab
@@ -16,8 +17,8 @@ from nomad_testkit import Cluster, Host
 from nomad_testkit.errors import DeployError, Lacking, UsageError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults import scaling
-from nomad_testkit.faults.recovery import has_faults
-from nomad_testkit.operations import roll, scale
+from nomad_testkit.faults.recovery import has_faults, recover
+from nomad_testkit.operations import hosts, roll, scale
 from nomad_testkit.operations.rollout import replacement
 from nomad_testkit.operations.rollout.rolling import launch_data, stages
 from nomad_testkit.runs.run import run_folder
@@ -26,7 +27,7 @@ from nomad_testkit.targets.base import OnEc2
 
 RUN, NEW, ARM = "nt-20260101-00000a", "ami-0000000000000000b", "ami-0000000000000000c"
 IMAGES = (DEBIAN, replace(DEBIAN, image_id=NEW, name="new"), replace(DEBIAN, image_id=ARM, architecture="arm64"))
-KEPT = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses")
+KEPT = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses", "VPCZoneIdentifier", "AvailabilityZones")
 SOURCES = ("LaunchTemplate", "LaunchConfigurationName", "MixedInstancesPolicy")
 
 
@@ -67,14 +68,14 @@ class Scene:
         """The group and the number of new hosts of each step."""
         self.failures: dict[int, BaseException] = {}
 
-    def group(self, name: str, size: int, **source: Any) -> None:
+    def group(self, name: str, size: int, where: dict[str, Any] | None = None, **source: Any) -> None:
         tags = [{"Key": key, "Value": value} for key, value in ((RUN_TAG, RUN), (GROUP_TAG, name))]
         self.lab.autoscaling.create_auto_scaling_group(
             **(source or {"LaunchTemplate": {"LaunchTemplateId": self.lab.template(), "Version": "$Latest"}}),
             AutoScalingGroupName=name,
             MinSize=size,
             MaxSize=size,
-            VPCZoneIdentifier=",".join(self.lab.three),
+            **(where or {"VPCZoneIdentifier": ",".join(self.lab.three)}),
             Tags=[{**tag, "PropagateAtLaunch": True} for tag in tags],
         )
 
@@ -132,6 +133,57 @@ def test_servers_go_one_by_one_with_the_leader_last_and_clients_in_batches(scene
     assert [host.instance.image_id for host in cluster.hosts] == [NEW] * 7
     assert (scene.described(*KEPT), has_faults(RUN)) == (before, False)
     assert roll(cluster, ami=NEW) == []
+
+
+def zones(cluster: Cluster, group: str) -> list[str]:
+    return sorted(host.instance.availability_zone for host in cluster.in_groups(group))
+
+
+@pytest.mark.parametrize("by_subnet", [True, False])
+def test_each_successor_is_in_its_predecessors_zone(scene: Scene, by_subnet: bool) -> None:
+    names = [scene.lab.subnets[subnet]["AvailabilityZone"] for subnet in scene.lab.three]
+    for group, size in (("servers", 3), ("clients", 4)):
+        scene.group(group, size, where=None if by_subnet else {"AvailabilityZones": names})
+    cluster, before = scene.cluster(), scene.described(*KEPT)
+    placed = zones(cluster, "servers"), zones(cluster, "clients")
+    for ami in (NEW, AMI):
+        roll(cluster, ami=ami, batch=3)
+        assert (zones(cluster, "servers"), zones(cluster, "clients")) == placed
+    assert scene.described(*KEPT) == before
+
+
+def test_scale_in_does_not_spare_leaders_at_the_cost_of_a_zone(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    scene.group("servers", 4)
+    cluster = replace(scene.cluster(), roles=Roles(consul_servers=("servers",), nomad_servers=("servers",)))
+    twice = max(zones(cluster, "servers"), key=zones(cluster, "servers").count)
+    leaders = dict(
+        zip(cluster.agents, (one for one in cluster.hosts if one.instance.availability_zone == twice), strict=True)
+    )
+    monkeypatch.setattr(hosts, "await_leader", lambda _, agent: leaders[agent])
+    monkeypatch.setattr(hosts, "sshd_answers", lambda _: None)
+    scale(cluster, "servers", 3)
+    assert len(set(zones(cluster, "servers"))) == 3
+
+
+def test_a_second_interrupt_leaves_the_undo_to_any_process(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    scene.group("servers", 3)
+    cluster = scene.cluster()
+    servers, before = list(cluster.hosts), scene.described(*KEPT, *SOURCES)
+    scene.failures[1] = KeyboardInterrupt()
+    with monkeypatch.context() as patch:
+        patch.setattr(scaling, "scale_in", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt) as caught:
+            roll(cluster, ami=NEW)
+    assert "interrupted; undoing this first" in caplog.messages[0]
+    (note,) = caught.value.__notes__
+    assert note == (
+        f"interrupted again; this is left to do in {RUN}:\n- restore the size of servers\n"
+        f"unless the cluster is destroyed, `nomad-testkit check --name {RUN}` does it"
+    )
+    assert [fault.state for fault in recover(cluster)] == ["undone"]
+    assert (list(cluster.hosts), scene.described(*KEPT, *SOURCES), has_faults(RUN)) == (servers, before, False)
 
 
 def test_a_new_launch_template_that_auto_scaling_does_not_know_yet_is_awaited(
@@ -235,11 +287,11 @@ def test_an_interrupt_takes_away_the_new_host_and_leaves_nothing_changed(scene: 
     scene.group("servers", 3)
     scene.lab.autoscaling.suspend_processes(AutoScalingGroupName="servers", ScalingProcesses=["AZRebalance"])
     cluster = scene.cluster()
-    hosts, before = list(cluster.hosts), scene.described(*KEPT, *SOURCES)
+    servers, before = list(cluster.hosts), scene.described(*KEPT, *SOURCES)
     scene.failures[1] = KeyboardInterrupt()
     with pytest.raises(KeyboardInterrupt):
         roll(cluster, ami=NEW)
-    assert (list(cluster.hosts), scene.described(*KEPT, *SOURCES), has_faults(RUN)) == (hosts, before, False)
+    assert (list(cluster.hosts), scene.described(*KEPT, *SOURCES), has_faults(RUN)) == (servers, before, False)
     assert len(scene.lab.ec2.describe_launch_templates()["LaunchTemplates"]) == 1
 
 
