@@ -92,7 +92,8 @@ def await_healthy_targets(cluster: Cluster, balancer: str, count: int, besides: 
 @undoes("register targets", UndoOrder.CLUSTER, ssh=False)
 def register(cluster: Cluster, hosts: Sequence[Host], *, group: str, balancer: str, healthy: int) -> None:
     """Put the hosts that their group still has back into a balancer, in which so many were `healthy`."""
-    present = members(scaling_group(cluster, group))
+    facts = scaling_group(cluster, group)
+    present = members(facts) if balancer in balancers_of(facts) else {}
     if not (ids := [host.instance_id for host in hosts if host.instance_id in present]):
         return
     if _is_classic(balancer):

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit import programs
-from nomad_testkit.ec2.balancers.haproxy_config import CONFIG, STATE, backend, files
+from nomad_testkit.ec2.balancers.haproxy_config import CONFIG, STATE, backend, files, with_new_servers_down
 from nomad_testkit.ec2.balancers.spec import Balancer, Pool
 from nomad_testkit.ec2.vpc.relays import close_relay, open_relay
 from nomad_testkit.errors import Ec2Error, TestkitError
@@ -97,7 +97,8 @@ class Haproxy:
 
     def _reload(self, balancer: Balancer) -> None:
         shown = self._ask("show proc")
-        self._write({STATE: self._ask("@1 show servers state"), **files(balancer, str(self._folder))})
+        state = with_new_servers_down(self._ask("@1 show servers state"), balancer)
+        self._write({STATE: state, **files(balancer, str(self._folder))})
         with suppress(OSError):  # older versions close the connection at once
             self._ask("reload")
         self._await("HAProxy to reload", lambda now: _reloads(now) > _reloads(shown))

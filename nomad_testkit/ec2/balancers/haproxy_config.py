@@ -64,6 +64,21 @@ def backend(pool: Pool) -> str:
     return hashlib.sha256(repr(replace(pool, servers=())).encode()).hexdigest()[:16]
 
 
+def with_new_servers_down(state: str, balancer: Balancer) -> str:
+    """Add the servers that join a pool to the output of ``show servers state``, as down and not checked yet.
+
+    HAProxy would send them requests before their first check, which AWS does not.
+    """
+    rows = [line.split() for line in state.splitlines() if line.strip()]
+    for pool in balancer.pools:
+        known = {row[3]: row for row in rows if len(row) > 18 and row[1] == backend(pool)}
+        for server in (server for server in pool.servers if known and server.name not in known):
+            # srv_name, srv_addr, srv_op_state, srv_check_status, srv_check_result, srv_check_health and srv_port
+            own = {3: server.name, 4: server.address, 5: "0", 10: "1", 11: "0", 12: "0", 18: str(server.port)}
+            rows.append([own.get(number, value) for number, value in enumerate(next(iter(known.values())))])
+    return "".join(f"{' '.join(row)}\n" for row in rows)
+
+
 def _word(text: str) -> str:
     r"""Escape a user's text, so that it is one argument whatever it contains.
 
