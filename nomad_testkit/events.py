@@ -1,4 +1,4 @@
-"""Events of clusters for listeners such as the report: checks, faults, steps, traffic, and the cluster's life."""
+"""Events of clusters for listeners such as the report: checks, faults, steps, traffic, jobs, and the cluster's life."""
 
 from __future__ import annotations
 
@@ -94,6 +94,25 @@ class TrafficEvent:
 
 
 @dataclass(frozen=True, slots=True)
+class JobEvent:
+    """The verdict on one of a project's jobs; `before` and `after` are ``works``, ``fails`` or ``not judged``."""
+
+    run_id: str
+    job: str
+    file: str
+    """Empty for a job that ran in the cluster already."""
+    change: str
+    """What it went through, such as ``rollout``; empty if it was only run, and then `before` is empty too."""
+    before: str
+    after: str
+    cause: str
+    failed: bool = False
+    """Whether it fails the test."""
+    warnings: tuple[str, ...] = ()
+    """What the servers say about its file; after a change, only what is new."""
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterEvent:
     """A moment in the life of a cluster; `facts` are of JSON types and hold no secret."""
 
@@ -114,7 +133,7 @@ class WaitEvent:
     """Seconds until it gives up."""
 
 
-Event = CheckEvent | FaultEvent | StepEvent | TrafficEvent | ClusterEvent
+Event = CheckEvent | FaultEvent | StepEvent | TrafficEvent | JobEvent | ClusterEvent
 Listener = Callable[[Event | WaitEvent], None]
 _listeners: list[Listener] = []
 _under_way: dict[object, StepEvent] = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from contextlib import suppress
@@ -89,12 +90,22 @@ def _explained(cluster: ClusterView, job: Job, alloc: Allocation, errors: str | 
             f" (the job was renamed to {job.id}, so it lacks the rights of the id {job.original_id!r}; "
             "submitted(..., keep_id=True) keeps that id)"
         )
+    if "vault." in event and _DENIED.search(event) and (policies := _vault_policies(job, alloc.group)):
+        event += (
+            f" (its vault block has policies = {json.dumps(policies)}, which Nomad ignores since 1.10, and before that "
+            "with workload identity; set `role` to a Vault role that has these policies)"
+        )
     limit = next((what for pattern, what in _LIMITS.items() if re.search(pattern, event)), None)
     if limit and not unmet(cluster, "embedded"):
         event += f" (a limit of the embedded target: its hosts do not support {limit})"
     if _UNKNOWN_REGISTRY.search(event) and not unmet(cluster, "embedded"):
         event += " (`nomad-testkit image load` makes an image available to embedded hosts)"
     return replace(alloc, event=event)
+
+
+def _vault_policies(job: Job, group: str) -> list[str]:
+    tasks = (task for one in job.spec["TaskGroups"] if one["Name"] == group for task in one.get("Tasks") or ())
+    return sorted({policy for task in tasks for policy in (task.get("Vault") or {}).get("Policies") or ()})
 
 
 def _lacks_rights(event: str, job_id: str, *, is_complete: bool) -> bool:

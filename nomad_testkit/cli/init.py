@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -59,20 +60,27 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
 
+    In both cases the job files in FOLDER become the setting nomad_jobs.
+
     If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
     from nomad_testkit.cli.repository import RepositorySettings
 
     chosen = click.get_current_context().get_parameter_source("example") != click.core.ParameterSource.DEFAULT
     found = None if chosen else RepositorySettings.find(folder.resolve())
-    written, command = adopt(folder, found, ci) if found else (scaffold(folder, example, ci), "pytest")
+    if found:
+        written, command = adopt(folder, found, ci)
+    else:
+        (found := RepositorySettings(folder.resolve())).add_jobs()
+        written, command = scaffold(folder, example, ci, _job_settings(folder, found)), "pytest"
     names = [str(path.relative_to(folder)) for path in written]
     text = [f"created in {folder.resolve()}:", *(f"  {name}" for name in names)]
     requirement = own_requirement()
     facts: dict[str, object] = {"folder": str(folder.resolve()), "files": names, "requirement": requirement.line}
-    if found:
-        facts |= {"example": found.example, "template": found.template, "notes": found.notes}
+    if found.lines or found.notes:
+        facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
         text += [f"{key}: {facts[key]}" for key in ("example", "template") if facts[key]]
+        text += [f"jobs: {', '.join(found.jobs)}"] * bool(found.jobs)
         text += [f"note: {note}" for note in found.notes]
     if "requirements.txt" not in names:
         text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
@@ -105,6 +113,18 @@ def adopt(folder: Path, found: RepositorySettings, ci: str) -> tuple[list[Path],
     return _write(folder, files), command
 
 
+def _job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
+    """Return the ini file for a repository that has jobs but no cluster, unless it has settings already."""
+    if not found.jobs:
+        return {}
+    configured = pytest_file(folder)
+    if os.path.lexists(folder / OWN_INI) or (configured and "nomad_jobs" in (read_keys(configured) or {})):
+        found.notes.append("the repository has settings already, which apply instead of these")
+        return {}
+    found.notes.append("`pytest --pyargs nomad_testkit.suite -m colocated` runs these jobs")
+    return {folder / OWN_INI: found.text()}
+
+
 def _is_taken(workflow: Path) -> bool:
     """Return whether a workflow exists and runs something else."""
     try:
@@ -113,8 +133,8 @@ def _is_taken(workflow: Path) -> bool:
         raise TestkitError(f"{error.filename} cannot be read: {error.strerror}; nothing was written") from error
 
 
-def scaffold(folder: Path, example: str, ci: str) -> list[Path]:
-    """Write all files or none, and list them. Raises UsageError if one exists."""
+def scaffold(folder: Path, example: str, ci: str, more: Mapping[Path, str] | None = None) -> list[Path]:
+    """Write all files, with some `more`, or none, and list them. Raises UsageError if one exists."""
     from nomad_testkit.examples.example import Example
     from nomad_testkit.modules.bundle import examples_dir
 
@@ -130,7 +150,7 @@ def scaffold(folder: Path, example: str, ci: str) -> list[Path]:
     if ci != "none":
         name, place = CI[ci]
         files[folder / place] = (own / name).read_text()
-    return _write(folder, files, bundled[example])
+    return _write(folder, {**files, **(more or {})}, bundled[example])
 
 
 def _write(folder: Path, files: dict[Path, str], example: Path | None = None) -> list[Path]:

@@ -305,6 +305,7 @@ def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_j
 def _await(submitted: Job, timeout: float, run: Run, cluster: Cluster) -> None:
     from nomad_testkit.checks.failing_checks import failing_checks
     from nomad_testkit.checks.job_state import Goal
+    from nomad_testkit.checks.listeners import why_refused
     from nomad_testkit.checks.placement import lacks_room
     from nomad_testkit.checks.scheduling import judge_state
 
@@ -312,7 +313,8 @@ def _await(submitted: Job, timeout: float, run: Run, cluster: Cluster) -> None:
     version: list[int] = []
     consul = cluster.consul if "consul" in cluster.agents else None
     agents = {host.instance_id: host.consul for host in cluster.hosts} if consul else {}
-    failing = partial(failing_checks, submitted.nomad, consul, agent_of=agents.get)
+    refused = partial(why_refused, cluster, submitted.nomad)
+    failing = partial(failing_checks, submitted.nomad, consul, agent_of=agents.get, why_refused=refused)
 
     def probe() -> Verdict:
         state = _state(run, cluster, submitted)

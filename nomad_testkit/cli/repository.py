@@ -1,4 +1,4 @@
-"""Find the cluster and the Packer template of a repository, for the ini file that `init` writes."""
+"""Find the cluster, the Packer template and the jobs of a repository, for the ini file that `init` writes."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from pathlib import Path
 
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.examples.folders import FILE
+from nomad_testkit.jobs.files import TEMPLATED
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.job_files import is_job_file
 
 _OTHERS = 5
 """The most alternatives that are listed."""
@@ -27,6 +29,7 @@ _AWS = re.compile(r"""\baws_\w|"aws"|[/-]aws\b""")
 _SOURCE = re.compile(r"""(?m)^source\s+"(amazon-[\w-]+)"\s+"([\w-]+)\"""")
 _UPLOAD = re.compile(r"""\b(?:scripts?|source|playbook_file|user_data_file)"?\s*[=:]\s*\[?\s*"([^"${}\n]+)\"""")
 """A literal path in a template, which Packer resolves against its working directory."""
+_JOB_VARIABLES = re.compile(r"(^|[._-])(vars?|variables)(\.hcl|\.json)?$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +109,44 @@ def _templates(folder: Path) -> Iterator[FoundTemplate]:
                     yield FoundTemplate(path, tuple(str(one.get("name", one["type"])) for one in builders), text)
 
 
+@dataclass(frozen=True, slots=True)
+class FoundJobs:
+    """The job files of a repository."""
+
+    paths: list[Path]
+    """Directories that have only plain jobs, and else the files themselves."""
+    var_files: list[Path]
+    templates: list[Path]
+    """Those that Levant, Nomad Pack or Terraform has to render first."""
+
+    @classmethod
+    def find(cls, root: Path) -> FoundJobs:
+        """Search a repository; what cannot be read is left out."""
+        files: list[Path] = []
+        for folder in _folders(root):
+            with suppress(OSError):
+                files += [path for path in sorted(folder.iterdir()) if path.is_file() and path.name[0] != "."]
+        files = [path for path in files if os.access(path, os.R_OK) and str(path.relative_to(root)).isprintable()]
+        every = list(filter(is_job_file, files))
+        terraform = "\n".join(_text(path) for path in files if path.suffix == ".tf") if every else ""
+        rendered = {Path(path).name for path in re.findall(r'templatefile\(\s*"([^"\n]+)"', terraform)}
+        templates = [path for path in every if path.name in rendered or TEMPLATED.search(_text(path))]
+        jobs = [path for path in every if path not in templates]
+
+        def place(job: Path) -> Path:
+            above = [folder for folder in reversed(job.parents) if folder.is_relative_to(root) and folder != root]
+            plain = [folder for folder in above if not any(one.is_relative_to(folder) for one in templates)]
+            return next((one for one in plain if one == job.parent or "jobs" in one.name.lower()), job)
+
+        places = list(dict.fromkeys(map(place, jobs)))
+        beside = [path for path in files if path not in every and path.parent in {job.parent for job in jobs}]
+        return cls(
+            [path for path in places if not any(folder in places for folder in path.parents)],
+            [path for path in beside if _JOB_VARIABLES.search(path.name)],
+            templates,
+        )
+
+
 def _folders(root: Path) -> Iterator[Path]:
     """Yield the repository's own folders, without hidden ones, links and installed packages."""
     for name, below, files in os.walk(root):
@@ -131,6 +172,7 @@ class RepositorySettings:
     template: str | None = None
     lines: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    jobs: list[str] = field(default_factory=list)
 
     @classmethod
     def find(cls, root: Path) -> RepositorySettings | None:
@@ -150,6 +192,7 @@ class RepositorySettings:
             found.notes.append(
                 "found no Packer template for AWS: the bundled one is built until you set nomad_template"
             )
+        found.add_jobs()
         found.lines += [
             "# Hosts may download packages while they are built and while they boot.",
             "nomad_egress = true",
@@ -159,6 +202,18 @@ class RepositorySettings:
     def text(self) -> str:
         """Return the ini file."""
         return "\n".join(["[pytest]", *self.lines, ""])
+
+    def add_jobs(self) -> None:
+        """Add the repository's job files. Their var files may be for production, so none is chosen."""
+        found = FoundJobs.find(self.root)
+        self.jobs = [self._path(path) for path in found.paths]
+        if self.jobs:
+            self.lines += ["# The jobs that the suites run.", "nomad_jobs =", *(f"    {path}" for path in self.jobs)]
+            self._suggest("nomad_job_var_file", found.var_files)
+            self.notes.append("the suites run every job of nomad_jobs; remove those that a test must not run")
+        if found.templates:
+            names = ", ".join(map(self._path, found.templates[:_OTHERS]))
+            self.notes.append(f"left out of nomad_jobs, since they have to be rendered first: {names}")
 
     def _add_cluster(self, clusters: Sequence[Path]) -> None:
         from nomad_testkit.examples.settings import chosen_example

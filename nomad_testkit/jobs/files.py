@@ -17,6 +17,8 @@ Json = dict[str, Any]
 _MARKS = {b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16", b"\xef\xbb\xbf": "UTF-8"}
 LARGEST = 4 << 20
 """The largest job that is read, in characters; parsers need some 200 times as much memory."""
+TEMPLATED = re.compile(r"\[\[-?\s*(\.|\$\w+ :=|(var|template|range|if|or|meta|env|consulKey|define) )")
+"""The actions of Levant and Nomad Pack, which a shell's ``[[`` is not followed by."""
 _SERVER_FIELDS = (
     *("CreateIndex", "Dispatched", "JobModifyIndex", "ModifyIndex", "NomadTokenID", "ParentID", "Payload", "Stable"),
     *("Status", "StatusDescription", "Stop", "SubmitTime", "Version"),
@@ -273,6 +275,25 @@ def variables_of(
     _refuse_unknown(source.label, variables, declared)
     texts |= {name: _text(name, value, declared) for name, value in variables.items()}
     return "".join(f"{name} = {text}\n" for name, text in texts.items())
+
+
+def shared_variables(job: Path, var_files: Sequence[Path], jobs: Sequence[Path]) -> str:
+    """Return the text of a variables file with what a job declares of the files that several `jobs` share.
+
+    A file that is named after a job, as web.vars.hcl is after web.nomad.hcl, is for that job alone; among several jobs
+    of that name, for those in its own directory. Raises UsageError.
+    """
+
+    def applies(file: Path) -> bool:
+        namesakes = [one for one in jobs if one.name.partition(".")[0] == file.name.partition(".")[0]]
+        return job in ([one for one in namesakes if one.parent == file.parent] or namesakes or [job])
+
+    source = read_source(job)
+    if not var_files or source.json() is not None:
+        return ""
+    texts = {name: text for file in filter(applies, var_files) for name, text in _assignments(file).items()}
+    declared = _declared(source.text)
+    return "".join(f"{name} = {text}\n" for name, text in texts.items() if name in declared)
 
 
 def _plainly_declares(text: str, variables: Mapping[str, Any]) -> bool:

@@ -10,7 +10,17 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.events import CheckEvent, ClusterEvent, Event, FaultEvent, StepEvent, TrafficEvent, WaitEvent
+from nomad_testkit.events import (
+    CheckEvent,
+    ClusterEvent,
+    Event,
+    FaultEvent,
+    JobEvent,
+    StepEvent,
+    TrafficEvent,
+    WaitEvent,
+)
+from nomad_testkit.report.jobs import job_lines
 from nomad_testkit.report.model import ClusterRecord, Outcome, RunOutcome, RunReport, TestRecord, healed
 
 Facts = dict[str, Any]
@@ -21,6 +31,7 @@ _KINDS: dict[str, type[Event]] = {
     "fault": FaultEvent,
     "step": StepEvent,
     "traffic": TrafficEvent,
+    "job": JobEvent,
     "cluster": ClusterEvent,
 }
 
@@ -92,6 +103,7 @@ class Collector:
     _faults: dict[str, list[FaultEvent]] = field(default_factory=dict)
     _steps: dict[str, list[StepEvent]] = field(default_factory=dict)
     _traffic: dict[str, list[TrafficEvent]] = field(default_factory=dict)
+    _jobs: list[JobEvent] = field(default_factory=list)
     _clusters: dict[str, ClusterRecord] = field(default_factory=dict)
     _problems: list[str] = field(default_factory=list)
 
@@ -129,18 +141,20 @@ class Collector:
                 self._steps.setdefault(event.run_id, []).append(event)
             elif isinstance(event, TrafficEvent):
                 self._traffic.setdefault(event.run_id, []).append(event)
+            elif isinstance(event, JobEvent):
+                self._jobs.append(event)
             else:
                 self._clusters[event.run_id] = _after(self._clusters.get(event.run_id), event, nodeid, in_setup)
 
     def unseen(self) -> list[str]:
-        """Count the checks that could not be made from here; nothing if there are none."""
+        """Return the lines that a run's outcome does not tell: the jobs' rows, and the checks that were not made."""
         checks = [check for some in self._checks.values() for check in some]
         unseen = [(check.name, check.seen) for check in checks if not check.looked_at]
         if not unseen:
-            return []
+            return job_lines(self._jobs)
         from nomad_testkit.cluster.check import count_unseen
 
-        return count_unseen(unseen, len(checks))
+        return [*job_lines(self._jobs), *count_unseen(unseen, len(checks))]
 
     def add_problem(self, problem: str) -> None:
         """Add an error that occurred outside of tests."""
@@ -187,6 +201,7 @@ class Collector:
             settings=tuple(settings),
             software=dict(software or {}),
             arguments=tuple(arguments),
+            jobs=tuple(self._jobs),
         )
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from nomad_testkit.events import CheckEvent, FaultEvent, StepEvent, TrafficEvent
+from nomad_testkit.events import CheckEvent, FaultEvent, JobEvent, StepEvent, TrafficEvent
 
 Outcome = Literal["passed", "failed", "error", "skipped", "xfailed", "xpassed", "unfinished"]
 RunOutcome = Literal["passed", "failed", "interrupted", "nothing"]
@@ -168,6 +168,7 @@ class RunReport:
     origin: Origin = Origin()
     since_last: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """By run id, how a cluster differs from the last comparable one."""
+    jobs: tuple[JobEvent, ...] = ()
 
     def count(self, *outcomes: Outcome) -> int:
         """Return the number of tests with these outcomes."""

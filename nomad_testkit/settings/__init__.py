@@ -37,6 +37,8 @@ class Setting:
     """Whether it is a list of KEY=VALUE, or of values if it is `listed`."""
     ec2: bool = False
     """Whether the embedded EC2 starts with it; `CloudConfig` then needs a field of the same name."""
+    whole: bool = False
+    """Whether a `listed` setting takes its values from one source only, that of the highest precedence."""
 
     @property
     def listed(self) -> bool:
@@ -277,6 +279,20 @@ class Settings:
     audit_strict: bool = setting_field(False, read.switch, None, "treat audit warnings as errors")
     from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that rollout tests start from")
     _: KW_ONLY  # fields that are newer than 0.4 come below
+    jobs: tuple[Path, ...] = setting_field(
+        (),
+        read.jobs,
+        "PATH",
+        "job file, directory or glob with the jobs that the cluster, reboot and rollout suites run; repeatable",
+        repeatable=True,
+        whole=True,
+    )
+    job_var_file: tuple[Path, ...] = setting_field(
+        (), read.file, "FILE", "variables file for these jobs; repeatable, later files win", repeatable=True
+    )
+    job_settle_time: float = setting_field(
+        30.0, read.seconds, "SECONDS", "how long a service has to stay healthy without a restart"
+    )
 
     def __post_init__(self) -> None:
         if self.var:
@@ -330,7 +346,7 @@ class Settings:
                     else:
                         parsed[setting.name] = value
                 for name, value in parsed.items():
-                    if setting.listed and name in chosen:  # those of a higher precedence come last
+                    if setting.listed and not setting.whole and name in chosen:  # a higher precedence comes last
                         chosen[name] = ((*value, *chosen[name][0]), *chosen[name][1:])
                     chosen.setdefault(name, (value, source, rank))
         if "attach" in chosen:
@@ -379,8 +395,8 @@ class Settings:
             text = f"{row['name']}={row['value']}"
             if row["source"] != "default":
                 chosen.append(f"{text} ({row['source']})")
-            elif row["name"] in (*of_binaries, "audit_strict"):  # a binary has its own version; few runs audit
-                continue
+            elif row["name"] in (*of_binaries, "audit_strict", *(() if self.jobs else JOBS)):
+                continue  # a binary has its own version; few runs audit
             elif row["value"] != "none" and (self.target == "aws" or not text.startswith("aws_")):
                 defaults.append(text)
         return [*chosen, f"{', '.join(defaults)} (default)"]
@@ -416,7 +432,7 @@ class Settings:
 def _seen_from(folder: Path, setting: Setting, text: str) -> str:
     """Resolve a path setting against a folder; return any other text unchanged."""
     path = folder / Path(text).expanduser()
-    if setting.parse in (read.folder, read.page, read.program, read.file) or (
+    if setting.parse in (read.folder, read.page, read.program, read.file, read.jobs) or (
         setting.parse is read.folder_or_name and path.exists()
     ):
         return str(path)
@@ -446,6 +462,8 @@ OF_EXAMPLE = (
 """The settings that fit only one example."""
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *OF_EXAMPLE)
 """How an example is deployed."""
+JOBS = ("jobs", "job_var_file", "job_settle_time")
+"""Which of the project's jobs the suites run, and how."""
 
 
 OTHERS = frozenset({"CACHE", "COMPLETE", "MIRROR", "RELEASES_KEY", "RELEASES_URL", "STATE"})

@@ -178,6 +178,17 @@ def file(text: str) -> Path:
     return path
 
 
+def jobs(text: str) -> Path:
+    """Read a job file, a directory with some or a glob that matches some, and make it absolute."""
+    from nomad_testkit.settings.job_files import matching
+
+    path = Path(text).expanduser().absolute()
+    if next(matching(path), None) is None:
+        found = "has no job file" if path.is_dir() else "matches no job file"
+        raise Wrong(f"a job file, a directory or a glob, such as jobs/*.nomad.hcl; {path} {found}")
+    return path
+
+
 def names(text: str) -> tuple[str, ...]:
     """Read names, with commas between them."""
     parts = tuple(part.strip() for part in text.split(","))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from nomad_testkit import Cluster, Deadline, Example, Job, wait_until
+from nomad_testkit import Cluster, Deadline, Example, Job, Settings, wait_until
 from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.checks import (
     AdvertisedAddresses,
@@ -43,13 +43,13 @@ from nomad_testkit.checks.actions import (
 )
 from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
+from nomad_testkit.operations.project_jobs.verdicts import require_working
 from nomad_testkit.plugin.audit_hooks import record
+from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.base import group_of
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from nomad_testkit.examples.roles import AgentCounts
 
 TOPOLOGIES = ("colocated", "separate", "encrypted")
@@ -159,26 +159,20 @@ def test_a_task_runs_as_nobody(nomad_cluster: Cluster, request: pytest.FixtureRe
 
 @ANY_CLUSTER
 @pytest.mark.nomad_needs("nomad")
-def test_the_examples_jobs_run(nomad_cluster: Cluster) -> None:
-    """The job files in the example's folder; without any, a probe."""
+def test_the_examples_jobs_run(
+    nomad_cluster: Cluster, nomad_settings: Settings, request: pytest.FixtureRequest
+) -> None:
+    """The jobs of --nomad-jobs; else the job files at the top of the example's folder; without any, a probe."""
+    if nomad_settings.jobs and (own := provided_jobs(request, nomad_cluster, nomad_settings)):
+        require_working(nomad_cluster, own, settle=nomad_settings.job_settle_time)
+        return
     with ExitStack() as stack:
-        files = _own_job_files(cast("Example", nomad_cluster.example)) if nomad_cluster.has("example") else []
+        files = example_job_files(nomad_cluster)
         submissions = [nomad_cluster.submitted(file) for file in files] or [probe_job(nomad_cluster, "service")]
         jobs = [stack.enter_context(submission) for submission in submissions]
         # A periodic or parameterized job has no allocations: it is enough that Nomad has accepted it.
         if checks := [_outcome(job) for job in jobs if not job.launches]:
             nomad_cluster.require(*checks, within=STARTS)
-
-
-def _own_job_files(example: Example) -> list[Path]:
-    """List an example's jobs, but not copies of the bundled ones, which need raw_exec and python3."""
-
-    def files(folder: Path) -> list[Path]:
-        return sorted(file for pattern in ("*.nomad", "*.nomad.hcl", "*.nomad.json") for file in folder.glob(pattern))
-
-    folders = [Example.load(f"nomad-consul-{topology}-cluster").folder for topology in TOPOLOGIES]
-    bundled = {file.read_bytes() for folder in folders for file in files(folder)}
-    return [file for file in files(example.folder) if file.read_bytes() not in bundled]
 
 
 def _outcome(job: Job) -> BatchCompleted | AllocationsRunning:

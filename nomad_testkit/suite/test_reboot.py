@@ -14,8 +14,10 @@ from collections.abc import Mapping
 import pytest
 
 from nomad_testkit import Cluster, Settings
+from nomad_testkit.operations.project_jobs.verdicts import surviving
 from nomad_testkit.operations.reboot import hosts as reboots
 from nomad_testkit.operations.reboot.coming_back import not_tried
+from nomad_testkit.suite.own_jobs import provided_jobs
 
 pytestmark = [pytest.mark.reboot, pytest.mark.nomad_needs("disruption", "shell")]
 
@@ -30,12 +32,16 @@ def leave_out(cluster: Cluster, action: str, reasons: Mapping[str, str], total: 
         not_tried(cluster, f"{action} {some}", why)
 
 
-def test_clients_come_back(nomad_cluster: Cluster, nomad_settings: Settings) -> None:
+def test_clients_come_back(nomad_cluster: Cluster, nomad_settings: Settings, request: pytest.FixtureRequest) -> None:
+    """The project's jobs run meanwhile, and have to work afterwards."""
     clients = [
         host for hosts in reboots.client_groups(nomad_cluster).values() for host in hosts[: reboots.CLIENTS_A_GROUP]
     ]
     leave_out(nomad_cluster, "reboot of", {}, len(clients))
-    reboots.reboot_clients(nomad_cluster, clients, within=nomad_settings.heal_timeout)
+    jobs = provided_jobs(request, nomad_cluster, nomad_settings)
+    with surviving(nomad_cluster, "reboot", jobs, settle=nomad_settings.job_settle_time) as proved:
+        reboots.reboot_clients(nomad_cluster, clients, within=nomad_settings.heal_timeout)
+        proved.verify()
 
 
 def test_servers_come_back(nomad_cluster: Cluster, nomad_settings: Settings) -> None:

@@ -1,6 +1,6 @@
 """A running cluster gets a new AMI, host by host and under traffic, and loses nothing.
 
-    pytest --pyargs nomad_testkit.suite -m rollout --nomad-from-ami OLD --nomad-ami NEW
+    pytest --pyargs nomad_testkit.suite -m rollout --nomad-from-ami OLD --nomad-ami NEW --nomad-jobs jobs/
 
 The test has a cluster to itself. Without --nomad-ami the new AMI is the example's, or else the target's own.
 """
@@ -11,7 +11,7 @@ import logging
 import re
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -20,6 +20,7 @@ from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.operations import rehearsal, roll
 from nomad_testkit.operations.rollout.rolling import require_image
 from nomad_testkit.suite.own_clusters import need_spare_server, own_cluster
+from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
 from nomad_testkit.targets import Target, as_target, open_target
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ pytestmark = [pytest.mark.rollout, pytest.mark.xdist_group("rollout")]
 CLIENTS = 2
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def old_ami(nomad_settings: Settings, pytestconfig: pytest.Config) -> str:
     """The AMI of --nomad-from-ami. A run that asks for the rollout alone must not pass without one."""
     if nomad_settings.from_ami is None:
@@ -42,9 +43,14 @@ def old_ami(nomad_settings: Settings, pytestconfig: pytest.Config) -> str:
     return nomad_settings.from_ami
 
 
-@pytest.fixture(scope="module")
-def nomad_target(nomad_settings: Settings, old_ami: str) -> Iterator[Target]:
-    """A target that deploys the old AMI."""
+@pytest.fixture(scope="session")
+def nomad_target(nomad_settings: Settings, old_ami: str, request: Any) -> Iterator[Target]:
+    """A target that deploys the old AMI.
+
+    It has the session's scope so that `nomad_registry` may use it. Yet it ends with this module, and so do the fixtures
+    that use it: later tests have another target.
+    """
+    request._pyfuncitem.getparent(pytest.Module).addfinalizer(lambda: request._fixturedef.finish(request))
     with open_target(replace(nomad_settings, ami=old_ami), progress=log.info) as target:
         yield target
 
@@ -73,6 +79,13 @@ def nomad_cluster(
         yield cluster
 
 
+@pytest.fixture
+def _images_and_vault(request: pytest.FixtureRequest, nomad_cluster: Cluster, nomad_settings: Settings) -> None:
+    """What the project provides for its jobs."""
+    provided_jobs(request, nomad_cluster, nomad_settings)
+
+
+@pytest.mark.usefixtures("_images_and_vault")
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,
@@ -84,8 +97,14 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     # An example may give a group an AMI of its own, such as one for GPUs.
     groups = sorted({host.instance.group for host in nomad_cluster.hosts if host.instance.image_id == old_ami})
     assert groups, f"no host runs {old_ami}; expected an example that takes its AMI from a variable"
+    jobs = nomad_settings.jobs or example_job_files(nomad_cluster)
+    how: dict[str, Any] = {
+        "jobs": jobs,
+        "job_var_files": nomad_settings.job_var_file,
+        "settle": nomad_settings.job_settle_time,
+    }
     try:
-        with rehearsal(nomad_cluster, ami=new_ami, groups=groups, waivers=_nomad_waivers):
+        with rehearsal(nomad_cluster, ami=new_ami, groups=groups, waivers=_nomad_waivers, **how):
             if nomad_cluster.has("reapply"):  # its own way first; `roll` replaces the hosts that this leaves
                 reapply(nomad_cluster, ami=new_ami)
             roll(nomad_cluster, ami=new_ami, groups=groups)

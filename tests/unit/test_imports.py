@@ -45,7 +45,14 @@ PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_t
 INSIDE = {
     "test_ami": "amis.inspection audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
-    "test_cluster": "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks",
+    "test_cluster": (
+        "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks "
+        "operations.project_jobs.verdicts suite.own_jobs"
+    ),
+    "own_jobs": (
+        "downloads.agents.versions operations.project_jobs.proof operations.project_jobs.submission plugin.topologies "
+        "settings.job_files"
+    ),
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
     "test_backups": "jobs.job suite.own_clusters",
     "test_encrypted": (
@@ -54,8 +61,8 @@ INSIDE = {
     "test_faults": "checks.per_agent suite.own_clusters",
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
-    "test_reboot": "operations.reboot operations.reboot.coming_back",
-    "test_rollout": "operations.rollout.rolling suite.own_clusters",
+    "test_reboot": "operations.reboot operations.reboot.coming_back operations.project_jobs.verdicts suite.own_jobs",
+    "test_rollout": "operations.rollout.rolling suite.own_clusters suite.own_jobs",
     "test_upgrade": "downloads.agents.versions suite.own_clusters",
 }
 

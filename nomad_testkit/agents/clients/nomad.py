@@ -179,6 +179,8 @@ class NomadClient(AgentClient, OldNomadClient):
             hint = meant_attributes(error.message)  # refused since 1.11.2; older ones never place such a job
             if "No path to region" in error.message:
                 hint = f" {job.get('Region')!r}, which the job specifies; without a region it runs in the cluster's"
+            if "Vault" in error.message and "not enabled" in error.message:
+                hint = "; the servers have no Vault: in a test, the fixture nomad_vault starts one"
             if hint:
                 message = f"{error.message.strip()}{hint}"
                 raise AgentApiError(error.agent, error.url, error.status, message) from error

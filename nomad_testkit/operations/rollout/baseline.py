@@ -8,21 +8,30 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.audit import Finding, Report, audit
 from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
+from nomad_testkit.checks.actions.calls import http_probes, try_calls
+from nomad_testkit.checks.actions.tasks import drivers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.errors import AgentApiError, CheckFailed, WaitTimeout
 from nomad_testkit.events import CheckEvent, emit
+from nomad_testkit.faults.arguments import number
 from nomad_testkit.faults.workload import writing
+from nomad_testkit.jobs.demands import ready_clients
 from nomad_testkit.operations.health import WITHIN, once_started, server_checks
 from nomad_testkit.operations.http_traffic.flow import traffic
 from nomad_testkit.operations.http_traffic.sample import sample_service
+from nomad_testkit.operations.project_jobs.proof import SETTLE
+from nomad_testkit.operations.project_jobs.submission import read_jobs
+from nomad_testkit.operations.project_jobs.verdicts import surviving
 from nomad_testkit.operations.rollout.new_hosts import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -307,9 +316,15 @@ def take_baseline(cluster: Cluster) -> Baseline:
     >>> roll(cluster, ami=new)  # doctest: +SKIP
     >>> before.verify(ami=new)  # doctest: +SKIP
     """
+    return _baseline(cluster)
+
+
+def _baseline(cluster: Cluster, without: Collection[tuple[str, str]] = ()) -> Baseline:
+    """Take a baseline `without` checks for some jobs, each given by its namespace and id."""
 
     def jobs() -> Sequence[Check[Any]]:
         listed = [job for job in lasting_jobs(cluster) if job["Type"] in ("service", "system")]
+        listed = [job for job in listed if (job["Namespace"], job["ID"]) not in without]
         return running_jobs(cluster, [cluster.nomad.in_namespace(job["Namespace"]).job(job["ID"]) for job in listed])
 
     return Baseline(
@@ -331,27 +346,53 @@ def rehearsal(
     service: str | None = None,
     waivers: Iterable[Waiver] = (),
     within: float = WITHIN,
+    jobs: Iterable[str | Path] = (),
+    job_var_files: Iterable[str | Path] = (),
+    settle: float = SETTLE,
 ) -> Iterator[None]:
     """Send requests and writes to a cluster while the block replaces its hosts, then judge it.
 
     The requests go to `service`, a name or a URL as for `traffic`; by default to a `sample_service`, if the cluster has
     Nomad clients. Raises CheckFailed if a request or an acknowledged write was lost, or as `Baseline.verify` does,
-    which takes the other arguments.
+    which takes `ami`, `groups`, `waivers` and `within`.
+
+    `jobs` are job files, directories and globs to run meanwhile, with the variables of `job_var_files`. These jobs, and
+    those that the cluster has already, are proved before and after the block: a service stays healthy and reachable
+    for `settle` seconds, and a batch, periodic or parameterized job completes a new run. CheckFailed names each job
+    that worked and no longer does.
 
     >>> with rehearsal(cluster, ami=new):  # doctest: +SKIP
     ...     roll(cluster, ami=new)
     """
     __tracebackhide__ = True
     cluster.needs("dedicated")
+    files, settle = read_jobs(cluster, jobs, job_var_files), number("settle", settle, least=0, unit="s")
     with ExitStack() as stack:
+        present = once_started(lambda: lasting_jobs(cluster)) if cluster.has("nomad") else []
+        present = [job for job in present if not job["ID"].startswith(JOB_PREFIX)]
         if service is None and cluster.nomad_clients:
             service = stack.enter_context(sample_service(cluster, count=max(2, len(cluster.nomad_clients))))
         if cluster.has("nomad"):  # the workload's variable is encrypted anew with each write
             once_started(lambda: cluster.nomad.put_variable(_CANARY, {"written": "before the rollout"}))
-        before = take_baseline(cluster)
         judges: list[Callable[[], object]] = []
+        how = {"settle": settle, "within": within}
+        proved = stack.enter_context(surviving(cluster, "rollout", files, present=present, **how))
+        if not (files or present) and _containers_respond(cluster):
+            judges.append(partial(try_calls, cluster))
+        before = _baseline(cluster, without=proved.ids)
         if service is not None:
             judges.append(stack.enter_context(traffic(cluster, service, within=within)).require_no_loss)
         judges.append(partial(stack.enter_context(writing(cluster)).verify, within))
         yield
-        before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=judges)
+        before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=[proved.verify, *judges])
+
+
+def _containers_respond(cluster: Cluster) -> bool:
+    """Return whether clients have Docker or CNI, and probes there respond to other hosts; the sample uses neither."""
+    if not (cluster.has("nomad", "shell") and cluster.nomad_clients):
+        return False
+    nodes = once_started(lambda: [cluster.nomad.node(node["ID"]) for node in ready_clients(cluster.nomad.nodes())])
+    probes = [probe for node in nodes if drivers_of(node) for probe in http_probes(node)]
+    if not any(probe.bridge or probe.driver == "docker" for probe in probes):
+        return False
+    return not _failure(partial(try_calls, cluster))

@@ -45,7 +45,9 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
     for name, fake in fakes.items():
         monkeypatch.setattr(bundled, name, fake)
     host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
-    cluster: Any = SimpleNamespace(hosts=[host], agents=(), has=lambda _: False, target=Mock(), ssh_user="admin")
+    cluster: Any = SimpleNamespace(
+        hosts=[host], example=None, agents=(), has=lambda _: False, target=Mock(), ssh_user="admin"
+    )
     with pytest.raises(DeployError, match="stopped") as caught:
         bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), "ami-1", "ami-2", ())
     (added,) = caught.value.__notes__

@@ -1,0 +1,116 @@
+"""Why a port of an allocation refuses connections: mistakes in its job, and what its tasks listen on."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.checks.per_agent import own_hosts
+from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.errors import AgentApiError, HostError
+
+if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.nomad import NomadClient
+    from nomad_testkit.cluster.check import ClusterView
+    from nomad_testkit.cluster.host import Host
+
+Json = Mapping[str, Any]
+
+# The kernel's tables of each network namespace in which the allocation has a process; 0A is TCP's state LISTEN.
+_LISTENING = """
+grep -lsza "^NOMAD_ALLOC_ID=$0" /proc/[0-9]*/environ | while read -r file; do
+  awk '$4 == "0A" {print $2}' "${file%environ}net/tcp" "${file%environ}net/tcp6" 2>/dev/null
+done | sort -u
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Port:
+    """A port of an allocation."""
+
+    label: str
+    address: str
+    number: int
+    """Its number on the host."""
+    to: int = 0
+    """The number that it is mapped to; 0 if it is not."""
+
+
+def ports_of(alloc: Json) -> list[Port]:
+    """List the ports in GET /v1/allocation/:id, also those that older jobs have in a task's resources."""
+    resources = alloc.get("AllocatedResources") or {}
+    ports = [
+        Port(port["Label"], port["HostIP"], port["Value"], max(port.get("To") or 0, 0))
+        for port in (resources.get("Shared") or {}).get("Ports") or ()
+    ]
+    return ports + [
+        Port(port["Label"], network["IP"], port["Value"])
+        for task in (resources.get("Tasks") or {}).values()
+        for network in task.get("Networks") or ()
+        for port in (*(network.get("ReservedPorts") or ()), *(network.get("DynamicPorts") or ()))
+    ]
+
+
+def host_of(cluster: ClusterView, node: Json) -> Host | None:
+    """Return the host of a node of Nomad or Consul."""
+    found = HostIndex(cluster.hosts).find(Listed.of(node))
+    return next((host for host in cluster.hosts if found and host.instance_id == found.instance_id), None)
+
+
+def why_refused(cluster: ClusterView, nomad: NomadClient, alloc_id: str) -> str:
+    """Explain why connections do not reach an allocation's tasks; empty if the reason is not known."""
+    with suppress(AgentApiError, HostError):
+        alloc = nomad.get(f"/v1/allocation/{alloc_id}")
+        group = next(one for one in alloc["Job"]["TaskGroups"] if one["Name"] == alloc["TaskGroup"])
+        if mistakes := list(network_mistakes(group)):
+            return "; ".join(mistakes)
+        host = next((host_of(cluster, node) for node in nomad.nodes() if node["ID"] == alloc["NodeID"]), None)
+        if host and host.has_ssh and host in own_hosts(cluster):
+            table = host.run(shlex.join(["sh", "-c", _LISTENING, alloc_id]), sudo=True).stdout
+            return "; ".join(on_loopback_only(ports_of(alloc), table))
+    return ""
+
+
+def network_mistakes(group: Json) -> Iterator[str]:
+    """Describe what keeps a group's ports from its Docker containers."""
+    containers = {task["Name"]: task.get("Config") or {} for task in group["Tasks"] if task["Driver"] == "docker"}
+    network: Json = next(iter(group.get("Networks") or ()), {})
+    if (mode := network.get("Mode") or "host") != "host":
+        yield from (
+            f'the task {name} has network_mode = "{config["network_mode"]}", so it is outside of its group\'s {mode} '
+            "network, to which the ports lead; remove network_mode"
+            for name, config in containers.items()
+            if config.get("network_mode")
+        )
+    elif len(containers) == len(group["Tasks"]) and not any(
+        config.get("network_mode") or config.get("port_map") for config in containers.values()
+    ):
+        published = {label for config in containers.values() for label in config.get("ports") or ()}
+        ports = (*(network.get("ReservedPorts") or ()), *(network.get("DynamicPorts") or ()))
+        yield from (
+            f'no container publishes the port {label}; add ports = ["{label}"] to the config of its task'
+            for label in (port["Label"] for port in ports)
+            if label not in published
+        )
+
+
+def on_loopback_only(ports: list[Port], table: str) -> Iterator[str]:
+    """Describe the ports that only loopback addresses serve; `table` has local addresses as in /proc/net/tcp."""
+    listening = [(_address(line.partition(":")[0]), int(line.partition(":")[2], 16)) for line in table.split()]
+    for port in ports:
+        number = port.to or port.number
+        addresses = [address for address, its in listening if its == number]
+        meant = not port.to and ip_address(port.address).is_loopback
+        if addresses and not meant and all(address.is_loopback for address in addresses):
+            yield f"its task listens for the port {port.label} only on {addresses[0]}:{number}; bind it to 0.0.0.0"
+
+
+def _address(digits: str) -> IPv4Address | IPv6Address:
+    """Read an address as the kernel prints it: in words of 32 bits, little-endian on x86 and ARM."""
+    words = (int(digits[at : at + 8], 16).to_bytes(4, "little") for at in range(0, len(digits), 8))
+    address = ip_address(b"".join(words))
+    return getattr(address, "ipv4_mapped", None) or address

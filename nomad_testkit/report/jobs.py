@@ -1,0 +1,38 @@
+"""The rows of a project's jobs, for the terminal and the page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from nomad_testkit.events import JobEvent
+
+
+def job_tables(events: Iterable[JobEvent]) -> list[tuple[str, list[JobEvent]]]:
+    """Return a title and rows for each cluster and change; failed jobs come first, and working ones last."""
+    tables: dict[tuple[str, str], list[JobEvent]] = {}
+    for event in sorted(events, key=lambda event: (event.change, not event.failed, event.after == "works", event.job)):
+        tables.setdefault((event.run_id, event.change), []).append(event)
+    return [
+        (f"jobs {f'before and after the {change} of' if change else 'on'} {run_id}", rows)
+        for (run_id, change), rows in tables.items()
+    ]
+
+
+def job_lines(events: Iterable[JobEvent]) -> list[str]:
+    """Return the tables as lines of text.
+
+    >>> print(*job_lines([JobEvent("nt-1", "api", "", "rollout", "works", "fails", "it exits")]), sep="\\n")
+    jobs before and after the rollout of nt-1:
+      JOB  BEFORE  AFTER  CAUSE
+      api  works   fails  it exits
+    """
+    lines = []
+    for title, rows in job_tables(events):
+        changed = bool(rows[0].change)
+        cells = [["JOB", *(("BEFORE", "AFTER") if changed else ("RESULT",)), "CAUSE"]]
+        for row in rows:
+            cells.append([row.job, *[row.before] * changed, row.after, row.cause])
+            cells += [[*[""] * (2 + changed), f"{'new ' * changed}warning: {text}"] for text in row.warnings]
+        widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+        lines += [f"{title}:", *(f"  {'  '.join(map(str.ljust, line, widths))}".rstrip() for line in cells)]
+    return lines

@@ -1,0 +1,61 @@
+"""The project's jobs in the bundled suites: which they are, and the fixtures that provide their images and Vault."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from nomad_testkit import Cluster, Example, Settings
+from nomad_testkit.downloads.agents.versions import is_newer
+from nomad_testkit.operations.project_jobs.proof import NOT_JUDGED, Outcome
+from nomad_testkit.operations.project_jobs.submission import JobFile, read_jobs
+from nomad_testkit.plugin.topologies import TOPOLOGIES
+from nomad_testkit.settings.job_files import SUFFIXES
+from nomad_testkit.targets.embedded.registry import job_images
+
+if TYPE_CHECKING:
+    import pytest
+
+_FIRST_WITH_IDENTITIES = "1.7.0"
+_UNASKED = "a connected cluster runs it only with the option --nomad-jobs, since it gets the real secrets of its id"
+
+
+def example_job_files(cluster: Cluster) -> list[Path]:
+    """List the jobs at the top of a cluster's example, but not copies of the bundled ones, which need python3."""
+
+    def files(folder: Path) -> list[Path]:
+        return sorted(file for suffix in SUFFIXES for file in folder.glob(f"*{suffix}"))
+
+    if cluster.example is None:
+        return []
+    folders = [Example.load(name).folder for name in TOPOLOGIES.values()]
+    bundled = {file.read_bytes() for folder in folders for file in files(folder)}
+    return [file for file in files(cluster.example.folder) if file.read_bytes() not in bundled]
+
+
+def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Settings) -> list[JobFile]:
+    """Read the jobs of the settings, or else the example's, and set up the fixtures that they need.
+
+    A project provides images and secrets by overriding `nomad_registry` and `nomad_vault`.
+    """
+    if not cluster.has("nomad"):
+        return []
+    jobs = read_jobs(cluster, settings.jobs or example_job_files(cluster), settings.job_var_file)
+    if not cluster.has("dedicated") and not settings.source("jobs").startswith("option"):
+        return [replace(job, spec=None, obstacle=Outcome(NOT_JUDGED, _UNASKED)) for job in jobs]
+    specs = [job.spec for job in jobs if job.spec]
+    if specs and cluster.has("embedded"):
+        if any(map(job_images, specs)):
+            request.getfixturevalue("nomad_registry")
+        tasks = [task for spec in specs for group in spec["TaskGroups"] for task in group["Tasks"]]
+        if any(task.get("Vault") for task in tasks) and _can_get_vault(cluster):
+            request.getfixturevalue("nomad_vault")
+    return jobs
+
+
+def _can_get_vault(cluster: Cluster) -> bool:
+    """Return whether the servers are new enough for the fixture, and have no Vault of their own."""
+    config = cluster.nomad.agent()["config"]
+    has_vault = any(vault.get("Enabled") for vault in config.get("Vaults") or ())
+    return not has_vault and not is_newer(_FIRST_WITH_IDENTITIES, cluster.nomad.version().partition("+")[0])
