@@ -47,10 +47,13 @@ class Repository:
     """With the word COMMAND in the place of a night's change."""
     ami: str = ""
     nights: int = 0
+    output: str = ""
+    """That of the last command."""
 
     def command(self, *words: str) -> Any:
         run = self.project.start_module("nomad_testkit", *words, "--json")
         assert run.await_end(SECONDS) == 0, run.text
+        self.output = run.text
         return json.loads(run.text[run.text.rindex("\n{\n") :])
 
     def change(self, command: str) -> None:
@@ -62,11 +65,12 @@ class Repository:
 
     def settings(self, example: str, *more: str) -> None:
         lines = [f"example = {example}", f"template = {TEMPLATE}", "servers = 3", "clients = 2", "timeout = 900", *more]
+        lines += ["jobs = jobs"] * any(self.project.folder.glob("jobs/*"))
         self.project.write("".join(["[pytest]\n", *(f"nomad_{line}\n" for line in lines)]), "pytest.ini")
 
     def jobs(self, *names: str) -> None:
         for name in names:
-            self.project.write((HERE / f"jobs/{name}.nomad.hcl").read_text(), f"running/{name}.nomad.hcl")
+            self.project.write((HERE / f"jobs/{name}.nomad.hcl").read_text(), f"jobs/{name}.nomad.hcl")
 
     def builds_on(self, source: str) -> None:
         self.template = (HERE / "node.pkr.hcl").read_text().replace("SOURCE", source)
@@ -96,7 +100,7 @@ def zones(repository: Repository) -> None:
     page = (HERE.parents[1] / "docs/tutorial.md").read_text()
     files = dict(re.findall(r"<!-- file: (\S+) -->\n```hcl\n(.*?)```", page, re.DOTALL))
     repository.project.write(files["terraform/main.tf"], "terraform/main.tf")
-    repository.project.write(files["worker.nomad.hcl"], "running/worker.nomad.hcl")
+    repository.project.write(files["worker.nomad.hcl"], "jobs/worker.nomad.hcl")
     repository.template = files["packer/nomad.pkr.hcl"].replace("      rm /tmp/", "      COMMAND\n      rm /tmp/")
     repository.settings("./terraform", "cached_releases = true")
     repository.ami = repository.build("true")
@@ -106,7 +110,7 @@ def balancer(repository: Repository) -> None:
     """An ingress behind an application load balancer; `roll` replaces all hosts."""
     repository.bundled_image()
     shutil.copy(HERE / "balancer.tf", repository.terraform(("warmup            = 0", "warmup            = null")))
-    repository.jobs("ingress")
+    shutil.copy(HERE / "jobs/ingress.nomad.hcl", repository.project.folder / "ingress.hcl")
     repository.settings("./infra")
 
 
@@ -118,6 +122,7 @@ def vault(repository: Repository) -> None:
 
 def docker(repository: Repository) -> None:
     upload = repository.bundled_image(*debian_packages(Cache(), PACKAGES, print))
+    repository.jobs("ingress", "container")
     repository.settings("nomad-consul-docker-cluster")
     repository.ami = repository.build(
         "sudo python3 /tmp/nomad-testkit/install_docker.py --package-dir /tmp/nomad-testkit"
@@ -126,7 +131,6 @@ def docker(repository: Repository) -> None:
     for package in upload.glob("*.deb"):
         package.unlink()
     busybox_archive(repository.project.folder, "busybox:1")
-    repository.jobs("ingress", "container")
 
 
 def encrypted(repository: Repository) -> None:
@@ -188,7 +192,7 @@ def test_night_is_green(
     whole = os.environ.get("SOAK_WHOLE", "0" if repository.nights else "1") == "1"
     repository.nights += 1
     repository.change(f"echo night {repository.nights} | sudo tee /etc/build-id")
-    (folder / "survived").unlink(missing_ok=True)
+    (folder / "no-request-lost").unlink(missing_ok=True)
     try:
         repository.ami = repository.command("nightly", f"--from-ami={old}", *["--suite=rollout"] * (not whole))["ami"]
     finally:
@@ -198,4 +202,8 @@ def test_night_is_green(
     rollouts = [case for case in cases if "test_rollout" in case.attrib["classname"]]
     assert any(case.find("skipped") is None for case in rollouts), "the rollout was skipped"
     assert repository.ami != old
-    assert (folder / "survived").exists(), "the team's jobs did not run during the rollout"
+    table = repository.output.partition("jobs before and after the rollout")[2]
+    for file in folder.glob("jobs/*"):
+        (job,) = re.findall(r'^job "(.*)"', file.read_text(), re.MULTILINE)
+        assert re.search(rf"^ +{job} +works +works", table, re.MULTILINE), repository.output
+    assert (folder / "no-request-lost").exists() == (set_up is balancer)
