@@ -6,16 +6,19 @@ import base64
 import json
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+from rollout_images import changed, image_with
 
 from nomad_testkit import Cluster, Example, Host, Settings
 from nomad_testkit.errors import CheckFailed
-from nomad_testkit.operations import aged, replace_servers, require_healthy
+from nomad_testkit.operations import aged, roll
 from nomad_testkit.operations.aging.snapshots import OLD_INDEX
-from nomad_testkit.operations.health import await_leader
+from nomad_testkit.operations.health import WITHIN, await_leader, once_started
 from nomad_testkit.suite.own_clusters import own_cluster
-from nomad_testkit.targets import Target
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 pytestmark = pytest.mark.extensive
 
@@ -24,7 +27,7 @@ HEADER = b"\x80"
 
 
 @pytest.fixture(scope="module")
-def nomad_cluster(nomad_settings: Settings, nomad_target: Target) -> Iterator[Cluster]:
+def nomad_cluster(nomad_settings: Settings, nomad_target: EmbeddedTarget) -> Iterator[Cluster]:
     example = Example.load("nomad-consul-encrypted-cluster")
     with own_cluster(nomad_settings, example, nomad_target, servers=3, clients=1) as cluster:
         yield cluster
@@ -40,7 +43,11 @@ def lasting(cluster: Cluster) -> list[int]:
     ]
 
 
-def test_new_servers_load_a_snapshot_instead_of_the_log(nomad_cluster: Cluster) -> None:
+def test_new_servers_load_a_snapshot_instead_of_the_log(
+    nomad_cluster: Cluster, nomad_target: EmbeddedTarget, tmp_path: Path
+) -> None:
+    image = changed(image_with(nomad_cluster.nomad.version()), tmp_path / "new", {"/usr/local/bin/new": ""})
+    nomad_target.ec2.add_image(image)
     before = lasting(nomad_cluster)
     with aged(nomad_cluster):
         assert all(now > then for now, then in zip(lasting(nomad_cluster), before, strict=True))
@@ -49,7 +56,7 @@ def test_new_servers_load_a_snapshot_instead_of_the_log(nomad_cluster: Cluster) 
                 dropped = re.search(r"compacting logs: from=1 to=(\d+)", server.journal(agent, 2000))
                 assert dropped, f"{agent} on {server} can still send its first entries"
                 assert int(dropped[1]) > OLD_INDEX / 2
-        replace_servers(nomad_cluster)
+        roll(nomad_cluster, ami=image.image_id, groups=["servers"])
     for server in nomad_cluster.servers:
         for agent in nomad_cluster.agents:
             assert "Installed remote snapshot" in server.journal(agent, 2000)
@@ -77,13 +84,17 @@ def lose_snapshot(server: Host) -> None:
     server.put(json.dumps(meta).encode(), f"{folder}/meta.json", mode=0o644, sudo=True)
     server.run("systemctl start nomad", sudo=True)
 
+    def follows() -> Ok[None] | Pending:
+        return Ok(None) if once_started(server.nomad.leader) else Pending("it knows no leader")
+
+    wait_until(f"{server} to follow", follows, deadline=Deadline.after(WITHIN))
+
 
 def test_a_follower_that_loses_its_snapshot_is_named(nomad_cluster: Cluster) -> None:
     with aged(nomad_cluster, within=10) as old:
         leader = await_leader(nomad_cluster, "nomad")
         follower, other = (server for server in nomad_cluster.nomad_servers if server != leader)
         lose_snapshot(follower)
-        require_healthy(nomad_cluster)
         with pytest.raises(CheckFailed) as caught:
             old.verify()
     for what in ("namespace", "job with its versions", "stopped job", "variable under the former key", "ACL token"):

@@ -133,7 +133,13 @@ def _exists(cluster: Cluster, path: str) -> bool:
 
 
 def _versions(cluster: Cluster, agent: AgentName) -> dict[Host, str]:
-    return {server: once_started(server.api(agent).version) for server in servers_of(cluster, agent)}
+    def version(server: Host) -> str:
+        try:
+            return once_started(server.api(agent).version)
+        except AgentApiError:  # it may have lost the cluster's token, too; the checks report that
+            return ""
+
+    return {server: version(server) for server in servers_of(cluster, agent)}
 
 
 def _not_judged(cluster: Cluster, name: str, why: str) -> None:
