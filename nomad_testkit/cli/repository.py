@@ -12,7 +12,7 @@ from pathlib import Path
 
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.examples.folders import FILE
-from nomad_testkit.jobs.files import TEMPLATED
+from nomad_testkit.jobs.files import is_template
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.job_files import is_job_file
@@ -130,7 +130,7 @@ class FoundJobs:
         every = list(filter(is_job_file, files))
         terraform = "\n".join(_text(path) for path in files if path.suffix == ".tf") if every else ""
         rendered = {Path(path).name for path in re.findall(r'templatefile\(\s*"([^"\n]+)"', terraform)}
-        templates = [path for path in every if path.name in rendered or TEMPLATED.search(_text(path))]
+        templates = [path for path in every if path.name in rendered or is_template(_text(path))]
         jobs = [path for path in every if path not in templates]
 
         def place(job: Path) -> Path:

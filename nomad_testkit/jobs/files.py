@@ -17,7 +17,7 @@ Json = dict[str, Any]
 _MARKS = {b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16", b"\xef\xbb\xbf": "UTF-8"}
 LARGEST = 4 << 20
 """The largest job that is read, in characters; parsers need some 200 times as much memory."""
-TEMPLATED = re.compile(r"\[\[-?\s*(\.|\$\w+ :=|(var|template|range|if|or|meta|env|consulKey|define) )")
+_TEMPLATED = re.compile(r"\[\[-?\s*(\.|\$\w+ :=|(var|template|range|if|or|meta|env|consulKey|define) )")
 """The actions of Levant and Nomad Pack, which a shell's ``[[`` is not followed by."""
 _SERVER_FIELDS = (
     *("CreateIndex", "Dispatched", "JobModifyIndex", "ModifyIndex", "NomadTokenID", "ParentID", "Payload", "Stable"),
@@ -99,6 +99,11 @@ def read_source(source: str | Path) -> JobSource:
             "tasks download what is large, with an artifact block"
         )
     return job
+
+
+def is_template(text: str) -> bool:
+    """Return whether Levant or Nomad Pack has to render a job; its own templates may have the same delimiters."""
+    return bool(_TEMPLATED.search(text)) and not re.search(r'left_delimiter\s*=\s*"\[\[', text)
 
 
 def _read_source(source: str | Path) -> JobSource:

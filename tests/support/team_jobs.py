@@ -55,6 +55,7 @@ WORKING = {
     "udp": job("udp", f'exec python3 -c \\"{_UDP}\\"', group=service(path=None)),
     "standby": job("standby", SERVE, group=service(path="/leader", more='on_update = "ignore"')),
     "elsewhere": job("elsewhere", top='region = "eu"\ndatacenters = ["eu-1"]'),
+    "crowd": job("crowd", group="count = 50\nconstraint {\n distinct_hosts = true\n}"),
     "agent": job("agent", top='type = "system"'),
     "once": job("once", "true", top=BATCH),
     "sweep": job("sweep", "true", top='type = "sysbatch"'),

@@ -18,6 +18,8 @@ from nomad_testkit.checks.failing_checks import REFUSED
 from nomad_testkit.checks.listeners import host_of, why_refused
 from nomad_testkit.checks.reachability import CloudRules
 from nomad_testkit.checks.scheduling import judge_state, why_no_place
+from nomad_testkit.cluster.answers import FORBIDDEN
+from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.operations.project_jobs.calls import call_job
@@ -47,11 +49,13 @@ FIRST_GRACE, GRACE = 10.0, 30.0
 """Seconds for which a job has to look beyond repair: in its first proof, and once it has worked."""
 CRASHES = 2
 """With how many crashes of one allocation a job is given up."""
+_ONE_CRASH = 10.0
+"""Seconds within which crashes count as one: a task may exit a few times while it waits for something."""
 THREADS = 8
 PROGRESS = 15.0
 """Seconds between two lines of progress."""
 _INTERVAL = 1.0
-_NO_DATA = re.compile(r"Missing: |Template failed: (vault|nomad|kv)\.")
+_NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
 _NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download|a limit of the embedded target")
 
 
@@ -65,6 +69,8 @@ class Outcome:
     """The ports and services that other hosts reached."""
     places: frozenset[tuple[str, str]] = frozenset()
     """For a system job, each task group with each group of hosts on which it ran."""
+    allocations: frozenset[str] = frozenset()
+    """The ids of those that ran."""
     crashes: int = 0
     runs_long: bool = False
     """Whether a batch job ran without a failure, but did not end."""
@@ -86,12 +92,12 @@ class Proof:
     _stuck_since: float | None = None
     _ends: Counter[str] | None = None
     """How often the tasks of each allocation and its predecessors have ended unasked."""
-    _crashes: Counter[str] = field(default_factory=Counter)
+    _crashes: dict[str, list[float]] = field(default_factory=dict)
 
     @property
     def crashes(self) -> int:
         """How often one allocation has crashed since another job has come up, which it may have waited for."""
-        return max(self._crashes.values(), default=0)
+        return max(map(len, self._crashes.values()), default=0)
 
     def is_over(self, now: float, *, late: bool) -> bool:
         """Return whether nothing more is to be learned. If it is `late`, only a settling time is still finished."""
@@ -115,7 +121,9 @@ class Proof:
         """Look at the job once."""
         try:
             state = explained_state(self.cluster, self.job.nomad, self.job)
-            self._count_crashes(state)
+            self._count_crashes(state, now)
+            if self._up_since and state.everywhere and (state.in_flux or any(e.unfinished for e in state.evaluations)):
+                return  # each change of a client causes an evaluation, which says nothing about the job yet
             finite = self.job.spec["Type"] in ("batch", "sysbatch")
             verdict = judge_state(
                 state,
@@ -126,6 +134,8 @@ class Proof:
             )
             if not isinstance(verdict, Ok):
                 self._not_yet(state, verdict, now, finite=finite)
+            elif stale := self._on_former_hosts(state):
+                self._waits(stale, now)
             elif lost := self._lost_places(state):
                 self._waits(lost, now, stuck=True)
             elif finite:
@@ -135,21 +145,27 @@ class Proof:
                 self._serves(state, now, rules)
         except (AgentApiError, HostError) as error:  # it says nothing about the job, so its times go on
             self.outcome = Outcome(FAILS, str(error))
+            if getattr(error, "status", None) == FORBIDDEN and not self.cluster.has("dedicated"):
+                self._waits(f"it needs a token with more rights: {error}", now, stuck=True, state=NOT_JUDGED)
 
     def _waits(self, seen: str, now: float, *, stuck: bool = False, state: State = FAILS) -> None:
         self._up_since, self.outcome = None, Outcome(state, seen)
         self._stuck_since = (self._stuck_since or now) if stuck else None
 
-    def _count_crashes(self, state: JobState) -> None:
-        ends, asked = Counter[str](), set[str]()
+    def _count_crashes(self, state: JobState, now: float) -> None:
+        ends, asked, earlier = Counter[str](), set[str](), set[str]()
         for alloc in state.allocations:
             slot = f"{alloc.name} {alloc.node_id * state.everywhere}"
             ends[slot] += alloc.restarts + (alloc.status == "failed") + len(alloc.replaced_at) * state.everywhere
-            asked |= {slot} if alloc.running and "re-rendered" in alloc.event else set()
-        if self._ends is not None and (new := ends - self._ends):
-            self._up_since = None
-            self._crashes.update(new.keys() - asked)
-        self._ends = ends
+            if alloc.running and "re-rendered" in alloc.event:
+                asked.add(slot)
+            elif alloc.running and alloc.restarts and self.before and alloc.id not in self.before.allocations:
+                earlier.add(slot)  # it has crashed on its new host, while nobody looked
+        ended = earlier if self._ends is None else set(ends - self._ends)
+        for slot in ended - asked:
+            times = self._crashes.setdefault(slot, [])
+            times += [now] if not times or now - times[-1] >= _ONE_CRASH else []
+        self._ends, self._up_since = ends, None if ended else self._up_since
 
     def _not_yet(self, state: JobState, verdict: Pending | Broken, now: float, *, finite: bool) -> None:
         seen = verdict.seen if isinstance(verdict, Pending) else verdict.reason
@@ -169,6 +185,14 @@ class Proof:
         else:
             final = any(alloc.status == "failed" for alloc in busy) and state.everywhere and not state.why_pending()
             self._waits(seen, now, stuck=isinstance(verdict, Broken) or final)
+
+    def _on_former_hosts(self, state: JobState) -> str:
+        """Name the allocations that Nomad takes for running only because it has not missed their hosts yet."""
+        index = HostIndex.of(self.cluster)
+        hosts = {client["ID"]: index.find(Listed.of(client)) for client in state.clients}
+        former = self.cluster.former_hosts.keys() - {host.instance_id for host in self.cluster.hosts}
+        stale = [alloc for alloc in state.running if (host := hosts.get(alloc.node_id)) and host.instance_id in former]
+        return "; ".join(f"{alloc.name} is on {alloc.node}, which is terminated" for alloc in stale)
 
     def _places(self, state: JobState) -> frozenset[tuple[str, str]]:
         hosts = {client["ID"]: host_of(self.cluster, client) for client in state.clients if state.everywhere}
@@ -199,7 +223,7 @@ class Proof:
         if now - self._up_since < self._window:
             troubled = "".join(f"; {alloc}" for alloc in [alloc for alloc in state.running if alloc.troubled][:1])
             self._stuck_since = None
-            self.outcome = Outcome(FAILS, f"steady for {now - self._up_since:.0f} of {self._window:g} s{troubled}")
+            self.outcome = Outcome(FAILS, f"up for {now - self._up_since:.0f} of {self._window:g} s{troubled}")
             return
         calls = call_job(self.cluster, self.job, state, instances, self.before.responding if self.before else (), rules)
         if calls.defects:
@@ -211,10 +235,8 @@ class Proof:
         shown += ["responds to other hosts"] * bool(calls.responding)
         notes = [f"{name} is not reached: {why}" for name, why in calls.silent.items() if why]
         notes += [f"it crashed once before: {one.event}" for one in state.running if one.troubled][: self.crashes]
-        self.done = True
-        self.outcome = Outcome(
-            WORKS, "; ".join([", ".join(shown), *notes]), frozenset(calls.responding), self._places(state)
-        )
+        seen, ids = "; ".join([", ".join(shown), *notes]), frozenset(alloc.id for alloc in state.running)
+        self.done, self.outcome = True, Outcome(WORKS, seen, frozenset(calls.responding), self._places(state), ids)
 
     def conclusion(self) -> Outcome:
         """Return the outcome; that of a failure has what its task wrote."""

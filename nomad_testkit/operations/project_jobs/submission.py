@@ -8,16 +8,17 @@ import re
 import tempfile
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
-from nomad_testkit.jobs.files import TEMPLATED, read_source, shared_variables
+from nomad_testkit.jobs.files import is_template, read_source, shared_variables
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.parsing import parse
 from nomad_testkit.operations.health import once_started
@@ -35,9 +36,10 @@ Json = dict[str, Any]
 STAND_IN = "1"
 """The value of a parameterized job's required meta keys and payload: a number, a word and JSON alike."""
 _LACKING = re.compile(
-    r"Vault.*not enabled|nonexistent (node pool|namespace)|[Pp]ermission denied|Enterprise|is disabled"
+    r"Vault.*not enabled|nonexistent (node pool|namespace)|[Pp]ermission denied|Enterprise|expected no job|is disabled"
 )
 """A refusal that is about the cluster, not about the job."""
+_OWN = re.compile(rf"{JOB_PREFIX}|probe-(batch|service|http)-[0-9a-f]{{6}}$")
 _AGAIN = re.compile(r"No cluster leader|leadership lost|not the leader|connection refused|connection reset|EOF\s*$")
 
 
@@ -89,7 +91,7 @@ def _unparsed(path: Path, error: Exception) -> Outcome:
     if "Unset variable" in str(error):
         names = ", ".join(dict.fromkeys(re.findall(r'Unset variable "([^"]+)"', str(error))))
         return Outcome(NOT_JUDGED, f"its variable {names} has no value; see --nomad-job-var-file")
-    if "cannot parse" in str(error) and TEMPLATED.search(read_source(path).text):
+    if "cannot parse" in str(error) and is_template(read_source(path).text):
         return Outcome(NOT_JUDGED, "it is a template of Levant or Nomad Pack; render it first")
     return refusal(error)
 
@@ -113,7 +115,9 @@ class Submission:
     notes: list[str] = field(default_factory=list)
     warnings: tuple[str, ...] | None = None
     """What the servers said about the file; None unless they have accepted it."""
-    has_stand_ins: bool = False
+    excuse: str = ""
+    """What the test has made up or taken away, so that a failure need not be the job's."""
+    _counts: dict[str, int] = field(default_factory=dict)
     _submitted: ExitStack = field(default_factory=ExitStack)
     _runs: list[Job] = field(default_factory=list)
 
@@ -142,14 +146,16 @@ class Submission:
             if cluster.nomad.in_namespace(place).find_job(spec["ID"]):
                 return Outcome(NOT_JUDGED, f"the namespace {place} has a job with its id, which is left alone")
         if cluster.has("dedicated"):
-            self._fit(spec)
             _provide_namespace(cluster, namespace, namespaces)
+            self._move(spec)
+            self._shrink(spec)
         load_job_images(cluster.target, spec, logger.info)
         self._register(spec)
-        self.warnings = self._planned(self.job.spec if self.job else spec)
+        with suppress(UsageError, AgentApiError):  # the token of a connected cluster may not allow a plan
+            self.warnings = self._warnings(spec)
         return None
 
-    def _fit(self, spec: Json) -> None:
+    def _move(self, spec: Json) -> None:
         """Move a job from production's region and datacenters to those of the test's cluster."""
         if spec.get("Region") not in (None, "", "global", self.cluster.nomad.agent()["config"]["Region"]):
             self.changes["Region"] = None
@@ -159,11 +165,27 @@ class Submission:
             self.changes["Datacenters"] = ["*"]
             self.notes.append(f"it ran in any datacenter, since no client is in {', '.join(wanted.datacenters)}")
 
-    def _register(self, spec: Json) -> None:
-        self.job = self._submitted.enter_context(self.cluster.submitted(json.dumps(spec | self.changes), keep_id=True))
+    def _shrink(self, spec: Json) -> None:
+        """Lower the counts that the test's few clients have no room for, to at most one allocation for each client."""
+        if spec["Type"] != "service":
+            return
+        clients = len(self.cluster.nomad_clients)
+        failed = self._plan(self._fitted(spec)).get("FailedTGAllocs") or {}
+        for group in (group for group in spec["TaskGroups"] if group["Name"] in failed):
+            if (room := group["Count"] - 1 - failed[group["Name"]]["CoalescedFailures"]) > 0:
+                self._counts[group["Name"]] = count = min(room, clients)
+                self.notes.append(f"group {group['Name']!r} had room for {count} of {group['Count']} allocations")
+                self.excuse = "with a lower count"
 
-    def _planned(self, spec: Json) -> tuple[str, ...]:
-        """Let the servers validate a job as for a submission, and return their warnings. Raises AgentApiError."""
+    def _fitted(self, spec: Json) -> Json:
+        lower = {name: {"Count": count, "Scaling": None} for name, count in self._counts.items()}
+        return spec | self.changes | {"TaskGroups": [one | lower.get(one["Name"], {}) for one in spec["TaskGroups"]]}
+
+    def _register(self, spec: Json) -> None:
+        self.job = self._submitted.enter_context(self.cluster.submitted(json.dumps(self._fitted(spec)), keep_id=True))
+
+    def _plan(self, spec: Json) -> Json:
+        """Let the servers validate and schedule a job as for a submission, without a change. Raises AgentApiError."""
 
         def plan() -> Json | AgentApiError:
             try:
@@ -175,28 +197,34 @@ class Submission:
 
         if isinstance(answer := once_started(plan), AgentApiError):
             raise answer
-        parts = re.split(r"(?m)^\s*\* ", re.sub(r"(?m)^\d+ warnings?:$", "", answer.get("Warnings") or ""))
-        return tuple(" ".join(part.split()) for part in parts if part.strip())
+        return answer
+
+    def _warnings(self, spec: Json) -> tuple[str, ...]:
+        # On a connected cluster the copy differs from its file, and may be in another namespace.
+        planned = self._fitted(spec) if self.cluster.has("dedicated") or not self.job else self.job.spec
+        text = re.sub(r"(?m)^\d+ warnings?:$", "", self._plan(planned).get("Warnings") or "")
+        return tuple(" ".join(part.split()) for part in re.split(r"(?m)^\s*\* ", text) if part.strip())
 
     def submit_again(self, *, run: bool) -> tuple[str, ...]:
         """Give the file to the present servers, and return their new warnings. Raises as `submitted`.
 
         Only a plain batch job is replaced, for a new `run`: the others have to work as the former servers stored them.
         """
-        if self.source is None or self.warnings is None or self.job is None:
+        if self.source is None or self.job is None:
             return ()
-        spec = self.source.parsed(self.cluster)
-        # On a connected cluster the submitted copy differs from its file, which must not be planned over a real job.
-        warnings = self._planned(spec | self.changes if self.cluster.has("dedicated") else self.job.spec)
-        if run and self.job.spec["Type"] in ("batch", "sysbatch") and not self.job.launches:
+        spec, known = self.source.parsed(self.cluster), self.warnings
+        warnings = () if known is None else tuple(one for one in self._warnings(spec) if one not in known)
+        if run and _runs_once(self.job):
             self.stop()
             self._register(spec)
-        return tuple(warning for warning in warnings if warning not in self.warnings)
+        return warnings
 
     def started(self) -> Job | Outcome:
         """Return the job to watch, a new child of a periodic or parameterized one; or why there is none."""
         assert self.job is not None
         job = _existing(self.cluster, self.job.namespace, self.job.id)  # with the servers' defaults and sidecars
+        if self.source is None and _runs_once(job):
+            return Outcome(NOT_JUDGED, "a batch job is run again only from its file")
         if not job.count:
             return Outcome(NOT_JUDGED, "its count is 0")
         if (job.spec.get("Periodic") or {}).get("Enabled") is False:
@@ -204,8 +232,8 @@ class Submission:
         if (wants := job.spec.get("ParameterizedJob")) is not None and not job.spec.get("Dispatched"):
             meta = dict.fromkeys(wants.get("MetaRequired") or (), STAND_IN)
             payload = b64encode(STAND_IN.encode()).decode() if wants.get("Payload") == "required" else None
-            self.has_stand_ins = bool(meta or payload)
-            if self.has_stand_ins and not self.cluster.has("dedicated"):
+            self.excuse = f"with {STAND_IN!r} as its required meta or payload" if meta or payload else ""
+            if self.excuse and not self.cluster.has("dedicated"):
                 return Outcome(
                     NOT_JUDGED, "it needs meta keys or a payload, which are not made up on a connected cluster"
                 )
@@ -230,6 +258,16 @@ class Submission:
         """Stop and purge all that was submitted or launched. Raises as `Job.stop`."""
         with self._submitted:
             self.stop_runs()
+
+
+def _runs_once(job: Job) -> bool:
+    return job.spec["Type"] in ("batch", "sysbatch") and not job.launches
+
+
+def present_jobs(cluster: Cluster) -> list[Json]:
+    """List the jobs that a cluster has (GET /v1/jobs), without stopped ones, children and nomad_testkit's own."""
+    listed = once_started(lambda: cluster.nomad.get("/v1/jobs", namespace="*")) if cluster.has("nomad") else ()
+    return [job for job in listed if not (job["Stop"] or job["ParentID"] or _OWN.match(job["ID"]))]
 
 
 def _path(job: Job) -> str:

@@ -27,7 +27,7 @@ from nomad_testkit.operations.project_jobs.proof import (
     Proof,
     prove,
 )
-from nomad_testkit.operations.project_jobs.submission import STAND_IN, JobFile, Submission, refusal
+from nomad_testkit.operations.project_jobs.submission import JobFile, Submission, refusal
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
@@ -88,8 +88,8 @@ class ProvedJobs:
         self._nodes = {node["ID"] for node in once_started(lambda: self._cluster.nomad.nodes())}
         for row, outcome in self._proved([row for row in self.rows if row.before is None]):
             row.before = outcome
-            if outcome.state == FAILS and row.submission.has_stand_ins:
-                row.before = Outcome(NOT_JUDGED, f"with {STAND_IN!r} as its required meta or payload, {outcome.seen}")
+            if outcome.state == FAILS and row.submission.excuse:
+                row.before = Outcome(NOT_JUDGED, f"{row.submission.excuse}, {outcome.seen}")
 
     def _proved(self, rows: Sequence[Row]) -> Iterator[tuple[Row, Outcome]]:
         proofs = []

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.audit import Finding, Report, audit
 from nomad_testkit.audit.result import apply_waivers
@@ -30,7 +29,7 @@ from nomad_testkit.operations.health import WITHIN, once_started, server_checks
 from nomad_testkit.operations.http_traffic.flow import traffic
 from nomad_testkit.operations.http_traffic.sample import sample_service
 from nomad_testkit.operations.project_jobs.proof import SETTLE
-from nomad_testkit.operations.project_jobs.submission import read_jobs
+from nomad_testkit.operations.project_jobs.submission import present_jobs, read_jobs
 from nomad_testkit.operations.project_jobs.verdicts import surviving
 from nomad_testkit.operations.rollout.new_hosts import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
@@ -366,17 +365,18 @@ def rehearsal(
     """
     __tracebackhide__ = True
     cluster.needs("dedicated")
-    files, settle = read_jobs(cluster, jobs, job_var_files), number("settle", settle, least=0, unit="s")
+    settle = number("settle", settle, least=0, unit="s")
+    files = read_jobs(cluster, jobs, job_var_files)
     with ExitStack() as stack:
-        present = once_started(lambda: lasting_jobs(cluster)) if cluster.has("nomad") else []
-        present = [job for job in present if not job["ID"].startswith(JOB_PREFIX)]
+        present = present_jobs(cluster)
         if service is None and cluster.nomad_clients:
             service = stack.enter_context(sample_service(cluster, count=max(2, len(cluster.nomad_clients))))
         if cluster.has("nomad"):  # the workload's variable is encrypted anew with each write
             once_started(lambda: cluster.nomad.put_variable(_CANARY, {"written": "before the rollout"}))
         judges: list[Callable[[], object]] = []
-        how = {"settle": settle, "within": within}
-        proved = stack.enter_context(surviving(cluster, "rollout", files, present=present, **how))
+        proved = stack.enter_context(
+            surviving(cluster, "rollout", files, present=present, settle=settle, within=within)
+        )
         if not (files or present) and _containers_respond(cluster):
             judges.append(partial(try_calls, cluster))
         before = _baseline(cluster, without=proved.ids)

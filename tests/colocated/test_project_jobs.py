@@ -1,0 +1,119 @@
+"""A project's jobs are proved before and after a change. Here the change is a file that appears on the clients."""
+
+import secrets
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+import pytest
+import team_jobs
+from eventually import SECONDS
+from team_jobs import BATCH, NO_RETRY, NOT_JUDGED, WORKING, job, written
+
+from nomad_testkit import Cluster
+from nomad_testkit.errors import CheckFailed, DeployError
+from nomad_testkit.events import JobEvent, listen
+from nomad_testkit.operations import rehearsal
+from nomad_testkit.operations.project_jobs import proof
+from nomad_testkit.operations.project_jobs.submission import read_jobs
+from nomad_testkit.operations.project_jobs.verdicts import require_working, surviving
+
+
+@pytest.fixture
+def rows() -> Iterator[dict[str, JobEvent]]:
+    found: dict[str, JobEvent] = {}
+
+    def hear(event: object) -> None:
+        if isinstance(event, JobEvent):
+            found[Path(event.file).name.partition(".")[0] or event.job] = event
+
+    stop = listen(hear)
+    yield found
+    stop()
+
+
+@pytest.fixture
+def flag(nomad_cluster: Cluster) -> Iterator[str]:
+    yield (path := f"/run/broken-{secrets.token_hex(4)}")
+    for host in nomad_cluster.clients:
+        host.run(f"rm -f {path}", sudo=True)
+
+
+def touch(cluster: Cluster, flag: str) -> None:
+    for host in cluster.clients:
+        host.run(f"touch {flag}", sudo=True)
+
+
+def states(rows: Mapping[str, JobEvent]) -> dict[str, tuple[str, str]]:
+    return {name: (row.before, row.after) for name, row in rows.items()}
+
+
+def test_a_job_that_no_longer_works_fails_by_name_and_that_of_another_is_left_alone(
+    nomad_cluster: Cluster, tmp_path: Path, rows: dict[str, JobEvent], flag: str
+) -> None:
+    jobs = {"report": team_jobs.breaking(flag)["report"][0], "once": WORKING["once"], "taken": job("taken")}
+    files = read_jobs(nomad_cluster, [written(tmp_path, jobs)])
+    with nomad_cluster.submitted(job("taken", group="count = 0"), keep_id=True):
+        with surviving(nomad_cluster, "change", files, within=SECONDS) as proved:
+            touch(nomad_cluster, flag)
+            with pytest.raises(CheckFailed, match=r"^the job report fails after the change: .*cannot open the queue"):
+                proved.verify()
+        taken = nomad_cluster.nomad.job("taken")
+    assert (taken["Version"], taken["Stop"]) == (0, False)
+    assert states(rows) == {"report": ("works", "fails"), "once": ("works", "works"), "taken": ("not judged",) * 2}
+    assert not [one for one in nomad_cluster.nomad.get("/v1/jobs") if one["ID"].partition("/")[0] in jobs]
+
+
+@pytest.mark.extensive
+def test_sound_jobs_pass_and_the_others_are_listed(
+    nomad_cluster: Cluster, tmp_path: Path, rows: dict[str, JobEvent], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(proof, "LONG_RUN", 20.0)
+    unjudged = {**NOT_JUDGED, "long": (job("long", top=BATCH), "has not ended")}
+    jobs = {**WORKING, **{name: text for name, (text, _) in unjudged.items()}}
+    jobs["dead"] = job("dead", "exit 1", group=NO_RETRY)
+    with rehearsal(nomad_cluster, jobs=[written(tmp_path, jobs)], settle=5):
+        pass
+    expected = dict.fromkeys(WORKING, ("works", "works")) | dict.fromkeys(unjudged, ("not judged", "not judged"))
+    assert states(rows) == expected | {"dead": ("fails", "not judged")}
+    assert not {name: rows[name].cause for name, (_, cause) in unjudged.items() if cause not in rows[name].cause}
+    assert "responds to other hosts" in rows["web"].cause
+    assert [one["Name"] for one in nomad_cluster.nomad.get("/v1/namespaces")] == ["default"]
+
+
+@pytest.mark.extensive
+def test_a_rehearsal_names_each_broken_job_also_one_that_ran_already(
+    nomad_cluster: Cluster, tmp_path: Path, rows: dict[str, JobEvent], flag: str
+) -> None:
+    broken = team_jobs.breaking(flag)
+    folder = written(tmp_path, {name: text for name, (text, _) in broken.items() if name != "crashing"})
+    with (
+        nomad_cluster.submitted(broken["crashing"][0], keep_id=True),
+        pytest.raises(CheckFailed, match=r"^5 jobs fail after the rollout: crashing, hidden, sick, migrate, report"),
+        rehearsal(nomad_cluster, jobs=[folder], settle=8, within=60),
+    ):
+        touch(nomad_cluster, flag)
+    assert not {name: rows[name].cause for name, (_, cause) in broken.items() if cause not in rows[name].cause}
+
+
+def test_a_change_that_stops_lists_its_jobs(nomad_cluster: Cluster, tmp_path: Path, rows: dict[str, JobEvent]) -> None:
+    files = read_jobs(nomad_cluster, [written(tmp_path, {"once": WORKING["once"]})])
+    with (
+        pytest.raises(DeployError, match=r"^no host\n- not judged, since the rollout stopped: once"),
+        surviving(nomad_cluster, "rollout", files),
+    ):
+        raise DeployError("no host")
+    assert states(rows) == {"once": ("works", "not judged")}
+
+
+@pytest.mark.extensive
+def test_a_service_behind_its_hosts_firewall_fails(nomad_cluster: Cluster, tmp_path: Path) -> None:
+    files = read_jobs(nomad_cluster, [written(tmp_path, {"web": WORKING["web"]})])
+    chain = 'chain input { type filter hook input priority 0; iifname != "lo" tcp dport 20000-32000 drop; }'
+    try:
+        for host in nomad_cluster.clients:
+            host.run(f"nft 'table inet team {{ {chain}; }}'", sudo=True)
+        with pytest.raises(CheckFailed, match=r"^the job web fails .* does not respond to other hosts.*firewalls"):
+            require_working(nomad_cluster, files, settle=1)
+    finally:
+        for host in nomad_cluster.clients:
+            host.run("nft delete table inet team", sudo=True, check=False)

@@ -1,0 +1,96 @@
+"""Common mistakes in a project's Docker and Vault jobs are named, and its fixtures provide images and secrets."""
+
+from pathlib import Path
+
+import pytest
+from container_images import busybox_archive
+
+from nomad_testkit import Cluster, Settings
+from nomad_testkit.errors import CheckFailed
+from nomad_testkit.events import JobEvent, listen
+from nomad_testkit.operations.project_jobs.verdicts import require_working
+from nomad_testkit.operations.vault import Vault
+from nomad_testkit.suite.own_jobs import provided_jobs
+from nomad_testkit.targets.embedded.registry import Registry
+
+pytestmark = pytest.mark.extensive
+
+JOB = """
+job "%(name)s" {
+  group "g" {
+    update {
+      min_healthy_time = "1s"
+      healthy_deadline = "%(deadline)s"
+    }
+    network {
+      mode = "%(mode)s"
+      port "http" { to = 8080 }
+    }
+    service {
+      name = "${JOB}"
+      port = "http"
+      check {
+        type     = "http"
+        path     = "/hostname"
+        interval = "2s"
+        timeout  = "30s"
+      }
+    }
+    task "t" {
+      driver       = "docker"
+      kill_timeout = "1s"
+      config {
+        image = "team/web:1"
+        args  = ["httpd", "-f", "-h", "/etc", "-p", "%(bind)s"]
+        %(config)s
+      }
+      %(task)s
+      resources {
+        cpu    = 20
+        memory = 32
+      }
+    }
+  }
+}
+"""
+SECRET = 'template {\n data = "{{ with secret \\"secret/data/%s\\" }}{{ end }}"\n destination = "secrets/word"\n}'
+SOUND = {"mode": "bridge", "bind": "8080", "config": "", "task": "", "deadline": "10s"}
+CASES = {
+    "sound": ({"task": "vault {}\n" + SECRET % "default/sound", "deadline": "5m"}, "works", "responds to other hosts"),
+    "loopback": ({"bind": "127.0.0.1:8080"}, "fails", "only on 127.0.0.1:8080"),
+    "two-bridges": ({"config": 'network_mode = "bridge"'}, "fails", "remove network_mode"),
+    "ports-forgotten": ({"mode": "host"}, "fails", 'add ports = ["http"]'),
+    "policies": (
+        {"task": 'vault {\n policies = ["shared"]\n}\n' + SECRET % "shared", "deadline": "5m"},
+        "not judged",
+        'policies = ["shared"], which Nomad ignores',
+    ),
+}
+
+
+@pytest.fixture(scope="module")
+def nomad_registry(nomad_registry: Registry, tmp_path_factory: pytest.TempPathFactory) -> Registry:
+    nomad_registry.load(busybox_archive(tmp_path_factory.mktemp("image"), "team/web:1"))
+    return nomad_registry
+
+
+@pytest.fixture
+def nomad_vault(nomad_vault: Vault) -> Vault:
+    for path in ("default/sound", "shared"):
+        nomad_vault.write(f"secret/data/{path}", word="wintergreen")
+    return nomad_vault
+
+
+def test_each_mistake_is_named(nomad_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    for name, (changes, _, _) in CASES.items():
+        (tmp_path / f"{name}.nomad").write_text(JOB % {**SOUND, **changes, "name": name})
+    events: list[object] = []
+    request.addfinalizer(listen(events.append))
+    with pytest.raises(CheckFailed, match=r"^3 jobs fail"):
+        require_working(nomad_cluster, provided_jobs(request, nomad_cluster, Settings(jobs=(tmp_path,))), settle=2)
+    rows = {event.job: event for event in events if isinstance(event, JobEvent)}
+    assert not [
+        rows[name]
+        for name, (_, state, why) in CASES.items()
+        if state != rows[name].after or why not in rows[name].cause
+    ]

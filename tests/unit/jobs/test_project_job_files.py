@@ -1,0 +1,90 @@
+"""Which files are a project's jobs, how the settings and `init` find them, and which variables each job gets."""
+
+from pathlib import Path
+
+import pytest
+from command_line import json_answer
+
+from nomad_testkit import Settings
+from nomad_testkit.errors import SettingsError
+from nomad_testkit.jobs.files import shared_variables
+from nomad_testkit.settings.ini_files import IniFiles
+from nomad_testkit.settings.job_files import is_job_file, job_files
+
+JOB = 'job "web" {\n}\n'
+HOSTS = 'resource "aws_instance" "nomad" {}\n'
+
+
+def write(folder: Path, files: dict[str, str]) -> list[Path]:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    return [folder / name for name in files]
+
+
+@pytest.mark.parametrize(
+    ("name", "data", "expected"),
+    [
+        ("web.nomad", JOB.encode(), True),
+        ("web.hcl", b'variable "x" {}\n\njob web {\n}', True),
+        ("web.json", b'{"Job": {"ID": "web", "TaskGroups": []}}', True),
+        ("typo.nomad.hcl", b'jbo "web" {\n  group "g" {', True),
+        ("windows.nomad.hcl", JOB.encode("utf-16"), True),
+        ("marked.hcl", JOB.encode("utf-8-sig"), True),
+        ("client.nomad.hcl", b"# runs a job\nclient {\n  enabled = true\n}", False),
+        ("vars.nomad.hcl", b'job = "web"\njob_name = "web"', False),
+        ("volume.hcl", b'type = "csi"', False),
+        ("old.hcl", b'# job "web" {\n# }', False),
+        ("package.json", b'{"job": "build"}', False),
+        ("README.md", JOB.encode(), False),
+    ],
+)
+def test_a_job_is_told_from_other_files(tmp_path: Path, name: str, data: bytes, expected: bool) -> None:
+    (tmp_path / name).write_bytes(data)
+    assert is_job_file(tmp_path / name) is expected
+
+
+@pytest.mark.parametrize(
+    ("patterns", "expected"),
+    [
+        (["jobs"], "a b"),
+        (["jobs/*"], "a b"),
+        (["**/b.*"], "b"),
+        (["jobs/a.nomad", "jobs", "c.txt"], "a b c"),
+    ],
+)
+def test_directories_and_globs_are_searched(tmp_path: Path, patterns: list[str], expected: str) -> None:
+    root = tmp_path / "team [1]"
+    write(root, dict.fromkeys(["jobs/a.nomad", "jobs/x/y/b.hcl", "jobs/x/.git/d.nomad", "jobs/e.md", "c.txt"], JOB))
+    assert [path.stem for path in job_files(root / pattern for pattern in patterns)] == expected.split()
+
+
+@pytest.mark.parametrize(("given", "message"), [("empty", "has no job file"), ("jbos/*", "matches no job file")])
+def test_a_path_without_jobs_is_refused(tmp_path: Path, given: str, message: str) -> None:
+    write(tmp_path, {"empty/agent.hcl": "client {}"})
+    with pytest.raises(SettingsError, match=f"nomad_jobs in pytest.ini: .*{message}"):
+        Settings.load(ini={"nomad_jobs": [given]}, ini_file=tmp_path / "pytest.ini")
+
+
+def test_the_option_replaces_the_jobs_of_the_ini_file(tmp_path: Path) -> None:
+    one, _ = write(tmp_path, {"one.nomad": JOB, "jobs/other.nomad": JOB})
+    ini = {"nomad_jobs": ["jobs"]}
+    assert Settings.load(options={"nomad_jobs": [str(one)]}, ini=ini, ini_file=tmp_path / "tox.ini").jobs == (one,)
+
+
+def test_a_job_gets_the_variables_that_it_declares_and_not_those_of_another(tmp_path: Path) -> None:
+    declares = 'variable "tag" {}\n' + JOB
+    jobs = write(tmp_path, {"web.nomad": declares, "db.nomad": declares, "plain.nomad": JOB, "eu/web.nomad": declares})
+    files = write(tmp_path, {"all.hcl": 'tag = "1"\nother = 2', "web.vars.hcl": 'tag = "2"'})
+    assert [shared_variables(job, files, jobs) for job in jobs] == ['tag = "2"\n', 'tag = "1"\n', "", 'tag = "1"\n']
+
+
+@pytest.mark.parametrize("cluster", [{"main.tf": HOSTS}, {}], ids=["terraform", "jobs alone"])
+def test_init_finds_the_jobs(tmp_path: Path, cluster: dict[str, str]) -> None:
+    plain = write(tmp_path, dict.fromkeys(["api.nomad", "apps/a/b.nomad", "jobs/c/d.hcl", "packs/e.nomad"], JOB))
+    write(tmp_path, {**cluster, "packs/f.nomad": 'job "[[ .name ]]" {\n}', "jobs/c/prod.vars.hcl": "tag = 1"})
+    answer = json_answer("init", str(tmp_path), "--json")
+    assert answer["jobs"] == ["./api.nomad", "./apps/a", "./jobs", "./packs/e.nomad"]
+    assert any("rendered first: ./packs/f.nomad" in note for note in answer["notes"])
+    settings = IniFiles.find(tmp_path).settings({}, {})
+    assert (job_files(settings.jobs), settings.job_var_file) == (plain, ())
