@@ -242,6 +242,8 @@ def _phase(report: pytest.TestReport) -> PhaseFacts:
 
     # Only the reports that pytest-xdist makes for tests of dead workers lack it.
     facts: Facts = getattr(report, _ATTRIBUTE, None) or _texts(report)
+    if report.failed and "message" not in facts:  # it was skipped, as the last of its suite
+        facts = facts | _texts(report)
     return PhaseFacts(
         nodeid=report.nodeid,
         phase=str(report.when),
@@ -265,7 +267,8 @@ def _texts(report: pytest.TestReport) -> Facts:
         for text in said:  # the page shows it separately
             message = re.sub(rf"\n*-* ?{_ATTRIBUTE} ?-*\n{re.escape(text)}", "", message)
         facts["message"] = redacted(message)
-        facts["headline"] = redacted(str(crash.message)) if crash else facts["message"]
+        plain = report.longrepr if isinstance(report.longrepr, str) else message  # without a worker's name above it
+        facts["headline"] = redacted(str(crash.message) if crash else plain)
         facts["notes"] = list(getattr(report, NOTES, ()))
     elif hasattr(report, "wasxfail"):
         facts["headline"] = redacted(str(report.wasxfail).removeprefix("reason: "))
