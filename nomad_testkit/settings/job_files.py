@@ -9,10 +9,12 @@ from pathlib import Path
 
 SUFFIXES = (".nomad", ".nomad.hcl", ".nomad.json")
 _FOREIGN = ("node_modules", "site-packages", "vendor", "nomad-artifacts")
-_HCL_JOB = re.compile(rb'(?m)^\W*job\s+("[^"\n]*"|[\w-]+)\s*\{')
-_JSON_JOB = re.compile(rb'(?s)\W*\{(\s*"job"\s*:\s*\{.*"group"|.*"TaskGroups"\s*:)')
-_MENTION = re.compile(rb'(?m)^[^\w#/]*(job\b(?!\s*=)|task\b|group\b(?!\s*=))|"(Job|job|TaskGroups)"\s*:|\A\W*\0')
+_HCL_JOB = re.compile(rb'(?m)^\s*job\s+("[^"\n]*"|[\w-]+)\s*\{')
+_JSON_JOB = re.compile(rb'(?s)\s*\{(\s*"job"\s*:\s*\{.*"group"|.*"TaskGroups"\s*:)')
+_MENTION = re.compile(rb'(?m)^\s*(job\b(?!\s*=)|task\b|group\b(?!\s*=))|"(Job|job|TaskGroups)"\s*:')
 _READ = 1 << 20
+_MARKS = b"\xef\xbb\xbf\xfe\xff"
+"""The bytes of byte order marks: a job in another encoding is found, and then refused with the remedy."""
 
 
 def job_files(patterns: Iterable[str | Path]) -> list[Path]:
@@ -57,7 +59,7 @@ def is_job_file(path: Path) -> bool:
         return named and not path.exists()
     try:
         with path.open("rb") as file:
-            text = file.read(_READ)
+            text = file.read(_READ).replace(b"\0", b"").lstrip(_MARKS)
     except OSError:
         return named
     if named:

@@ -17,7 +17,7 @@ import pytest
 
 from nomad_testkit import Cluster, Example, Settings, diff_amis, reapply
 from nomad_testkit.errors import TestkitError, UsageError
-from nomad_testkit.operations import rehearsal, roll
+from nomad_testkit.operations import aged, rehearsal, roll
 from nomad_testkit.operations.rollout.rolling import require_image
 from nomad_testkit.suite.own_clusters import need_spare_server, own_cluster
 from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
@@ -97,14 +97,20 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     # An example may give a group an AMI of its own, such as one for GPUs.
     groups = sorted({host.instance.group for host in nomad_cluster.hosts if host.instance.image_id == old_ami})
     assert groups, f"no host runs {old_ami}; expected an example that takes its AMI from a variable"
-    jobs = nomad_settings.jobs or example_job_files(nomad_cluster)
-    how: dict[str, Any] = {
-        "jobs": jobs,
-        "job_var_files": nomad_settings.job_var_file,
-        "settle": nomad_settings.job_settle_time,
-    }
     try:
-        with rehearsal(nomad_cluster, ami=new_ami, groups=groups, waivers=_nomad_waivers, **how):
+        with (
+            aged(nomad_cluster) as used,
+            rehearsal(
+                nomad_cluster,
+                ami=new_ami,
+                groups=groups,
+                waivers=_nomad_waivers,
+                jobs=nomad_settings.jobs or example_job_files(nomad_cluster),
+                job_var_files=nomad_settings.job_var_file,
+                settle=nomad_settings.job_settle_time,
+            ),
+        ):
+            used.take_snapshots()  # now with the jobs
             if nomad_cluster.has("reapply"):  # its own way first; `roll` replaces the hosts that this leaves
                 reapply(nomad_cluster, ami=new_ami)
             roll(nomad_cluster, ami=new_ami, groups=groups)

@@ -42,6 +42,7 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
         return diff
 
     fakes = {"roll": roll, "diff_amis": diff_amis, "rehearsal": lambda *_, **__: nullcontext()}
+    fakes["aged"] = lambda _: nullcontext(Mock())
     for name, fake in fakes.items():
         monkeypatch.setattr(bundled, name, fake)
     host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
