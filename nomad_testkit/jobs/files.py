@@ -274,7 +274,7 @@ def variables_of(
     declared = _declared(source.text)
     texts = {name: _text(name, value, declared) for name, value in from_environment.items() if name in declared}
     for file in files:
-        assigned = _assignments(file)
+        assigned = assignments(file)
         _refuse_unknown(f"{file} for {source.label}", assigned, declared)
         texts |= assigned
     _refuse_unknown(source.label, variables, declared)
@@ -296,7 +296,7 @@ def shared_variables(job: Path, var_files: Sequence[Path], jobs: Sequence[Path])
     source = read_source(job)
     if not var_files or source.json() is not None:
         return ""
-    texts = {name: text for file in filter(applies, var_files) for name, text in _assignments(file).items()}
+    texts = {name: text for file in filter(applies, var_files) for name, text in assignments(file).items()}
     declared = _declared(source.text)
     return "".join(f"{name} = {text}\n" for name, text in texts.items() if name in declared)
 
@@ -372,7 +372,7 @@ def _text(name: str, value: Any, declared: Mapping[str, bool]) -> str:
     return str(value)
 
 
-def _assignments(file: Path) -> dict[str, str]:
+def assignments(file: Path) -> dict[str, str]:
     """Read a variables file, HCL or JSON; returns each value's HCL text by name."""
     text = read_text(file)
     if text.lstrip().startswith("{"):

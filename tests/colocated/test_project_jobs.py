@@ -69,6 +69,7 @@ def test_sound_jobs_pass_and_the_others_are_listed(
 ) -> None:
     monkeypatch.setattr(proof, "LONG_RUN", 20.0)
     unjudged = {**NOT_JUDGED, "long": (job("long", top=BATCH), "has not ended")}
+    unjudged["nightly"] = (job("nightly", top=BATCH + team_jobs.YEARLY), "has not ended")
     jobs = {**WORKING, **{name: text for name, (text, _) in unjudged.items()}}
     jobs["dead"] = job("dead", "exit 1", group=NO_RETRY)
     with rehearsal(nomad_cluster, jobs=[written(tmp_path, jobs)], settle=5):

@@ -35,8 +35,8 @@ class Calls:
     defects: list[str] = field(default_factory=list)
     silent: dict[str, str] = field(default_factory=dict)
     """Why the others did not respond."""
-    cut_off: bool = False
-    """Whether something responds to its own host alone, so that it does not just start slowly."""
+    has_cause: bool = False
+    """Whether the cause of a defect is known, so that the task does not just start slowly."""
 
 
 def call_job(
@@ -61,12 +61,12 @@ def call_job(
             calls.responding.update(names)
             if not why:
                 continue
-            if "refused" in why and (cause := why_refused(cluster, job.nomad, alloc.id)):
-                why += f" ({cause})"
+            cause = why_refused(cluster, job.nomad, alloc.id) if "refused" in why else ""
+            why += f" ({cause})" * bool(cause)
             calls.silent |= dict.fromkeys(names[:1], why) | dict.fromkeys(names[1:], "")
             if any(name in required for name in names) or (cut_off and (address, number) in services):
                 calls.defects.append(f"{names[0]} on {alloc.node} does not respond to other hosts: {why}")
-                calls.cut_off |= cut_off
+                calls.has_cause |= cut_off or bool(cause)
     calls.responding -= calls.silent.keys()
     return calls
 

@@ -185,6 +185,8 @@ class Proof:
         else:
             final = any(alloc.status == "failed" for alloc in busy) and state.everywhere and not state.why_pending()
             self._waits(seen, now, stuck=isinstance(verdict, Broken) or final)
+            if isinstance(verdict, Broken) and state.status == "dead" and busy:  # Nomad has given up
+                self._stuck_since = now - GRACE
 
     def _on_former_hosts(self, state: JobState) -> str:
         """Name the allocations that Nomad takes for running only because it has not missed their hosts yet."""
@@ -227,7 +229,7 @@ class Proof:
             return
         calls = call_job(self.cluster, self.job, state, instances, self.before.responding if self.before else (), rules)
         if calls.defects:
-            self._stuck_since = (self._stuck_since or now) if calls.cut_off else None
+            self._stuck_since = (self._stuck_since or now) if calls.has_cause else None
             self.outcome = Outcome(FAILS, "; ".join(calls.defects[:2]))
             return
         shown = [f"{len(state.running)} running for {self._window:g} s without a restart"]

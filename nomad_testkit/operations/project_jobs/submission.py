@@ -18,7 +18,7 @@ from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
-from nomad_testkit.jobs.files import is_template, read_source, shared_variables
+from nomad_testkit.jobs.files import assignments, is_template, read_source, shared_variables
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.parsing import parse
 from nomad_testkit.operations.health import once_started
@@ -72,6 +72,8 @@ def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Itera
     try:
         paths = job_files([values.jobs(str(pattern)) for pattern in patterns])
         shared = [values.file(str(file)) for file in var_files]
+        for file in shared:  # or else every job would be listed as one that has never worked
+            assignments(file)
     except values.Wrong as expected:
         raise UsageError(f"expected {expected}") from None
     except OSError as error:
@@ -136,7 +138,7 @@ class Submission:
     def name(self) -> str:
         """Its id, with a namespace other than the default one; or else its file."""
         if self.key is None:
-            return self.source.path if self.source else ""
+            return self.source.file.name if self.source else ""
         return self.key[1] if self.key[0] == "default" else f"{self.key[1]} in {self.key[0]}"
 
     def submit(self, spec: Json, namespaces: ExitStack) -> Outcome | None:
@@ -148,7 +150,8 @@ class Submission:
         if cluster.has("dedicated"):
             _provide_namespace(cluster, namespace, namespaces)
             self._move(spec)
-            self._shrink(spec)
+            with suppress(AgentApiError):  # the submission gets the same error, and a hint
+                self._shrink(spec)
         load_job_images(cluster.target, spec, logger.info)
         self._register(spec)
         with suppress(UsageError, AgentApiError):  # the token of a connected cluster may not allow a plan
@@ -215,7 +218,7 @@ class Submission:
         spec, known = self.source.parsed(self.cluster), self.warnings
         warnings = () if known is None else tuple(one for one in self._warnings(spec) if one not in known)
         if run and _runs_once(self.job):
-            self.stop()
+            self.stop_runs()
             self._register(spec)
         return warnings
 
@@ -250,9 +253,11 @@ class Submission:
         return self._runs[-1]
 
     def stop_runs(self) -> None:
-        """Stop the children that `started` has launched: a drain would wait for them. Raises as `Job.stop`."""
+        """Stop the runs that were started: a drain would wait for them. Raises as `Job.stop`."""
         while self._runs:
             self._runs.pop().stop()
+        if self.job and _runs_once(self.job):
+            self._submitted.close()
 
     def stop(self) -> None:
         """Stop and purge all that was submitted or launched. Raises as `Job.stop`."""

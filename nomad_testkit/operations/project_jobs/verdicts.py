@@ -109,8 +109,7 @@ class ProvedJobs:
 
     def make_room(self) -> None:
         """Stop what would hold up a drain, or take the room of a working job on a new host."""
-        working = [row for row in self.rows if row.before and row.before.state == WORKS]
-        _at_once([row.submission.stop_runs if row in working else row.submission.stop for row in self.rows])
+        _at_once([row.submission.stop_runs if row.has_worked else row.submission.stop for row in self.rows])
 
     def stop(self) -> None:
         """Stop all that was submitted."""
