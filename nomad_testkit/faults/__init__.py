@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.faults import agent_config, balancers, changes, scaling
+from nomad_testkit.faults import agent_config, balancers, changes, scaling  # noqa: F401 (they register their undos)
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.faults.injector import Faults
 
@@ -24,7 +24,6 @@ __all__ = [
     "Faults",
     "Workload",
     "agent_config",
-    "balancers",
     "changes",
     "check_kv",
     "get_checker",

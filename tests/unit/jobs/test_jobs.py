@@ -46,12 +46,16 @@ class FakeNomad:
         self.evaluated = ["complete"]
         self.errors: dict[str, list[AgentApiError]] = {}
         self.forgotten = False
+        self.node = {"ID": "n-1", "Status": "ready", "Address": "172.31.0.5"}
         self.runs_on = 0
         """How many looks find the job as if nobody had stopped it."""
 
     def in_namespace(self, name: str) -> FakeNomad:
         assert name == "default"
         return self
+
+    def nodes(self) -> list[dict[str, str]]:
+        return [self.node]
 
     def _call(self, name: str) -> None:
         self.calls.append(name)
@@ -85,7 +89,16 @@ class FakeNomad:
         if self.forgotten:
             return []
         status = self.statuses.pop(0) if len(self.statuses) > 1 else self.statuses[0]
-        return [{"ID": "a1", "Name": "web.front[0]", "NodeName": "i-1", "ClientStatus": status, "TaskGroup": "front"}]
+        return [
+            {
+                "ID": "a1",
+                "Name": "web.front[0]",
+                "NodeName": "i-1",
+                "NodeID": "n-1",
+                "ClientStatus": status,
+                "TaskGroup": "front",
+            }
+        ]
 
     def job_evaluations(self, job_id: str, *, stale: bool = False) -> list[dict[str, Any]]:
         return [{"Status": self.evaluated.pop(0) if len(self.evaluated) > 1 else self.evaluated[0]}]
@@ -253,6 +266,14 @@ def test_a_job_that_does_not_end_is_told_with_what_still_runs(status: str, nomad
     seen = rf"the end of web on http://127\.31\.16\.5:4646; last seen: web\.front\[0\] on i-1 is {status}"
     with pytest.raises(WaitTimeout, match=seen):
         Job(nomad, SPEC).stop(within=0)
+
+
+@pytest.mark.parametrize(("status", "gone"), [("down", []), ("ready", ["172.31.0.5"])])
+def test_stop_does_not_wait_for_a_host_that_is_gone(status: str, gone: list[str], nomad: Any) -> None:
+    nomad.statuses, nomad.node["Status"] = ["running"], status
+    job = Job(nomad, SPEC)
+    job.follow(lambda: nomad, gone=lambda: gone)
+    job.stop(within=0)
 
 
 def test_a_refusal_ends_the_wait_for_a_job_at_once(nomad: Any) -> None:
