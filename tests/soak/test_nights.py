@@ -205,5 +205,5 @@ def test_night_is_green(
     table = repository.output.partition("jobs before and after the rollout")[2]
     for file in folder.glob("jobs/*"):
         (job,) = re.findall(r'^job "(.*)"', file.read_text(), re.MULTILINE)
-        assert re.search(rf"^ +{job} +works +works", table, re.MULTILINE), repository.output
+        assert re.search(rf" {job} +works +works", table), repository.output
     assert (folder / "no-request-lost").exists() == (set_up is balancer)
