@@ -245,6 +245,10 @@ class Submission:
         if job.spec.get("Periodic"):
             answer = job.nomad.send("PUT", f"{_path(job)}/periodic/force").json()
             job = self._run(job.nomad.get(f"/v1/evaluation/{answer['EvalID']}")["JobID"])
+        # Servers drop the keys of a vault block that they ignore, and these explain a denied read.
+        vaults = {key: task.get("Vault") for key, task in _tasks(self.job).items()}
+        for key, task in _tasks(job).items():
+            task["Vault"] = vaults.get(key)
         return job
 
     def _run(self, job_id: str) -> Job:
@@ -263,6 +267,10 @@ class Submission:
         """Stop and purge all that was submitted or launched. Raises as `Job.stop`."""
         with self._submitted:
             self.stop_runs()
+
+
+def _tasks(job: Job) -> dict[tuple[str, str], Json]:
+    return {(group["Name"], task["Name"]): task for group in job.spec["TaskGroups"] for task in group["Tasks"]}
 
 
 def _runs_once(job: Job) -> bool:
