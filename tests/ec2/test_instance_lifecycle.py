@@ -45,9 +45,10 @@ def test_stop_and_start_keep_disk_and_address(launch: Launch) -> None:
         assert box.describe()["PrivateIpAddress"] == box.private_ip
 
 
-def test_reboot(launch: Launch) -> None:
+def test_reboot_even_with_a_process_that_outlives_its_unit(launch: Launch) -> None:
     with launch() as box:
         box.await_status_ok()
+        box.run("systemd-run --quiet -p KillMode=process sh -c '(trap \"\" TERM HUP; exec sleep 9999) & wait'")
 
         def began() -> str:
             box.ssh.close()
@@ -60,6 +61,9 @@ def test_reboot(launch: Launch) -> None:
         box.api.reboot_instances(InstanceIds=[box.instance_id])
         eventually("another boot", began, lambda now: now not in ("", before))
         assert box.state == "running"
+        console = box.api.get_console_output(InstanceId=box.instance_id)["Output"]
+        assert "Sending SIGTERM to remaining" in console
+        assert "Sending SIGKILL to remaining" not in console, "systemd has waited out its own 90 s"
 
 
 def test_power_off_from_inside_stops_it(launch: Launch) -> None:

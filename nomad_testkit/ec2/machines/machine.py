@@ -39,6 +39,8 @@ log = logging.getLogger(__name__)
 
 SHUTDOWN_GRACE = 240.0
 """Seconds that a host may take to shut down before it is killed: as on EC2, enough for a unit that drains."""
+LEFTOVER_GRACE = 5.0
+"""Seconds for processes that outlive all units. systemd would wait 90 s for an exec task that ignores SIGTERM."""
 REACHABLE_GRACE = 180.0
 """Seconds after which a host fails its status checks if its sshd has not answered."""
 _CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
@@ -289,9 +291,11 @@ class Machine:
         except ProcessLookupError:
             return
         grace = Deadline.after(SHUTDOWN_GRACE)
-        with os.fdopen(ended), contextlib.suppress(ProcessLookupError):
+        with os.fdopen(ended), contextlib.suppress(ProcessLookupError, FileNotFoundError):
             while not select.select([ended], [], [], 5)[0]:
                 signal.pidfd_send_signal(ended, signal.SIGKILL if grace.passed else number)
+                if Path(f"/proc/{leader}/comm").read_text().startswith("systemd-shutd"):
+                    grace = Deadline(min(grace.at, Deadline.after(LEFTOVER_GRACE).at))
 
     def _live(self) -> None:
         try:
