@@ -96,6 +96,23 @@ def test_a_rehearsal_names_each_broken_job_also_one_that_ran_already(
     assert not {name: rows[name].cause for name, (_, cause) in broken.items() if cause not in rows[name].cause}
 
 
+def test_a_job_that_survives_fails_if_its_next_deployment_would(
+    nomad_cluster: Cluster, tmp_path: Path, rows: dict[str, JobEvent]
+) -> None:
+    """An edit stands for servers that read the file differently; tests/rollout has those."""
+
+    def jobs(**scripts: str) -> Path:
+        periodic = {"top": BATCH + team_jobs.YEARLY, "group": NO_RETRY}
+        return written(tmp_path, {name: job(name, script, **periodic) for name, script in scripts.items()})
+
+    files = read_jobs(nomad_cluster, [jobs(broken="true", sound="true")])
+    with surviving(nomad_cluster, "change", files, within=SECONDS) as proved:
+        jobs(broken="exit 9", sound="exit 0")
+        with pytest.raises(CheckFailed, match=r"^the job broken fails .* submitted again: .*Exit Code: 9"):
+            proved.verify()
+    assert states(rows) == {"broken": ("works", "fails"), "sound": ("works", "works")}
+
+
 def test_a_change_that_stops_lists_its_jobs(nomad_cluster: Cluster, tmp_path: Path, rows: dict[str, JobEvent]) -> None:
     files = read_jobs(nomad_cluster, [written(tmp_path, {"once": WORKING["once"]})])
     with (

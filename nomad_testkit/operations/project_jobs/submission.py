@@ -7,7 +7,7 @@ import logging
 import re
 import tempfile
 from base64 import b64encode
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -119,6 +119,9 @@ class Submission:
     """What the servers said about the file; None unless they have accepted it."""
     excuse: str = ""
     """What the test has made up or taken away, so that a failure need not be the job's."""
+    redefined: Json | None = field(default=None, repr=False)
+    """Its file, if the servers after a change would make another job of it than the one that they have."""
+    _edits: frozenset[str] = frozenset()
     _counts: dict[str, int] = field(default_factory=dict)
     _submitted: ExitStack = field(default_factory=ExitStack)
     _runs: list[Job] = field(default_factory=list)
@@ -155,7 +158,7 @@ class Submission:
         load_job_images(cluster.target, spec, logger.info)
         self._register(spec)
         with suppress(UsageError, AgentApiError):  # the token of a connected cluster may not allow a plan
-            self.warnings = self._warnings(spec)
+            self.warnings, self._edits = self._review(spec)
         return None
 
     def _move(self, spec: Json) -> None:
@@ -192,7 +195,7 @@ class Submission:
 
         def plan() -> Json | AgentApiError:
             try:
-                return self.cluster.nomad.in_namespace(spec.get("Namespace") or "default").plan(spec)
+                return self.cluster.nomad.in_namespace(spec.get("Namespace") or "default").plan(spec, diff=True)
             except AgentApiError as error:
                 if error.status is None or _AGAIN.search(error.message):
                     raise
@@ -202,11 +205,14 @@ class Submission:
             raise answer
         return answer
 
-    def _warnings(self, spec: Json) -> tuple[str, ...]:
+    def _review(self, spec: Json) -> tuple[tuple[str, ...], frozenset[str]]:
+        """Return the servers' warnings about a file, and what its submission would change in the job."""
         # On a connected cluster the copy differs from its file, and may be in another namespace.
         planned = self._fitted(spec) if self.cluster.has("dedicated") or not self.job else self.job.spec
-        text = re.sub(r"(?m)^\d+ warnings?:$", "", self._plan(planned).get("Warnings") or "")
-        return tuple(" ".join(part.split()) for part in re.split(r"(?m)^\s*\* ", text) if part.strip())
+        plan = self._plan(planned)
+        text = re.sub(r"(?m)^\d+ warnings?:$", "", plan.get("Warnings") or "")
+        warnings = tuple(" ".join(part.split()) for part in re.split(r"(?m)^\s*\* ", text) if part.strip())
+        return warnings, frozenset(_edits(plan.get("Diff") or {}))
 
     def submit_again(self, *, run: bool) -> tuple[str, ...]:
         """Give the file to the present servers, and return their new warnings. Raises as `submitted`.
@@ -216,11 +222,20 @@ class Submission:
         if self.source is None or self.job is None:
             return ()
         spec, known = self.source.parsed(self.cluster), self.warnings
-        warnings = () if known is None else tuple(one for one in self._warnings(spec) if one not in known)
+        if self._counts:  # production submits the full counts, which servers may reject
+            self._plan(spec | self.changes)
+        warnings, edits = ((), self._edits) if known is None else self._review(spec)
         if run and _runs_once(self.job):
             self.stop_runs()
             self._register(spec)
-        return warnings
+        elif edits != self._edits:
+            self.redefined = spec
+        return tuple(one for one in warnings if one not in (known or ()))
+
+    def submit_redefined(self) -> None:
+        """Submit the `redefined` job after `stop`: an update may wait for a manual promotion. Raises as `submitted`."""
+        assert self.redefined is not None
+        self._register(self.redefined)
 
     def started(self) -> Job | Outcome:
         """Return the job to watch, a new child of a periodic or parameterized one; or why there is none."""
@@ -267,6 +282,14 @@ class Submission:
         """Stop and purge all that was submitted or launched. Raises as `Job.stop`."""
         with self._submitted:
             self.stop_runs()
+
+
+def _edits(diff: Json, path: str = "") -> Iterator[str]:
+    """List the fields that a plan's diff changes, without what it says about allocations."""
+    path += f"/{diff.get('Name', '')}"
+    yield from (f"{path}/{one['Name']}={one['New']}" for one in diff.get("Fields") or () if one["Type"] != "None")
+    for part in (part for key in ("Objects", "TaskGroups", "Tasks") for part in diff.get(key) or ()):
+        yield from _edits(part, path)
 
 
 def _tasks(job: Job) -> dict[tuple[str, str], Json]:

@@ -123,9 +123,27 @@ class ProvedJobs:
                 row.warnings = row.submission.submit_again(run=row.has_worked)
             except (UsageError, AgentApiError) as error:
                 row.after = Outcome(FAILS, f"its file is no longer accepted: {refusal(error).seen}")
-        for row, outcome in self._proved([row for row in self.rows if row.has_worked and row.after is None]):
-            row.after = outcome if outcome.state == WORKS or outcome.runs_long else replace(outcome, state=FAILS)
+        self._prove_again([row for row in self.rows if row.has_worked and row.after is None])
+        self._prove_files()
         _raise(self.report(), f"after the {self._change}")
+
+    def _prove_again(self, rows: Sequence[Row], when: str = "") -> None:
+        for row, outcome in self._proved(rows):
+            works = outcome.state == WORKS or outcome.runs_long
+            row.after = outcome if works else Outcome(FAILS, when + outcome.seen)
+
+    def _prove_files(self) -> None:
+        """Prove the next deployment of each job that has survived, if it will not be the job that has just worked."""
+        when = "it survived, but fails when its file is submitted again: "
+        rows = [row for row in self.rows if row.has_worked and row.submission.redefined]
+        rows = [row for row in rows if row.after and row.after.state != FAILS]
+        _at_once([row.submission.stop for row in rows])
+        for row in rows:
+            try:
+                row.submission.submit_redefined()
+            except (UsageError, AgentApiError) as error:
+                row.after = Outcome(FAILS, when + refusal(error).seen)
+        self._prove_again([row for row in rows if row.after and row.after.state != FAILS], when)
 
     def abandon(self, error: BaseException) -> None:
         """Report the jobs after a change that has stopped, and add them to its error."""

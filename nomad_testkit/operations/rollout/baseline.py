@@ -377,14 +377,15 @@ def rehearsal(
         proved = stack.enter_context(
             surviving(cluster, "rollout", files, present=present, settle=settle, within=within)
         )
-        if not (files or present) and _containers_respond(cluster):
+        if _containers_respond(cluster):
             judges.append(partial(try_calls, cluster))
         before = _baseline(cluster, without=proved.ids)
         if service is not None:
             judges.append(stack.enter_context(traffic(cluster, service, within=within)).require_no_loss)
         judges.append(partial(stack.enter_context(writing(cluster)).verify, within))
         yield
-        before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=[proved.verify, *judges])
+        judges.append(proved.verify)  # once the requests have ended: it may stop a job
+        before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=judges)
 
 
 def _containers_respond(cluster: Cluster) -> bool:
