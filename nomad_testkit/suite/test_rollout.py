@@ -21,7 +21,7 @@ from nomad_testkit.operations import aged, rehearsal, roll
 from nomad_testkit.operations.rollout.rolling import require_image
 from nomad_testkit.suite.own_clusters import need_spare_server, own_cluster
 from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
-from nomad_testkit.targets import Target, as_target, open_target
+from nomad_testkit.targets import Target, as_target, open_target, own_image_for
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -58,7 +58,7 @@ def nomad_target(nomad_settings: Settings, old_ami: str, request: Any) -> Iterat
 @pytest.fixture(scope="module")
 def new_ami(nomad_settings: Settings, nomad_example: Example, nomad_target: Target, old_ami: str) -> str:
     """The AMI to roll out. Both are checked before anything is deployed."""
-    new = nomad_settings.ami or nomad_example.ami_id or nomad_target.own_image
+    new = nomad_settings.ami or nomad_example.ami_id or own_image_for(nomad_target, nomad_example)
     if not new or new == old_ami:
         found = f"{new} twice" if new else "no new AMI"
         pytest.fail(f"expected another AMI in --nomad-ami than in --nomad-from-ami, found {found}", pytrace=False)

@@ -9,9 +9,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from nomad_testkit import Settings
+from nomad_testkit import Example, Settings
 from nomad_testkit.errors import DeployError, HostError
 from nomad_testkit.suite import test_rollout as bundled
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 
 @pytest.mark.parametrize(
@@ -26,6 +27,14 @@ def test_without_an_old_ami_nothing_is_deployed(
     result = pytester.runpytest_inprocess("-m", selection, "-rsE")
     assert result.parseoutcomes() == outcome
     result.stdout.fnmatch_lines(["*--nomad-from-ami*"])
+
+
+@pytest.mark.parametrize(("topology", "image"), [("colocated", "ami-plain"), ("docker", "ami-docker")])
+def test_the_default_new_ami_fits_the_example(monkeypatch: pytest.MonkeyPatch, topology: str, image: str) -> None:
+    monkeypatch.setattr(bundled, "require_image", Mock())
+    monkeypatch.setattr(EmbeddedTarget, "_with_docker", lambda _: "ami-docker")
+    example, target = Example.load(f"nomad-consul-{topology}-cluster"), EmbeddedTarget(Mock(), own_image="ami-plain")
+    assert bundled.new_ami.__wrapped__(Settings(), example, target, "ami-old") == image
 
 
 @pytest.mark.parametrize(
