@@ -31,6 +31,7 @@ jobs:
           - operations-extensive
           - report
           - rollout
+          - soak
           - terraform-extensive
           - upstream
           - versions

@@ -1,4 +1,4 @@
-"""Twenty nights with a harmless change, none of which may be red: `pytest tests/soak -s`, or `-k vault` for a set-up.
+"""Twenty nights with a harmless change, none of which may be red: `tox -e soak`; `-- -k vault` selects a set-up.
 
 Each night is `nomad-testkit nightly` on three servers and two clients. It builds an AMI with one changed file that
 nothing reads, and rolls the cluster to it from the set-up's last AMI. To save time, the AMIs are built on one that has
