@@ -34,7 +34,8 @@ def test_the_default_new_ami_fits_the_example(monkeypatch: pytest.MonkeyPatch, t
     monkeypatch.setattr(bundled, "require_image", Mock())
     monkeypatch.setattr(EmbeddedTarget, "_with_docker", lambda _: "ami-docker")
     example, target = Example.load(f"nomad-consul-{topology}-cluster"), EmbeddedTarget(Mock(), own_image="ami-plain")
-    assert bundled.new_ami.__wrapped__(Settings(), example, target, "ami-old") == image
+    fixture: Any = bundled.new_ami
+    assert fixture.__wrapped__(Settings(), example, target, "ami-old") == image
 
 
 @pytest.mark.parametrize(
@@ -50,7 +51,7 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
             raise diff
         return diff
 
-    fakes = {"roll": roll, "diff_amis": diff_amis, "rehearsal": lambda *_, **__: nullcontext()}
+    fakes: dict[str, Any] = {"roll": roll, "diff_amis": diff_amis, "rehearsal": lambda *_, **__: nullcontext()}
     fakes["aged"] = lambda _: nullcontext(Mock())
     for name, fake in fakes.items():
         monkeypatch.setattr(bundled, name, fake)
