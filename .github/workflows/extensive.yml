@@ -19,6 +19,7 @@ jobs:
       matrix:
         suite:
           - audit-extensive
+          - docker-extensive
           - docs
           - faults-extensive
           - hosts-extensive

@@ -42,6 +42,7 @@ def scratch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     for name, source in {
         "my-cluster": "examples/nomad-consul-colocated-cluster",
         "packer": "examples/nomad-consul-ami",
+        "jobs": "tests/soak/jobs",
         "my-terraform": "tests/terraform/colocated",
         "terraform": "tests/terraform/colocated",
     }.items():

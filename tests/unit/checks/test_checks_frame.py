@@ -31,6 +31,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import AgentsRespond
 from nomad_testkit.errors import UsageError
 from nomad_testkit.jobs.job import Job
+from nomad_testkit.operations.aging.objects import Stored
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline, Ok, Pending
 
@@ -43,6 +44,7 @@ VALUES: Mapping[str, Any] = {
     "count": 1, "clients": 1, "agents": ("consul",), "agent": "consul", "service": "web", "job": JOB, "old": HOST,
     "minority": (HOST,), "node": "i-1", "lost": ("i-1",), "hosts": (HOST,), "deployment": "d1", "version": "1.6.1",
     "before": {"consul": {"i-1": "x"}}, "units": ("nomad",), "drivers": (), "nodes": ("n-1",),
+    "objects": (Stored("a key", "/v1/kv/a", {}, dict),), "servers": (HOST,), "written": (1,),
 }  # fmt: skip
 
 

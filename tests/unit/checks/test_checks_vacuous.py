@@ -19,6 +19,7 @@ from nomad_testkit.checks.registration import Registered, ServiceView
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.responses import AgentsRespond
 from nomad_testkit.errors import HostError, UsageError
+from nomad_testkit.operations.aging.objects import Stored
 from nomad_testkit.wait import Ok
 
 
@@ -66,6 +67,9 @@ def made(kind: Any, host: SilentHost) -> Check[Any]:
         "NodeIds": {"consul": {"i-1": "a"}},
         "tuple[Host, ...]": (host,),
         "tuple[str, ...]": ("i-9",),
+        "tuple[int, ...]": (0,),
+        "tuple[Any, ...]": (host,),
+        "Sequence[Any]": [Stored("a key", "/v1/kv/a", {}, dict)],
     }
     required = [one for one in dataclasses.fields(kind) if one.default is one.default_factory or one.name == "count"]
     check: Check[Any] = kind(**{one.name: values[str(one.type)] for one in required})
