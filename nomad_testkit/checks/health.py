@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -131,6 +131,23 @@ def _calls_itself_alive(host: Host, agent: AgentName, hosts: HostIndex) -> bool:
         return False
 
 
+def _retired(cluster: ClusterView, agent: AgentName, failed: Collection[str]) -> set[str]:
+    """Return those of some failed members that were servers on terminated hosts, and that Raft no longer has.
+
+    Autopilot makes a failed server leave gossip only if the leader knows it there. A leader that joined later does
+    not, so the other servers list it as failed until Serf forgets it after days.
+    """
+    former: Mapping[str, Host] = {} if is_shared(cluster) else getattr(cluster, "former_hosts", {})
+    may_return = {one.instance_id for one in getattr(cluster, "stopped", ())}
+    gone = (former.keys() & failed) - may_return - {host.instance_id for host in cluster.hosts}
+    if not gone:
+        return set()
+    servers = servers_of(cluster, agent)
+    peers = {peer for answer in ask_every(servers, lambda host: host.api(agent).peers()) for peer in answer.value}
+    groups = {host.instance.group for host in servers}
+    return {key for key in gone if former[key].instance.group in groups and former[key].rpc_address(agent) not in peers}
+
+
 def _with_nomad(cluster: ClusterView) -> set[str]:
     """Return the ids of the hosts that the cluster relies on, and of those that ran Nomad and are lost."""
     roles = getattr(cluster, "roles", None)
@@ -143,9 +160,10 @@ def _with_nomad(cluster: ClusterView) -> set[str]:
 class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
     """Every server's gossip members are exactly the cluster's hosts (Consul) and servers (Nomad), all alive.
 
-    Members that left deliberately do not count: both agents list them for days. Nor do the hosts without Nomad that
-    share a connected cluster's Consul. A member that a server lists as leaving is asked itself: after a restart or a
-    partition, Serf can keep that status for good for an agent that is back.
+    Members that left deliberately do not count: both agents list them for days. Nor do terminated servers that Raft
+    no longer has, or the hosts without Nomad that share a connected cluster's Consul. A member that a server lists as
+    leaving is asked itself: after a restart or a partition, Serf can keep that status for good for an agent that is
+    back.
 
     >>> NoFailedMembers().wanted
     "exactly the cluster's hosts as Consul members and its servers as Nomad members, all alive"
@@ -161,8 +179,11 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
         leaving = {key for answer in answers for key, status in answer.value.items() if status == "leaving"}
         doubted = (host for host in expected if host.instance_id in leaving)
         back = {host.instance_id for host in doubted if _calls_itself_alive(host, agent, hosts)}
+        failed = {key for answer in answers for key, status in answer.value.items() if status == "failed"}
+        retired = _retired(cluster, agent, failed)
 
         def corrected(members: dict[str, str]) -> dict[str, str]:
+            members = members | {key: "left" for key in retired if members.get(key) == "failed"}
             return members | {key: "alive" for key in back if members.get(key) == "leaving"}
 
         answers = tuple(replace(answer, value=corrected(answer.value)) for answer in answers)

@@ -1,12 +1,14 @@
 """Checks of autopilot and gossip against what real servers answered, healthy and after one was stopped."""
 
 from dataclasses import replace
+from itertools import product
 from typing import Any
 
 import pytest
 from recorded_cluster import answer_of, recorded
 from verdicts import everyone, first, pending
 
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.checks import AutopilotHealthy, Check, HealthyServers, NoFailedMembers
 from nomad_testkit.checks.per_agent import AgentView
 from nomad_testkit.wait import Ok, Pending
@@ -104,3 +106,25 @@ def test_a_member_that_is_said_to_leave_is_asked_itself(rumor: int, own: int, se
         by_host[host] = {"status": 200, "body": body}
     verdict = NoFailedMembers().verdict(cluster)
     assert verdict == pending(seen) if seen else isinstance(verdict, Ok), verdict
+
+
+@pytest.mark.parametrize(
+    ("agent", "fate"), [*product(AGENTS, ["terminated", "stopped", "still a peer"]), ("consul", "a client")]
+)
+def test_a_failed_server_counts_until_it_is_terminated_and_out_of_raft(agent: AgentName, fate: str) -> None:
+    whole = recorded("healthy")
+    gone = whole.clients[-1] if fate == "a client" else whole.servers[-1]
+    servers, clients = ([host for host in hosts if host != gone] for hosts in (whole.servers, whole.clients))
+    stopped = [replace(gone.instance, state="stopped")] if fate == "stopped" else []
+    former = {gone.instance_id: gone}
+    cluster = replace(whole, servers=servers, clients=clients, stopped=stopped, former_hosts=former, agents=(agent,))
+    listed = answer_of(A, cluster.answers[agent]["/v1/agent/members"])["body"]
+    for member in listed if agent == "consul" else listed["Members"]:
+        if member["Name"].startswith(gone.instance_id):
+            member["Status"] = 4 if agent == "consul" else "failed"
+    cluster.with_answer(agent, "/v1/agent/members", listed)
+    peers = [host.rpc_address(agent) for host in (whole.servers if fate == "still a peer" else servers)]
+    for path in [path for path in cluster.answers[agent] if path.startswith("/v1/status/peers")]:
+        cluster.with_answer(agent, path, peers)
+    verdict = NoFailedMembers().verdict(cluster)
+    assert isinstance(verdict, Ok) if fate == "terminated" else verdict == pending(f"{gone.instance_id} is failed")
