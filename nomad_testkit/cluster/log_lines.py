@@ -25,9 +25,11 @@ _ENTRY = re.compile(r"(?P<at>\d+\.\d+) \S+ (?P<by>\S+?): ?(?P<text>.*)")
 _LEVEL = re.compile(r"\[(TRACE|DEBUG|INFO|WARN|ERROR|ERR|CRIT)\]")
 _START = re.compile(r"==> Starting (Consul|Nomad) agent")
 _CANNOT_START = "Error starting agent"
+UPDATE_CHECK = re.compile(r"==> (Failed to check for updates|Newer Nomad|Bulletin \[)")
+"""What Nomad prints like a fatal error, up to 30 s after its start, whether or not it reaches HashiCorp."""
 _BANNER = re.compile(
     r"==> (Starting|Loaded conf|No configuration files|(Consul|Nomad) agent|Log data|WARNING|Caught signal|Gracefully"
-    r"|Newer Nomad|Reloading|Joining cluster|Config enable_syslog)"
+    rf"|Reloading|Joining cluster|Config enable_syslog)|{UPDATE_CHECK.pattern}"
 )
 """The lines with an arrow that are no errors. The agents print every fatal error with one, often without a keyword."""
 _COMPLAINT = re.compile(

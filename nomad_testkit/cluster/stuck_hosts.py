@@ -12,7 +12,7 @@ from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units, own_lines
-from nomad_testkit.cluster.log_lines import FOLLOWS, VARYING
+from nomad_testkit.cluster.log_lines import FOLLOWS, UPDATE_CHECK, VARYING
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.redaction import redact
@@ -94,7 +94,7 @@ def _lines(host: Host, target: Target) -> list[str]:
         return [f"SSH: {_cut(str(error))}", *_console(host, target)]
     lines: list[str] = []
     for part in redact(output).split(_PART)[1:]:
-        title, *text = part.strip().splitlines()
+        title, *text = (line for line in part.strip().splitlines() if not UPDATE_CHECK.match(line))
         chosen = likely_causes(text) if title.endswith(" warns:") else _distinct(text)[-LOG_LINES:]
         lines += [title, *(f"  {_cut(line)}" for line in chosen)] if text else []
     for agent in AGENTS:

@@ -15,6 +15,7 @@ from nomad_testkit.checks.actions.results import PATIENCE, Outcome, Result, Tria
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.log_lines import UPDATE_CHECK
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -80,7 +81,8 @@ def reload_errors(log: str) -> list[str]:
     >>> reload_errors("==> Caught signal: hangup\\n==> Failed to reload configs\\n[ERROR] client: failed to read")
     ['==> Failed to reload configs']
     """
-    return list(dict.fromkeys(line.strip() for line in log.splitlines() if _FAILED.search(line)))
+    failed = (line.strip() for line in log.splitlines() if _FAILED.search(line) and not UPDATE_CHECK.match(line))
+    return list(dict.fromkeys(failed))
 
 
 class _Reload:

@@ -95,6 +95,7 @@ def test_a_driver_counts_once_it_is_enabled(name: str, state: Any, given: dict[s
         ('    2030-01-01T00:00:00Z [ERROR] http: reloading config failed: error="no such file"', True),
         ('    2030-01-01T00:00:00Z [ERROR] agent: failed to reload the config: error="bad key"', True),
         ("Error reloading: Unexpected response code: 403", True),
+        ('==> Failed to check for updates: Get "https://checkpoint-api.hashicorp.com/v1/check": no such host', False),
         ("    2030-01-01T00:00:00Z [INFO]  client.fingerprint_mgr: reloading fingerprinter: fingerprinter=cni", False),
         ("    2030-01-01T00:00:00Z [ERROR] client.rpc: error performing RPC to server: rpc failed", False),
     ],

@@ -72,8 +72,9 @@ def write_journal(folder: Path, lines: list[str]) -> None:
         (["sh: 1: /opt/bin/run: not found"], ["sh: 1: /opt/bin/run: not found"]),
         ([at(1, "[ERROR] bad: token=b1gs33cr3tb1gs33cr3t")], ["[ERROR] bad: token=(hidden)"]),
         (["==> WARNING: Bootstrap mode enabled!", STARTS, at(1, "[INFO] an error is retried"), SYSTEMD], []),
+        ([STARTS, "==> Failed to check for updates: no such host", "==> Bulletin [critical]: upgrade (url)"], []),
     ],
-    ids=["loop", "last start", "usage", "list", "warning", "old warning", "json", "wrapper", "secret", "sound"],
+    ids=["loop", "last start", "usage", "list", "warning", "old warning", "json", "wrapper", "secret", "sound", "news"],
 )
 def test_errors_in_the_journal(host: Any, tmp_path: Path, lines: list[str], expected: list[str]) -> None:
     write_journal(tmp_path, lines)

@@ -66,6 +66,7 @@ waiting for the tag own=x on 172.31.0.{n}, try {n}
 # not a part: 2026-12-01T02:00:0{n}Z [WARN]  agent: ACL not found: token b1gs33cr3t
 2026-12-01T02:00:1{n}Z [WARN]  agent: ACL not found: token b1gs33cr3t
 \x1enomad.service warns:
+==> Failed to check for updates: no such host
 """
 
 
