@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 
 Json = Mapping[str, Any]
 
+_LOST_NETWORK = (
+    "its bridge network is gone, as after a reboot: Nomad restores it only since 1.9.5 and with CNI plugins 1.3 or "
+    "newer (nomad#24292); upgrade these, or remove the containers nomad_init_* at boot, before Nomad starts"
+)
 # The kernel's tables of each network namespace in which the allocation has a process; 0A is TCP's state LISTEN.
 _LISTENING = """
 grep -lsza "^NOMAD_ALLOC_ID=$0" /proc/[0-9]*/environ | while read -r file; do
@@ -70,9 +74,21 @@ def why_refused(cluster: ClusterView, nomad: NomadClient, alloc_id: str) -> str:
             return "; ".join(mistakes)
         host = next((host_of(cluster, node) for node in nomad.nodes() if node["ID"] == alloc["NodeID"]), None)
         if host and host.has_ssh and host in own_hosts(cluster):
+            if _lost_network(host, group, alloc_id):
+                return _LOST_NETWORK
             table = host.run(shlex.join(["sh", "-c", _LISTENING, alloc_id]), sudo=True).stdout
             return "; ".join(on_loopback_only(ports_of(alloc), table))
     return ""
+
+
+def _lost_network(host: Host, group: Json, alloc_id: str) -> bool:
+    """Return whether the pause container that holds an allocation's bridge network has no route."""
+    modes, drivers = {one.get("Mode") for one in group.get("Networks") or ()}, {one["Driver"] for one in group["Tasks"]}
+    if "bridge" not in modes or "docker" not in drivers:
+        return False
+    pid = shlex.join(["docker", "inspect", "-f", "{{.State.Pid}}", f"nomad_init_{alloc_id}"])
+    routes = host.run(f"cat /proc/$({pid})/net/route", sudo=True, check=False).stdout
+    return len(routes.splitlines()) == 1  # the heading
 
 
 def network_mistakes(group: Json) -> Iterator[str]:

@@ -1,5 +1,6 @@
 """Common mistakes in a project's Docker and Vault jobs are named, and its fixtures provide images and secrets."""
 
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,8 @@ from container_images import busybox_archive
 from nomad_testkit import Cluster, Settings
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.events import JobEvent, listen
-from nomad_testkit.operations.project_jobs.verdicts import require_working
+from nomad_testkit.operations.project_jobs.verdicts import require_working, surviving
+from nomad_testkit.operations.reboot.hosts import reboot_clients
 from nomad_testkit.operations.vault import Vault
 from nomad_testkit.suite.own_jobs import provided_jobs
 from nomad_testkit.targets.embedded.registry import Registry
@@ -94,3 +96,22 @@ def test_each_mistake_is_named(nomad_cluster: Cluster, tmp_path: Path, request: 
         for name, (_, state, why) in CASES.items()
         if state != rows[name].after or why not in rows[name].cause
     ]
+
+
+@pytest.mark.parametrize("cleans_up", [True, False], ids=["as installed", "without the cleanup"])
+def test_a_bridge_network_survives_a_reboot_or_is_missed(
+    nomad_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest, cleans_up: bool
+) -> None:
+    """Debian 12's CNI plugins are too old for Nomad to notice the loss by itself."""
+    client = nomad_cluster.clients[0]
+    here = f'constraint {{\n attribute = "${{node.unique.name}}"\n value = "{client.instance_id}"\n}}'
+    task = f'{here}\nrestart {{\n delay = "1s"\n}}'
+    (tmp_path / "web.nomad").write_text(JOB % {**SOUND, "name": "web", "task": task, "deadline": "5m"})
+    jobs = provided_jobs(request, nomad_cluster, Settings(jobs=(tmp_path,)))
+    if not cleans_up:
+        client.run("systemctl disable nomad-pause-cleanup", sudo=True)
+        request.addfinalizer(lambda: client.run("systemctl enable nomad-pause-cleanup", sudo=True))
+    with surviving(nomad_cluster, "reboot", jobs, settle=2, within=180 if cleans_up else 60) as proved:
+        reboot_clients(nomad_cluster, [client], within=300)
+        with nullcontext() if cleans_up else pytest.raises(CheckFailed, match="bridge network is gone"):
+            proved.verify()

@@ -30,6 +30,23 @@ PACKAGED_CNI_PATHS = ("usr/lib/cni", "usr/libexec/cni")
 CONFIG = "etc/docker/daemon.json"
 SETTINGS = '{"live-restore": true}\n'
 """Without it, a restart of Docker takes the network from every allocation in bridge mode."""
+CLEANUP = "nomad-pause-cleanup.service"
+CLEANUP_TEXT = """[Unit]
+Description=Remove Nomad's pause containers of the last boot
+Wants=docker.service
+After=docker.service
+Before=nomad.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh -c 'docker ps -aq --filter name=nomad_init_ | xargs -r docker rm -f'
+ExecStart=/bin/rm -rf /var/lib/cni/networks/nomad
+
+[Install]
+WantedBy=multi-user.target
+"""
+"""Docker restarts them without a network, and Nomad notices that only with CNI plugins 1.3 or newer (nomad#24292)."""
 _QUIET = ("env", "DEBIAN_FRONTEND=noninteractive")
 
 
@@ -76,6 +93,9 @@ def install(options: argparse.Namespace, host: LocalHost, root: Path = Path("/")
         if link.is_dir():
             link.rmdir()
         link.symlink_to(f"/{packaged}")
+    (units := root / "etc/systemd/system").mkdir(parents=True, exist_ok=True)
+    (units / CLEANUP).write_text(CLEANUP_TEXT)
+    systemctl(host, "enable", CLEANUP)  # not now: allocations may run
     systemctl(host, "enable", "--now", UNIT)
     log(f"Docker is running, and the CNI plugins are in /{CNI_PATH}")
 
