@@ -106,6 +106,9 @@ def test_nomad_is_upgraded_without_a_lost_request(
         (host,) = (host for host in cluster.hosts if host.instance_id == instance_id)
         voters = [peer["Voter"] for peer in cluster.nomad.get("/v1/operator/raft/configuration")["Servers"]]
         seen.append((host.instance.group, sum(voters), len(cluster.clients)))
+        if host in cluster.nomad_servers:
+            states = {member["Status"] for server in cluster.nomad_servers for member in server.nomad.members()}
+            assert "leaving" not in states, "gossip has not noticed the end of the last server"
         scale_in(cluster, instance_id)
 
     monkeypatch.setattr("nomad_testkit.operations.rollout.replacement.scale_in", watched)

@@ -38,6 +38,7 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 UNDO_DRAIN_SECONDS = 30.0
 """The deadline of the drain of new hosts that are given up; someone who has pressed Ctrl-C waits for it."""
 _DISCOVERY_SECONDS = 30.0
+_GOSSIP_SECONDS = 120.0
 
 
 def in_order(cluster: Cluster, hosts: Iterable[Host]) -> list[Host]:
@@ -70,6 +71,7 @@ class Replacer:
         """
         cluster, facts = self.cluster, scaling_group(self.cluster, group)
         known, desired, largest = list(members(facts)), facts["DesiredCapacity"], facts["MaxSize"]
+        self._await_gossip(candidates)
         old = in_order(cluster, candidates)[:count]
         allocations = {host: running_on(cluster, node) for host, node in self._nodes(candidates).items()}
         drivers = {driver for own in allocations.values() for alloc in own for driver in _drivers(alloc)}
@@ -120,6 +122,19 @@ class Replacer:
             probe = partial(_remove_dead_servers, self.cluster, agent)
             wait_until(f"{agent} to remove terminated servers", probe, deadline=Deadline.after(self.within))
         self.cluster.require(*server_checks(self.cluster), within=self.within)
+
+    def _await_gossip(self, hosts: Sequence[Host]) -> None:
+        """Before the next server is replaced, let gossip notice the end of the last one.
+
+        Until then a new server may wait a minute for it, and clients try it in vain. With two such servers a client
+        can miss its heartbeat and lose its allocations. On AWS the boot alone takes longer than this wait.
+        """
+        cluster = self.cluster
+        agents = [agent for agent in cluster.agents if set(hosts) & set(servers_of(cluster, agent))]
+        probe = partial(_noticed_by_gossip, cluster, agents)
+        if cluster.former_hosts and isinstance(waits := probe(), Pending):
+            with step(cluster, f"wait for gossip to miss {waits.seen}"), suppress(WaitTimeout):
+                wait_until("gossip", probe, deadline=Deadline.after(min(self.within, _GOSSIP_SECONDS)), interval=0.5)
 
     def _await_deployments(self, allocations: Iterable[Mapping[str, Any]]) -> None:
         """Let some allocations' deployments end: Nomad fails one if an allocation is drained before it is healthy."""
@@ -190,6 +205,18 @@ def _warn_of_versions(cluster: Cluster, old: Host, new: Iterable[Host]) -> None:
 def _drivers(alloc: Mapping[str, Any]) -> list[str]:
     groups = (group for group in alloc["Job"]["TaskGroups"] if group["Name"] == alloc["TaskGroup"])
     return [task["Driver"] for group in groups for task in group["Tasks"]]
+
+
+def _noticed_by_gossip(cluster: Cluster, agents: Iterable[AgentName]) -> Ok[None] | Pending:
+    """Name the former hosts that a server still takes for reachable; force-leave only marks them as leaving."""
+    index, gone = HostIndex.of(cluster), cluster.former_hosts.keys() - {host.instance_id for host in cluster.hosts}
+    listed: set[str] = set()
+    for agent in agents:
+        for server in servers_of(cluster, agent):
+            with suppress(AgentApiError):  # the health checks of the replacement name such a server
+                known = index.current(server.api(agent).members())
+                listed |= {key for key in gone & known.keys() if serf_status(known[key]) in ("alive", "leaving")}
+    return Pending(", ".join(sorted(cluster.names.get(key, key) for key in listed))) if listed else Ok(None)
 
 
 def _remove_dead_servers(cluster: Cluster, agent: AgentName) -> Ok[None] | Pending:
