@@ -39,6 +39,8 @@ _UNKNOWN_REGISTRY = re.compile(r"Failed to pull.*lookup .*(no such host|server m
 _DEPENDENCY = re.compile(r"(?:vault|nomad|kv|health|catalog)\.[\w.]+\([^()]*\)")
 _DENIED = re.compile(r"[Cc]ode: 403")
 _LOGS_READ = 3
+_SLOW_START = 15.0
+"""Seconds after which the log is read for a pending allocation whose events tell nothing."""
 _LOG_LINES, _ERROR_LENGTH = 2000, 300
 
 
@@ -56,9 +58,9 @@ def explained_state(cluster: ClusterView, nomad: NomadClient, job: Job, *, stale
 
     state = job_state(nomad, job.id, asked=job.groups, stale=stale, host_group=group_of)
     clients = {client["ID"]: client for client in state.clients}
-    waiting = [alloc for alloc in state.allocations if alloc.status == "pending" and "Missing: " in alloc.event]
+    waiting = [alloc for alloc in state.allocations if _is_held_up(alloc, state.asked_at)]
     errors = {
-        alloc.id: _template_errors(host, alloc)
+        alloc.id: _logged_errors(host, alloc)
         for alloc in waiting[:_LOGS_READ]
         if (host := host_of(clients.get(alloc.node_id))) and host.has_ssh and host in own_hosts(cluster)
     }
@@ -66,10 +68,14 @@ def explained_state(cluster: ClusterView, nomad: NomadClient, job: Job, *, stale
     return replace(state, allocations=allocations, remedy=remedy_for(cluster, state))
 
 
-def _template_errors(host: Host, alloc: Allocation) -> str | None:
-    """Return why a template lacks its data; None if the log cannot be read.
+def _is_held_up(alloc: Allocation, now: float) -> bool:
+    return alloc.status == "pending" and ("Missing: " in alloc.event or now - alloc.created_at / 1e9 > _SLOW_START)
 
-    For minutes the event says only "Missing", while the client retries and logs each error.
+
+def _logged_errors(host: Host, alloc: Allocation) -> str | None:
+    """Return why an allocation does not start; None if the log cannot be read.
+
+    While the client retries and logs each error, a template's event says only "Missing", and Vault's hook has none.
     """
     with suppress(HostError):
         unit = shlex.quote(host.unit_of("nomad"))
@@ -79,6 +85,8 @@ def _template_errors(host: Host, alloc: Allocation) -> str | None:
         for dependency in map(re.escape, _DEPENDENCY.findall(alloc.event)):
             found = re.findall(rf"\(view\) (?:{dependency}: )+(.*?)\((?:retry attempt|exceeded max)", log, re.DOTALL)
             errors += [" ".join(error.replace("|", " ").split())[:_ERROR_LENGTH] for error in found[-1:]]
+        own = re.findall(rf"\[ERROR\] \S+ ([^\n]*?): alloc_id={alloc.id}\b[^\n]*? error=([^\n]*)", log)
+        errors += [] if errors else [": ".join(parts)[:_ERROR_LENGTH] for parts in own[-1:]]
         return "; ".join(errors) if log.strip() else None
     return None
 
