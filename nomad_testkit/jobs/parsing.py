@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
 
 
+IN_HCL1 = "it is written in HCL1"
 _SECONDS = 60.0
 
 
@@ -56,11 +57,17 @@ def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str 
 
 def _hcl1_hint(nomad: NomadClient, text: str) -> str:
     """Say what to do with a job in HCL1, as Nomad's command line does; empty if it is none."""
-    try:
-        nomad.parse(text, hcl1=True)
-    except AgentApiError:
-        return ""
-    return " (it is written in HCL1: convert it with `nomad job run -hcl1 -output`, and use the JSON)"
+
+    def parses(*, hcl1: bool) -> bool:
+        try:
+            nomad.parse(text, hcl1=hcl1)
+        except AgentApiError:
+            return False
+        return True
+
+    # Since 1.9 Nomad reads both as HCL2, and accepts a job whose only fault was the value of a variable.
+    is_hcl1 = parses(hcl1=True) and not parses(hcl1=False)
+    return f" ({IN_HCL1}: convert it with `nomad job run -hcl1 -output`, and use the JSON)" if is_hcl1 else ""
 
 
 def find_program(nomad: NomadClient) -> Path | None:

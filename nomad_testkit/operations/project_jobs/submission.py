@@ -18,10 +18,11 @@ from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
-from nomad_testkit.jobs.files import assignments, is_template, read_source, shared_variables
+from nomad_testkit.jobs.files import assignments, canonical, is_template, read_source, shared_variables
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.jobs.parsing import parse
+from nomad_testkit.jobs.parsing import IN_HCL1, parse
 from nomad_testkit.operations.health import once_started
+from nomad_testkit.operations.project_jobs.ignored import ignored_settings
 from nomad_testkit.operations.project_jobs.proof import FAILS, NOT_JUDGED, Outcome
 from nomad_testkit.settings import values
 from nomad_testkit.settings.job_files import job_files
@@ -61,7 +62,13 @@ class JobFile:
         """Let the cluster's present version of Nomad parse it. Raises UsageError and AgentApiError."""
         with tempfile.TemporaryDirectory(prefix="nomad-testkit-") as folder:
             (own := Path(folder, "variables.hcl")).write_text(self.variables)
-            return once_started(lambda: parse(cluster.nomad, self.file, var_files=[own] if self.variables else []))
+            try:
+                return once_started(lambda: parse(cluster.nomad, self.file, var_files=[own] if self.variables else []))
+            except UsageError as error:
+                if IN_HCL1 not in str(error):
+                    raise
+        # A team that runs it with -hcl1 has a working job until Nomad 1.9, which a rollout has to show.
+        return canonical(self.path, cluster.nomad.parse(read_source(self.file).text, hcl1=True))
 
 
 def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Iterable[str | Path] = ()) -> list[JobFile]:
@@ -122,6 +129,8 @@ class Submission:
     redefined: Json | None = field(default=None, repr=False)
     """Its file, if the servers after a change would make another job of it than the one that they have."""
     _edits: frozenset[str] = frozenset()
+    _first: tuple[str, Json] | None = field(default=None, repr=False)
+    """The version of the servers that accepted the file first, and the job as they stored it."""
     _counts: dict[str, int] = field(default_factory=dict)
     _submitted: ExitStack = field(default_factory=ExitStack)
     _runs: list[Job] = field(default_factory=list)
@@ -159,6 +168,8 @@ class Submission:
         self._register(spec)
         with suppress(UsageError, AgentApiError):  # the token of a connected cluster may not allow a plan
             self.warnings, self._edits = self._review(spec)
+            if cluster.has("dedicated"):
+                self._first = cluster.nomad.version(), _existing(cluster, namespace, spec["ID"]).spec
         return None
 
     def _move(self, spec: Json) -> None:
@@ -225,12 +236,20 @@ class Submission:
         if self._counts:  # production submits the full counts, which servers may reject
             self._plan(spec | self.changes)
         warnings, edits = ((), self._edits) if known is None else self._review(spec)
+        warnings += self._ignored(spec)
         if run and _runs_once(self.job):
             self.stop_runs()
             self._register(spec)
         elif edits != self._edits:
             self.redefined = spec
         return tuple(one for one in warnings if one not in (known or ()))
+
+    def _ignored(self, spec: Json) -> tuple[str, ...]:
+        """Return a warning about the settings that another version of Nomad drops."""
+        if self._first is None or self._first[0] == (version := once_started(lambda: self.cluster.nomad.version())):
+            return ()
+        ignored = ignored_settings(self.cluster, self._fitted(spec), self._first[1])
+        return (f"Nomad {version} ignores {', '.join(ignored)}",) if ignored else ()
 
     def submit_redefined(self) -> None:
         """Submit the `redefined` job after `stop`: an update may wait for a manual promotion. Raises as `submitted`."""

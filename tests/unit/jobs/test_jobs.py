@@ -45,7 +45,7 @@ class FakeNomad:
         self.statuses: list[str] = ["complete"]
         self.evaluated = ["complete"]
         self.errors: dict[str, list[AgentApiError]] = {}
-        self.forgotten = False
+        self.forgotten = self.only_hcl1 = False
         self.node = {"ID": "n-1", "Status": "ready", "Address": "172.31.0.5"}
         self.runs_on = 0
         """How many looks find the job as if nobody had stopped it."""
@@ -64,6 +64,8 @@ class FakeNomad:
 
     def parse(self, hcl: str, *, variables: str = "", hcl1: bool = False) -> dict[str, Any]:
         self._call("parse")
+        if self.only_hcl1 and not hcl1:
+            raise refused(400)
         self.variables = variables
         return copy.deepcopy(self.spec)
 
@@ -155,9 +157,11 @@ def test_what_a_job_says_of_datacenters_is_left_to_nomad(nomad: Any) -> None:
 
 
 def test_a_job_that_nomad_cannot_parse_is_the_users_error_and_another_status_is_not(nomad: Any) -> None:
-    nomad.errors["parse"] = [refused(400), refused(400), refused(400)]
-    with pytest.raises(UsageError, match=r"the given HCL: Nomad cannot parse this job: no(?!.*HCL1)"):
-        prepare(nomad, "job {")
+    for refusals in (2, 1):  # neither language has it, or only the value of a variable was wrong
+        nomad.errors["parse"] = [refused(400)] * refusals
+        with pytest.raises(UsageError, match=r"the given HCL: Nomad cannot parse this job: no(?!.*HCL1)"):
+            prepare(nomad, "job {")
+    nomad.only_hcl1 = True
     with pytest.raises(UsageError, match=r"no \(it is written in HCL1: convert it with `nomad job run -hcl1 -output`"):
         prepare(nomad, "job {")
     nomad.errors["parse"] = [refused(500)]

@@ -1,0 +1,40 @@
+"""Find the settings of a job that new servers accept without a word, and no longer store."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.agents.clients.nomad import JOB_PREFIX
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+
+
+def settings_of(spec: Mapping[str, Any]) -> set[str]:
+    """Name what is set in a job's groups.
+
+    >>> sorted(settings_of({"TaskGroups": [{"Name": "g", "Count": 0, "Tasks": [{"Name": "t", "Vault": {"Env": 1}}]}]}))
+    ['g', 'g/t', 'g/t/Vault', 'g/t/Vault/Env']
+    """
+
+    def below(value: Any, path: str) -> Iterator[str]:
+        yield path
+        for key, inner in value.items() if isinstance(value, dict) else ():
+            if key == "Tasks":
+                yield from (one for task in inner or () for one in below(task, f"{path}/{task['Name']}"))
+            elif inner and key != "Name":
+                yield from below(inner, f"{path}/{key}")
+
+    return {path for group in spec["TaskGroups"] for path in below(group, group["Name"])}
+
+
+def ignored_settings(cluster: Cluster, spec: Mapping[str, Any], stored_before: Mapping[str, Any]) -> list[str]:
+    """Name the settings of `spec` that the former servers had stored and the present ones drop. Raises as `submitted`.
+
+    A plan does not show them, so the servers get a copy that is stopped from the start.
+    """
+    with cluster.submitted(json.dumps({**spec, "Stop": True}), name=f"{JOB_PREFIX}stopped") as copy:
+        lost = (settings_of(spec) & settings_of(stored_before)) - settings_of(copy.nomad.job(copy.id))
+    return sorted(path for path in lost if path.rpartition("/")[0] not in lost)
