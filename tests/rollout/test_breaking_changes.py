@@ -7,15 +7,17 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from breaking_jobs import UP_TO_1_9, UP_TO_1_11, run, with_acls
+from breaking_jobs import ANCHOR, TWIN, UP_TO_1_9, UP_TO_1_11, run, with_acls
 from rollout_images import changed, image_with
 from team_jobs import written
 
 from nomad_testkit import Cluster, Example, Settings
+from nomad_testkit.checks import AllocationsRunning
 from nomad_testkit.downloads.agents.vault import get_vault
 from nomad_testkit.errors import CheckFailed, DeployError
 from nomad_testkit.events import JobEvent, listen
 from nomad_testkit.operations import aged, rehearsal, roll
+from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.suite.own_clusters import own_cluster
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.targets.embedded.vault_server import ADDRESS, cloud_of, dev_server
@@ -48,9 +50,11 @@ class Lab:
         with own_cluster(self._settings, example, self._target, servers=3, clients=2) as made:
             yield made
 
-    def require_named(self, cluster: Cluster, ami: str, broken: Mapping[str, tuple[str, str]]) -> None:
+    def require_named(
+        self, cluster: Cluster, ami: str, broken: Mapping[str, tuple[str, str]], **sound: str
+    ) -> dict[str, JobEvent]:
         """Rehearse a rollout, which has to fail by each of some jobs with its cause, and by nothing else."""
-        jobs = {"harmless": run("harmless"), **{name: text for name, (text, _) in broken.items()}}
+        jobs = {"harmless": run("harmless"), **sound, **{name: text for name, (text, _) in broken.items()}}
         events: list[object] = []
         stop = listen(events.append)
         try:
@@ -67,6 +71,7 @@ class Lab:
         for name, (_, cause) in broken.items():
             assert cause in rows[name].cause
             assert f"- {name}: " in str(caught.value)
+        return rows
 
 
 @pytest.fixture
@@ -76,8 +81,10 @@ def lab(nomad_settings: Settings, nomad_target: EmbeddedTarget, tmp_path: Path) 
 
 def test_changes_up_to_1_9_are_named(lab: Lab) -> None:
     with lab.deployed("colocated", lab.ami("1.6.1", LICENSE | NO_CGROUPS)) as cluster:
-        with pytest.warns(UserWarning, match="two minor versions at most .* from 1.6.1 to 1.9.7"):
-            lab.require_named(cluster, lab.ami("1.9.7", LICENSE), UP_TO_1_9)
+        with cluster.submitted(TWIN, keep_id=True) as twin:
+            cluster.require(AllocationsRunning(twin), within=WITHIN)
+            with pytest.warns(UserWarning, match="two minor versions at most .* from 1.6.1 to 1.9.7"):
+                lab.require_named(cluster, lab.ami("1.9.7", LICENSE), UP_TO_1_9)
         with pytest.raises(DeployError, match=r"(?s)stopped at clients: .*no_cgroups"):
             roll(cluster, ami=lab.ami("1.9.7", LICENSE | NO_CGROUPS), groups=["clients"])
 
@@ -86,7 +93,9 @@ def test_changes_up_to_1_11_are_named(lab: Lab, nomad_target: EmbeddedTarget) ->
     with dev_server(cloud_of(nomad_target), get_vault(progress=print)) as vault:
         vault.request("POST", "auth/token/create", {"id": TOKEN, "policies": ["root"]})
         with lab.deployed("colocated", lab.ami("1.9.7", VAULT_AND_METRICS)) as cluster:
-            lab.require_named(cluster, lab.ami("1.11.3", VAULT_AND_METRICS), UP_TO_1_11)
+            rows = lab.require_named(cluster, lab.ami("1.11.3", VAULT_AND_METRICS), UP_TO_1_11, anchor=ANCHOR)
+    assert rows["anchor"].warnings == ("Nomad 1.11.3 ignores g/MaxClientDisconnect",)
+    assert not rows["harmless"].warnings
 
 
 def test_changes_of_acls_are_named(lab: Lab) -> None:
