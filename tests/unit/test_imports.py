@@ -20,7 +20,7 @@ PACKAGE = Path(nomad_testkit.__file__).parent
 LAYERS = """
     errors extensions programs
     wait files events redaction
-    old_names interrupts ssh settings
+    old_names interrupts ssh settings substitutions
     runs modules examples
     downloads setup
     ec2

@@ -1,0 +1,44 @@
+"""What a run replaced or only simulated, and so did not test. Every verdict and report ends with these lines."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+from nomad_testkit.events import Progress
+
+_collecting: dict[object, list[str]] = {}
+
+
+def state(line: str, progress: Progress) -> None:
+    """Print one substitution now, and record it for the verdict; callable from any thread.
+
+    The line has to be understood alone, days later: what was asked for, and what took its place. It holds no secret.
+
+    >>> with collected() as lines:
+    ...     state("subnet-0a stands in for subnet-77", print)
+    subnet-0a stands in for subnet-77
+    >>> lines
+    ['subnet-0a stands in for subnet-77']
+    """
+    progress(line)
+    record([line])
+
+
+def record(lines: Iterable[str]) -> None:
+    """Record substitutions for the verdict without printing them."""
+    for line in lines:
+        for found in tuple(_collecting.values()):
+            if line not in found:
+                found.append(line)
+
+
+@contextmanager
+def collected() -> Iterator[list[str]]:
+    """Yield a list that gets each substitution of this process once, until the block ends."""
+    key = object()
+    _collecting[key] = []
+    try:
+        yield _collecting[key]
+    finally:
+        del _collecting[key]
