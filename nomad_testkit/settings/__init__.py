@@ -293,6 +293,29 @@ class Settings:
     job_settle_time: float = setting_field(
         30.0, read.seconds, "SECONDS", "how long a service has to stay healthy without a restart"
     )
+    setup: Path | None = setting_field(
+        None,
+        read.folder,
+        "FOLDER",
+        "Terraform configuration that the embedded target applies first, to create what the example looks up",
+    )
+    apply_first: tuple[str, ...] = setting_field(
+        (),
+        read.matching(r"[A-Za-z_]\S*\.\S.*", "the address of a resource or module, such as aws_s3_bucket.scripts"),
+        "ADDRESS",
+        "resource or module of a Terraform example to apply with -target before the rest; repeatable",
+        repeatable=True,
+        whole=True,
+    )
+    source_mirror: str | None = setting_field(
+        None,
+        read.matching(r"(https?|file)://\S+", "the URL of a mirror, such as https://mirror.example.com/images"),
+        "URL",
+        "mirror of the vendors' cloud images, from which the embedded EC2 gets source AMIs",
+    )
+    source_stand_in: bool = setting_field(
+        False, read.switch, None, "build from Debian 12 under the requested name if a source AMI cannot be had"
+    )
 
     def __post_init__(self) -> None:
         if self.var:
@@ -457,10 +480,12 @@ EC2_OPTIONS = tuple(setting.name for setting in table() if setting.ec2)
 AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 OF_EXAMPLE = (
     *("ami", "from_ami", "servers", "clients", "other_hosts"),
-    *("var", "var_file", "provider_version", "credential", "bootstrap_acls"),
+    *("var", "var_file", "provider_version", "credential", "bootstrap_acls", "setup", "apply_first"),
 )
 """The settings that fit only one example."""
-DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *OF_EXAMPLE)
+SOURCES = ("source_mirror", "source_stand_in")
+"""Where the embedded EC2 gets the source AMIs of templates."""
+DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)
 """How an example is deployed."""
 JOBS = ("jobs", "job_var_file", "job_settle_time")
 """Which of the project's jobs the suites run, and how."""
