@@ -5,25 +5,28 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit import substitutions
 from nomad_testkit.amis.packer import program as packer
-from nomad_testkit.amis.packer.checked import Checked
+from nomad_testkit.amis.packer.adapted import adapted
+from nomad_testkit.amis.packer.checked import FIRST_THAT_TAGS, Checked
+from nomad_testkit.amis.packer.choice import choose
 from nomad_testkit.amis.packer.guard import AS_IT_IS
 from nomad_testkit.amis.packer.inputs import INSTANCE_TYPES, TemplateInputs
 from nomad_testkit.amis.packer.outline import Outline
-from nomad_testkit.amis.packer.program import Made, Template
+from nomad_testkit.amis.packer.program import Binary, Declarations, Made, Template
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.deployment.teardown import new_run
 from nomad_testkit.downloads.agents import Agent, get_agents
 from nomad_testkit.downloads.agents.mirror import pack
-from nomad_testkit.errors import DeployError, PackerError, PreflightError, TestkitError, full_message
+from nomad_testkit.errors import DeployError, PackerError, TestkitError, full_message
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
@@ -91,36 +94,47 @@ def built(
 
     In an AWS account, a copy of the template is built, with the run's name and tags; see `amis.packer`.
 
-    Raise PreflightError if Packer is missing, UsageError for a wrong variable, no choice among several builds or
+    Raise PreflightError if no Packer fits, UsageError for a wrong variable, no choice among several builds or
     missing consent, PackerError with Packer's output if it rejects the template (before anything is created) or the
     build fails, and TeardownError if something is left.
     """
-    if missing := packer.preflight():
-        raise PreflightError(missing)
     environment = packer.environment(
         endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
     )
     path, allowed = template or default_template(), settings.allow_outside or ()
-    outline = checked = None
+    given = Template(path, variables or {}, only or "", var_files)
+    checked = None
+
+    def prepared(declared: Declarations) -> tuple[TemplateInputs, Sequence[Agent], Template]:
+        inputs = TemplateInputs.of(given, declared, only is None)
+        agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
+        return inputs, agents, inputs.filled("", host_scripts()[0].parent, settings, target, agents)
+
     if target.time_limit is not None and AS_IT_IS not in allowed:
-        version = packer.packer_version()
-        outline = Outline.read(Template(path).argument(version))
         if "hcp_packer_registry" not in allowed:  # environment variables alone make Packer publish a build
             environment["HCP_PACKER_REGISTRY"] = "off"
+        outline = Outline.read(given.argument(packer.FIRST_WITH_PLUGINS))
+        inputs, agents, recipe = prepared(outline.declarations())
+        # The guard comes first, since choosing a Packer installs and runs the template's plugins.
+        Checked.of(outline, recipe, FIRST_THAT_TAGS, target, allowed)
+        choice = choose(path, progress)
+        version = choice.binary.version
+        checked = Checked.of(Outline.read(given.argument(version)), recipe, version, target, allowed)
+        checked = replace(checked, built_in=[plugin.name for plugin in choice.replaced])
+    else:
+        choice = choose(path, progress)
+        with target.in_place_of_aws() as more, adapted(Template(path), choice) as readable:
+            declared = packer.inspect(choice.binary, readable, {**environment, **more})
+            inputs, agents, recipe = prepared(declared)
 
     def to_build(recipe: Template, tags: Mapping[str, str] | None = None) -> AbstractContextManager[Template]:
-        return checked.copy(recipe, tags) if checked else nullcontext(recipe)
+        return checked.copy(recipe, tags) if checked else adapted(recipe, choice)
 
     # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
-    with target.in_place_of_aws() as more:
-        declared = outline.declarations() if outline else packer.inspect(Template(path), {**environment, **more})
-        inputs = TemplateInputs.of(Template(path, variables or {}, only or "", var_files), declared, only is None)
-        agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
-        recipe = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
-        if outline:
-            checked = Checked.of(outline, recipe, version, target, allowed)
-        with to_build(recipe) as recipe:
-            packer.validate(recipe, {**environment, **more})
+    with target.in_place_of_aws() as more, to_build(recipe) as recipe:
+        packer.validate(choice.binary, recipe, {**environment, **more})
+    for line in choice.substitutions():
+        substitutions.state(line, progress)
     for source in inputs.ignored(settings):
         progress(f"{source} has no effect on the AMI: {path} declares no variable for it")
     if template and checked and checked.withheld:
@@ -130,7 +144,7 @@ def built(
         )
     with new_run(settings, (), target=target, progress=progress) as run, _with_copies(run, settings, target, progress):
         name, tags = f"nomad-consul-{run.run_id}", {RUN_TAG: run.run_id, **expiry_tags(target.time_limit)}
-        progress(f"building an AMI with Packer as {run.run_id}")
+        progress(f"building an AMI with Packer {choice.binary.number} as {run.run_id}")
         run.journal.record(IMAGE, name, template=str(path))
         note_regions(run, checked.regions if checked else (), target)
         with (
@@ -139,7 +153,7 @@ def built(
             to_build(inputs.filled(run.run_id, upload, settings, target, agents), tags) as recipe,
             _claimed(run, tags, target, progress) as made,
         ):
-            ami = _build(recipe, {**environment, **more}, target, progress, made)
+            ami = _build(choice.binary, recipe, {**environment, **more}, target, progress, made)
         run.journal.created(IMAGE, name, ami)
         if template is None and target.time_limit is not None:
             _support_tokens(target.client("ec2"), ami, progress)
@@ -201,14 +215,16 @@ def _keep(run: Run, made: Made, target: Target, progress: Progress) -> None:
             progress(f"{ami} keeps the expiry of its run, and `sweep --expired` deletes it: {describe_error(error)}")
 
 
-def _build(template: Template, environment: Mapping[str, str], target: Target, progress: Progress, made: Made) -> str:
+def _build(
+    binary: Binary, template: Template, environment: Mapping[str, str], target: Target, progress: Progress, made: Made
+) -> str:
     """Run Packer. An AMI that an earlier build stored on this machine does not keep it from using the same name."""
     deadline = Deadline.after(BUILD_SECONDS)
     with ExitStack() as hidden:
         while True:
             try:
                 return packer.build(
-                    template, environment, deadline=deadline, progress=progress, made=made, region=target.region
+                    binary, template, environment, deadline=deadline, progress=progress, made=made, region=target.region
                 )
             except PackerError as error:
                 other = re.search(r"existing AMI: (ami-\w+)", str(error))

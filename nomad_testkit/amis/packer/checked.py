@@ -38,6 +38,8 @@ class Checked:
     """The consents that would keep the settings which the copy leaves out."""
     regions: tuple[str, ...]
     """Where Packer will copy the AMI, as far as the template tells."""
+    built_in: Collection[str] = ()
+    """The required plugins for which Packer's built-in ones stand in."""
 
     @classmethod
     def of(
@@ -73,7 +75,7 @@ class Checked:
                 if tags
             }
             tags = tags or {RUN_TAG: run_id}
-            changes = Changes(run_id, tags, target.region, target.endpoint_url, self.allowed, groups)
+            changes = Changes(run_id, tags, target.region, target.endpoint_url, self.allowed, groups, self.built_in)
             yield replace(template, path=stack.enter_context(private_copy(self.outline.argument, changes)))
 
 

@@ -6,6 +6,7 @@ import json
 import os
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -99,6 +100,14 @@ class Outline:
 
     def _blocks(self, kind: str, labels: int = 0) -> list[Block]:
         return [block for file in self.files.values() for block in file.blocks(kind, labels)]
+
+    def readable(self, kind: str, labels: int = 0) -> list[Block]:
+        """List the outermost blocks of a kind, except in files where they are malformed."""
+        found: list[Block] = []
+        for file in self.files.values():
+            with suppress(ValueError):
+                found += file.blocks(kind, labels)
+        return found
 
     def _read_hcl(self) -> None:
         self.defaults = {block.labels[0]: block.value("default") for block in self._blocks("variable", 1)}

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from nomad_testkit.amis.packer.guard import ACCESS, AMI_BUILDERS, AS_IT_IS, WITHHELD, is_outside
+from nomad_testkit.amis.packer.needs import required_plugins
 from nomad_testkit.amis.packer.outline import Build, Outline
 from nomad_testkit.amis.packer.syntax import Block
 from nomad_testkit.errors import PackerError
@@ -26,6 +27,8 @@ class Changes:
     allowed: Collection[str]
     groups: Mapping[str, str] = field(default_factory=dict)
     """By the plain name of a build, the security group that replaces Packer's temporary one."""
+    built_in: Collection[str] = ()
+    """The required plugins for which Packer's built-in ones stand in."""
 
     def removes(self, build: Build, key: str) -> bool:
         """Return whether the copy lacks one of the user's settings."""
@@ -64,22 +67,37 @@ def private_copy(argument: Path, changes: Changes) -> Iterator[Path]:
     """Yield the copy of a file or directory for Packer's command line. Raise PackerError if it is not as intended."""
     outline = Outline.read(argument)
     _edit(outline, changes)
-    folder = argument if argument.is_dir() else argument.parent
-    with tempfile.TemporaryDirectory(prefix="nomad-testkit-packer-") as root:
-        inside = _mirror(folder.resolve(), Path(root), {path.name for path in outline.files})
-        for path, file in outline.files.items():
-            with (inside / path.name).open("xb") as written:  # never through a link
-                written.write(file.edited(folder).encode())
-        copy = inside if argument.is_dir() else inside / argument.name
+    drop_plugins(outline, changes.built_in)
+    with written(outline) as copy:
         if wrong := list(_unlike(Outline.read(copy), changes, len(outline.builds))):
             raise PackerError(
                 f"{argument} could not be rewritten for the run ({'; '.join(wrong)}); "
                 f"--nomad-allow-outside {AS_IT_IS} builds it as it is"
             )
+        yield copy
+
+
+@contextmanager
+def written(outline: Outline) -> Iterator[Path]:
+    """Yield a temporary copy of an edited template for Packer's command line; errors name the user's own files."""
+    argument = outline.argument
+    folder = argument if argument.is_dir() else argument.parent
+    with tempfile.TemporaryDirectory(prefix="nomad-testkit-packer-") as root:
+        inside = _mirror(folder.resolve(), Path(root), {path.name for path in outline.files})
+        for path, file in outline.files.items():
+            with (inside / path.name).open("xb") as copy:  # never through a link
+                copy.write(file.edited(folder).encode())
         try:
-            yield copy
+            yield inside if argument.is_dir() else inside / argument.name
         except PackerError as error:
             raise PackerError(str(error).replace(root, "")) from None
+
+
+def drop_plugins(outline: Outline, names: Collection[str]) -> None:
+    """Take plugins out of `required_plugins`, so that Packer uses its built-in ones."""
+    for block in required_plugins(outline):
+        for name in names:
+            block.remove(name)
 
 
 def _numbered(outline: Outline) -> Iterator[tuple[Build, int]]:

@@ -7,7 +7,6 @@ import json
 import logging
 import os
 import re
-import shutil
 import signal
 import subprocess
 import threading
@@ -16,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import PackerError, Requirement
+from nomad_testkit.errors import PackerError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.redaction import KnownSecrets, redact
@@ -25,18 +24,26 @@ from nomad_testkit.wait import Deadline
 logger = logging.getLogger(__name__)
 
 VALIDATE_SECONDS = 60.0
+PLUGIN_SECONDS = 600.0
 CLEANUP_SECONDS = 120.0
 """Seconds that an interrupted Packer may take to terminate its instance."""
 FIRST_WITH_PLUGINS = (1, 7)
 """The first version that reads a folder as a template, which can require plugins. Older ones read one file."""
-REMEDY = "apt-get install packer, or see https://developer.hashicorp.com/packer/install"
+_QUIET = {"CHECKPOINT_DISABLE": "1", "PACKER_NO_COLOR": "1"}
 _LAST_LINES = 20
 _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Waiting for AMI|Terminating).*)")
 """The output lines that users see as progress."""
 _COPYING = re.compile(r": Copying to: ([a-z]+(?:-[a-z]+)+-[0-9]+)$")
 _SOURCE_REMEDY = "An embedded EC2 has Debian 12 and the AMIs of `nomad-testkit ami list`; `ami import` adds others."
+_PLUGIN_REMEDY = "List its plugin in required_plugins, or install it with `packer plugins install SOURCE`."
+_NOT_INSTALLED = re.compile(r'Failed getting the "([^"]+)" plugin')
+_NO_SUCH_VERSION = re.compile(r"no (release|matching) version found")
+_INSTALLED = re.compile(r"packer-plugin-([\w-]+?)_v(\d+\.\d+\.\d+)")
 _REMEDIES = {
-    'type "required_plugins"': "This block needs Packer 1.7: see https://developer.hashicorp.com/packer/install",
+    "Unknown provisioner type": _PLUGIN_REMEDY,
+    "Unknown post-processor type": _PLUGIN_REMEDY,
+    "Unknown source type": _PLUGIN_REMEDY,
+    "is unknown by Packer": _PLUGIN_REMEDY,
     "The region of this cloud is": "Pass the template's region with --nomad-region.",
     "No AMI was found matching": _SOURCE_REMEDY,
     "InvalidAMIID": _SOURCE_REMEDY,
@@ -48,6 +55,22 @@ _SOURCES = re.compile(r"^ +sources:$(.*?)^ +provisioners:$", re.MULTILINE | re.D
 """The variables and the builds, as `packer inspect` prints them for HCL2."""
 USER = re.compile(r'\buser +(?:`|\\")([\w-]+)')
 """The use of a variable in a JSON template, which needs no declaration."""
+
+
+@dataclass(frozen=True, slots=True)
+class Binary:
+    """A Packer whose version is known."""
+
+    path: Path
+    version: tuple[int, ...]
+
+    @property
+    def number(self) -> str:
+        """The version as text."""
+        return ".".join(map(str, self.version))
+
+    def __str__(self) -> str:
+        return f"Packer {self.number} ({self.path})"
 
 
 @dataclass(frozen=True)
@@ -115,30 +138,57 @@ class Made:
     """The regions to which it has begun to copy an AMI."""
 
 
-def preflight() -> list[Requirement]:
-    """List what this machine lacks for building images."""
-    return [] if shutil.which("packer") else [Requirement("packer", REMEDY)]
-
-
-def packer_version() -> tuple[int, ...]:
-    """Return the version of Packer. Raises PackerError."""
-    said = "\n".join(_run(["version"], os.environ, Deadline.after(VALIDATE_SECONDS)).texts)
+def identify(path: Path) -> Binary:
+    """Return a Packer with its version. Raises PackerError."""
+    said = "\n".join(_ask(path, "version").texts)
     match = re.search(r"v(\d+)\.(\d+)\.(\d+)", said)
     if match is None:
-        raise PackerError(f"`packer version` printed no version but: {said}")
-    return tuple(map(int, match.groups()))
+        raise PackerError(f"`{path} version` printed no version but: {said}")
+    return Binary(path, tuple(map(int, match.groups())))
 
 
-def validate(template: Template, environment: Mapping[str, str]) -> None:
+def installed_plugins(binary: Binary) -> dict[str, list[str]]:
+    """Map the plugins that are installed for this user to their versions. Raises PackerError."""
+    found: dict[str, list[str]] = {}
+    for name, version in _INSTALLED.findall("\n".join(_ask(binary.path, "plugins", "installed").texts)):
+        found.setdefault(name, []).append(version)
+    return found
+
+
+def install_plugin(binary: Binary, source: str) -> str:
+    """Install the newest version of a plugin; return why that failed, or nothing. Raises PackerError."""
+    said = _ask(binary.path, "plugins", "install", source, seconds=PLUGIN_SECONDS)
+    return " ".join(said.own_words().split()) if said.status else ""
+
+
+def initialize(binary: Binary, template: Template) -> tuple[list[str], str]:
+    """Install the plugins that a template requires; return the sources of those that cannot be downloaded, and why.
+
+    Raises PackerError for any other failure, such as a version that was never released.
+    """
+    said = _ask(binary.path, "init", str(template.argument(binary.version)), seconds=PLUGIN_SECONDS)
+    words = " ".join(said.own_words().split())
+    failed = [source.lower() for source in _NOT_INSTALLED.findall(words)] if said.status else []
+    if not failed or _NO_SUCH_VERSION.search(words):
+        _refuse(said, f"Packer cannot get the plugins of {template.path}")
+    return failed, words
+
+
+def _ask(path: Path, *arguments: str, seconds: float = VALIDATE_SECONDS) -> _Said:
+    """Run a command that does not reach AWS."""
+    return _run(path, list(arguments), dict(os.environ, **_QUIET), Deadline.after(seconds))
+
+
+def validate(binary: Binary, template: Template, environment: Mapping[str, str]) -> None:
     """Validate a template. Raises PackerError with Packer's output, or if the template does not exist."""
-    command = ["validate", *template.options(), str(_initialized(template, environment))]
-    said = _run(command, environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
+    command = ["validate", *template.options(), str(template.argument(binary.version))]
+    said = _run(binary.path, command, environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
     _refuse(said, f"Packer refuses {template.path}")
 
 
-def inspect(template: Template, environment: Mapping[str, str]) -> Declarations:
+def inspect(binary: Binary, template: Template, environment: Mapping[str, str]) -> Declarations:
     """Return what a template declares; of an invalid one, as much as can be read. Raises PackerError."""
-    argument = _initialized(template, environment)
+    argument = template.argument(binary.version)
     if not is_hcl(argument):
         document = _json_template(argument)
         used = dict.fromkeys(USER.findall(json.dumps(document)), "")
@@ -148,23 +198,13 @@ def inspect(template: Template, environment: Mapping[str, str]) -> Declarations:
         except (AttributeError, KeyError, TypeError):  # `validate` says what is wrong
             declared, builds = {}, []
         return Declarations(used | declared, builds, [argument])
-    text = "\n".join(_run(["inspect", str(argument)], environment, Deadline.after(VALIDATE_SECONDS)).texts)
+    text = "\n".join(_run(binary.path, ["inspect", str(argument)], environment, Deadline.after(VALIDATE_SECONDS)).texts)
     sources = [name for block in _SOURCES.findall(text) for name in block.split() if "." in name]
     return Declarations(
         {name: None if value == "<unknown>" else value for name, value in _VARIABLE.findall(text)},
         [(f"*{name}", name.partition(".")[0]) for name in sources],
         [path for path in sorted(argument.iterdir()) if path.name.endswith(HCL)] if argument.is_dir() else [argument],
     )
-
-
-def _initialized(template: Template, environment: Mapping[str, str]) -> Path:
-    """Install the plugins that a template requires, and return its path for Packer's command line."""
-    version = packer_version()
-    argument = template.argument(version)
-    if version >= FIRST_WITH_PLUGINS and is_hcl(argument):
-        said = _run(["init", str(argument)], environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
-        _refuse(said, f"Packer cannot get the plugins of {template.path}")
-    return argument
 
 
 def is_hcl(argument: Path) -> bool:
@@ -181,6 +221,7 @@ def _json_template(file: Path) -> dict[str, Any]:
 
 
 def build(
+    binary: Binary,
     template: Template,
     environment: Mapping[str, str],
     *,
@@ -194,9 +235,9 @@ def build(
     At the deadline, or if this process is interrupted, Packer is interrupted too, and cleans up. `made` is filled even
     if the build fails.
     """
-    argument = template.argument(packer_version())
+    argument = template.argument(binary.version)
     command = ["build", "-color=false", *template.options(), str(argument)]
-    done = _run(command, environment, deadline, progress, template.secrets, made)
+    done = _run(binary.path, command, environment, deadline, progress, template.secrets, made)
     _refuse(done, f"Packer could not build {template.path}")
     images = [ami for ami, where in done.made.images.items() if region in (None, where)]
     if done.made.images and not images:
@@ -211,7 +252,7 @@ def build(
 
 def environment(*, endpoint_url: str | None, region: str, credentials: Mapping[str, str] | None) -> dict[str, str]:
     """Return Packer's environment. `credentials` replace all AWS settings of the user; None keeps them."""
-    given = dict(os.environ, CHECKPOINT_DISABLE="1", PACKER_NO_COLOR="1")
+    given = dict(os.environ, **_QUIET)
     if credentials is None:
         return given | ({"AWS_ENDPOINT_URL": endpoint_url} if endpoint_url else {})
     kept = {name: value for name, value in given.items() if not name.startswith("AWS_")}
@@ -270,6 +311,7 @@ def _refuse(said: _Said, what: str) -> None:
 
 
 def _run(
+    path: Path,
     arguments: list[str],
     environment: Mapping[str, str],
     deadline: Deadline,
@@ -281,7 +323,7 @@ def _run(
     said = _Said(secrets or KnownSecrets(), made or Made())
     try:
         process = subprocess.Popen(
-            ["packer", *arguments[:1], "-machine-readable", *arguments[1:]],
+            [path, *arguments[:1], "-machine-readable", *arguments[1:]],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -291,7 +333,7 @@ def _run(
             start_new_session=True,  # so that Ctrl-C reaches it once, from here
         )
     except OSError as error:
-        raise PackerError(f"packer cannot be run: {error}; {REMEDY}") from error
+        raise PackerError(f"{path} cannot be run: {error.strerror}") from error
     # If this process is killed, Packer still cleans up. Its outer process passes on only SIGTERM.
     with terminated_if_orphaned(process.pid), _ending(process, deadline) as late:
         assert process.stdout is not None

@@ -15,7 +15,8 @@ from nomad_testkit.errors import AgentSourceError, TestkitError
 from nomad_testkit.programs import run
 
 AgentName = Literal["consul", "nomad"]
-Product = Literal[AgentName, "vault"]
+Tool = Literal["vault", "packer", "tofu"]
+Product = Literal[AgentName, Tool]
 """What the release site and conda-forge are asked for."""
 Source = Literal["given", "release", "conda-forge", "build"]
 

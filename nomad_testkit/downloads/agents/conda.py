@@ -1,4 +1,4 @@
-"""Get an agent's package from conda-forge, which is for machines that do not reach the release site."""
+"""Get the package of an agent or tool from conda-forge, for machines that do not reach the release site."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 from nomad_testkit.downloads.agents.binary import Product, machine_architecture
-from nomad_testkit.downloads.agents.versions import known, licence
+from nomad_testkit.downloads.agents.versions import known, licence, project
 from nomad_testkit.downloads.retries import run_download
 from nomad_testkit.errors import AgentSourceError
 from nomad_testkit.events import Progress
@@ -43,7 +43,7 @@ def install(name: Product, version: str, folder: Path, progress: Progress) -> Pa
     progress(f"installing {name} {version} ({licence(name, version)}) from {CHANNEL}")
     with tempfile.TemporaryDirectory(prefix=".package-", dir=folder) as scratch:
         prefix = Path(scratch, "prefix")
-        install_package(name, version, prefix, Path(scratch), sha256=_sha256(name, version))
+        install_package(project(name), version, prefix, Path(scratch), sha256=_sha256(name, version))
         try:
             return (prefix / "bin" / name).rename(folder / name)
         except FileNotFoundError as error:
@@ -53,7 +53,7 @@ def install(name: Product, version: str, folder: Path, progress: Progress) -> Pa
 def find(name: Product, version: str) -> None:
     """Raise PackageUnavailable unless conda-forge has the package; this takes some seconds."""
     with tempfile.TemporaryDirectory(prefix="nomad-testkit-package-") as scratch:
-        install_package(name, version, None, Path(scratch), sha256=_sha256(name, version))
+        install_package(project(name), version, None, Path(scratch), sha256=_sha256(name, version))
 
 
 def install_package(name: str, version: str, prefix: Path | None, scratch: Path, *, sha256: str = "") -> None:

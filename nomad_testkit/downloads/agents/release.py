@@ -32,10 +32,18 @@ T = TypeVar("T")
 
 OFFICIAL_SITE = "https://releases.hashicorp.com"
 SITE_VARIABLE = "NOMAD_TESTKIT_RELEASES_URL"
-"""The site with the releases of Consul and Nomad (default: https://releases.hashicorp.com)."""
+"""The site with the releases of Consul, Nomad, Vault and Packer (default: https://releases.hashicorp.com)."""
 
 KEY_VARIABLE = "NOMAD_TESTKIT_RELEASES_KEY"
 """The file with the public key of that site's releases (default: HashiCorp's key)."""
+OPENTOFU_SITE = "https://github.com/opentofu/opentofu/releases/download"
+OPENTOFU_SITE_VARIABLE = "NOMAD_TESTKIT_OPENTOFU_URL"
+"""The site with the releases of OpenTofu (default: https://github.com/opentofu/opentofu/releases/download)."""
+
+OPENTOFU_KEY_VARIABLE = "NOMAD_TESTKIT_OPENTOFU_KEY"
+"""The file with the public key of that site's releases (default: OpenTofu's key)."""
+OPENTOFU_KEY = Path(__file__).with_name("opentofu.asc")
+"""From https://get.opentofu.org/opentofu.asc; its install-opentofu.sh has the fingerprint and the site's layout."""
 _KEY_ID = "72D7468F"
 """The id of HashiCorp's current key, in the name of its signatures.
 
@@ -62,17 +70,22 @@ def site() -> str:
     return (os.environ.get(SITE_VARIABLE) or OFFICIAL_SITE).rstrip("/")
 
 
+def _folder(name: Product, version: str) -> str:
+    if name == "tofu":
+        return f"{(os.environ.get(OPENTOFU_SITE_VARIABLE) or OPENTOFU_SITE).rstrip('/')}/v{version}"
+    return f"{site()}/{name}/{version}"
+
+
 def published_sha256(name: Product, version: str) -> str:
-    """Return the checksum of a release's zip from NAME/VERSION/NAME_VERSION_SHA256SUMS on the release site.
+    """Return the checksum of a release's zip from NAME_VERSION_SHA256SUMS on its release site.
 
     Raises ReleaseUnavailable if the site is unreachable (after about 3 s) or lacks the release, and AgentSourceError if
-    SHA256SUMS is not signed with HashiCorp's key or the one in $NOMAD_TESTKIT_RELEASES_KEY.
+    SHA256SUMS is not signed with its maker's key, or the one that the environment names for the site.
     """
-    folder = f"{site()}/{name}/{version}"
-    url = f"{folder}/{name}_{version}_SHA256SUMS"
+    url = f"{_folder(name, version)}/{name}_{version}_SHA256SUMS"
 
     content = _fetch(url, _content)
-    _require_signature(url, content)
+    _require_signature(name, url, content)
     wanted = zip_name(name, version)
     for line in content.decode(errors="replace").splitlines():
         sha256, _, file_name = line.partition(" ")
@@ -95,11 +108,16 @@ def newest_version(name: Product) -> str:
         raise AgentSourceError(f"the newest version of {name} is unknown: {reason}; name a version") from error
 
 
-def _require_signature(url: str, sums: bytes) -> None:
-    own = os.environ.get(KEY_VARIABLE)
-    remedy = f"do not trust that site, or name the file with its public key in ${KEY_VARIABLE}"
+def _require_signature(name: Product, url: str, sums: bytes) -> None:
+    variable = OPENTOFU_KEY_VARIABLE if name == "tofu" else KEY_VARIABLE
+    own = os.environ.get(variable)
+    remedy = f"do not trust that site, or name the file with its public key in ${variable}"
+    if name == "tofu":  # its .sig is cosign's
+        own, endings = own or str(OPENTOFU_KEY), ["gpgsig"]
+    else:
+        endings = ["sig"] if own else [f"{_KEY_ID}.sig", "sig"]
     try:
-        signature = _signature([f"{url}.sig"] if own else [f"{url}.{_KEY_ID}.sig", f"{url}.sig"])
+        signature = _signature([f"{url}.{ending}" for ending in endings])
     except ReleaseUnavailable as error:
         raise AgentSourceError(f"{url} comes without its signature: {error}; {remedy}") from error
     with tempfile.TemporaryDirectory(prefix="nomad-testkit-release-") as folder:
@@ -126,7 +144,7 @@ def download(name: Product, version: str, sha256: str, folder: Path, progress: P
     it cannot be downloaded.
     """
     archive = folder / zip_name(name, version)
-    url = f"{site()}/{name}/{version}/{archive.name}"
+    url = f"{_folder(name, version)}/{archive.name}"
 
     def save(response: Response) -> Path:
         total = int(response.headers.get("Content-Length", 0))
@@ -144,9 +162,10 @@ def download(name: Product, version: str, sha256: str, folder: Path, progress: P
     _fetch(url, save, _ZIP_SECONDS, reached=True)
     digest = sha256_of(archive)
     if digest != sha256:
+        variable = OPENTOFU_SITE_VARIABLE if name == "tofu" else SITE_VARIABLE
         raise AgentSourceError(
             f"{url} has the SHA-256 {digest}; expected {sha256} by its SHA256SUMS. Try again; if it is the "
-            f"same, do not trust that site: name a binary of your own, or another site in ${SITE_VARIABLE}"
+            f"same, do not trust that site: name a binary of your own, or another site in ${variable}"
         )
     try:
         with zipfile.ZipFile(archive) as opened, opened.open(name) as source, (folder / name).open("wb") as target:

@@ -1,4 +1,4 @@
-"""The known versions of Consul and Nomad: where each comes from, its digests, and its licence.
+"""The known versions of Consul, Nomad and the tools: where each comes from, its digests, and its licence.
 
 Nothing else compares version numbers: where agents behave differently, their answers tell. A version that is not in the
 table is used as well.
@@ -10,11 +10,18 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from packaging.specifiers import Specifier
 from packaging.version import Version
 
 from nomad_testkit.downloads.agents.binary import AgentName, Product
 
-_BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, int]] = {"consul": (1, 17), "nomad": (1, 7), "vault": (1, 15)}
+_BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, int]] = {
+    "consul": (1, 17),
+    "nomad": (1, 7),
+    "vault": (1, 15),
+    "packer": (1, 10),
+}
+_CONSTRAINT = re.compile(r"\s*(=|!=|>=?|<=?|~>)?\s*v?(\d+(?:\.\d+){0,2})\s*")
 
 _LAST_OF_1: dict[AgentName, int] = {"consul": 22, "nomad": 11}
 """The last minor version before 2.0."""
@@ -48,12 +55,52 @@ KNOWN: dict[AgentName, dict[str, Known]] = {
 """Only versions under the MPL are built; the newer ones come as their makers or conda-forge publish them."""
 VAULT_VERSION = "1.21.4"
 """The version of the dev server, unless PATH has a Vault."""
-_VAULT = {VAULT_VERSION: Known(packages={"amd64": "bf36e0d86fe7df75851955037453084268d7209286ed57fb0f19c5c53b6dc1e4"})}
+PACKER_VERSION = "1.15.1"
+PACKER_WITH_PLUGINS = "1.9.5"
+"""The last Packer with built-in plugins, so the last that builds an AMI without a download from GitHub."""
+OPENTOFU_VERSION = "1.11.5"
+_TOOLS: dict[tuple[Product, str], str] = {
+    ("vault", VAULT_VERSION): "bf36e0d86fe7df75851955037453084268d7209286ed57fb0f19c5c53b6dc1e4",
+    ("packer", PACKER_VERSION): "ab8e627cab6980a4833d3cb51797674dfe7ef0dd3a0f7268176f75cc75008f8f",
+    ("packer", PACKER_WITH_PLUGINS): "b60e7099e64993dfcc81792ec601f0e3f86702a0ee1dc71ac9d6c75b3ab385a7",
+    ("tofu", OPENTOFU_VERSION): "e960bb0f76a530a78c50a36f9e4cbfc69c64dcf2162382a1d250afa7f8dca27b",
+}
+"""The SHA-256 of each tool's package for amd64 on conda-forge."""
 
 
 def known(name: Product, version: str) -> Known | None:
     """Return what is known of a version; None if it is not tested."""
-    return (_VAULT if name == "vault" else KNOWN[name]).get(version)
+    if name == "consul" or name == "nomad":
+        return KNOWN[name].get(version)
+    return Known(packages={"amd64": _TOOLS[name, version]}) if (name, version) in _TOOLS else None
+
+
+def project(name: Product) -> str:
+    """Return the name that a binary reports, in lower case, which is also that of its package."""
+    return "opentofu" if name == "tofu" else name
+
+
+def satisfies(version: str, constraint: str) -> bool:
+    """Return whether a version meets a `required_version`; a part that cannot be read is left to the tool itself.
+
+    >>> satisfies("1.9.5", ">= 1.8, < 2"), satisfies("1.9.5", "~> 1.8.0"), satisfies("1.9.5", "~> 1")
+    (True, False, True)
+    """
+    for part in filter(None, map(_CONSTRAINT.fullmatch, constraint.split(","))):
+        operator = {None: "==", "=": "==", "~>": "~=" if "." in part[2] else ">="}.get(part[1], part[1])
+        if not Specifier(operator + part[2]).contains(version.partition("-")[0], prereleases=True):
+            return False
+    return True
+
+
+def named_versions(constraint: str) -> list[str]:
+    """List the releases that a constraint names, the newest first.
+
+    >>> named_versions(">= 1.10, <= 1.11.2")
+    ['1.11.2', '1.10.0']
+    """
+    parts = filter(None, map(_CONSTRAINT.fullmatch, constraint.split(",")))
+    return sorted((".".join(f"{part[2]}.0.0".split(".")[:3]) for part in parts), key=Version, reverse=True)
 
 
 def licence(name: Product, version: str) -> str:
@@ -62,7 +109,8 @@ def licence(name: Product, version: str) -> str:
     >>> licence("nomad", "1.6.1"), licence("nomad", "1.11.3")
     ('MPL-2.0', 'BUSL-1.1')
     """
-    return "BUSL-1.1" if _minor(version) >= _BUSINESS_SOURCE_LICENCE[name] else "MPL-2.0"
+    first = _BUSINESS_SOURCE_LICENCE.get(name)
+    return "BUSL-1.1" if first and _minor(version) >= first else "MPL-2.0"
 
 
 def is_newer(version: str, than: str) -> bool:

@@ -44,9 +44,15 @@ def folder(tmp_path: Path) -> Path:
     return made
 
 
+def found() -> packer.Binary:
+    return packer.identify(Path("packer"))
+
+
 def build(template: Template, lines: list[str] | None = None, deadline: Deadline | None = None) -> str:
     progress = [] if lines is None else lines
-    return packer.build(template, os.environ, deadline=deadline or Deadline.after(SECONDS), progress=progress.append)
+    return packer.build(
+        found(), template, os.environ, deadline=deadline or Deadline.after(SECONDS), progress=progress.append
+    )
 
 
 def test_an_old_packer_reads_the_file_and_a_new_one_the_folder(folder: Path) -> None:
@@ -73,17 +79,16 @@ def test_the_declarations_of_a_json_template_include_what_it_uses(fake: Fake, tm
     builders = [{"type": "docker"}, {"type": "amazon-ebs", "name": "web", "region": '{{user "aws_region"}}'}]
     document = {"variables": {"needed": None, "size": "{{user `other`}}"}, "builders": builders}
     (file := tmp_path / "web.json").write_text(json.dumps(document))
-    declared = packer.inspect(Template(file), os.environ)
+    declared = packer.inspect(found(), Template(file), os.environ)
     assert declared.variables == {"aws_region": "", "other": "", "needed": None, "size": "{{user `other`}}"}
     assert declared.builds == [("docker", "docker"), ("web", "amazon-ebs")]
 
 
-def test_a_new_packer_gets_its_plugins_first(fake: Fake, folder: Path) -> None:
+def test_a_new_packer_validates_the_folder(fake: Fake, folder: Path) -> None:
     calls = fake("true", version="1.11.2")
-    packer.validate(Template(folder, {"a": "b"}, only="*.debian-12"), os.environ)
+    packer.validate(found(), Template(folder, {"a": "b"}, only="*.debian-12"), os.environ)
     assert calls.read_text().splitlines() == [
         "version -machine-readable",
-        f"init -machine-readable {folder}",
         f"validate -machine-readable -only=*.debian-12 -var a=b {folder}",
     ]
 
@@ -134,14 +139,12 @@ def test_a_packer_that_does_not_clean_up_is_killed(
 def test_a_missing_template_is_named(fake: Fake, tmp_path: Path) -> None:
     fake("true")
     with pytest.raises(PackerError, match=r"no Packer template at .*gone; expected a file \*\.pkr\.hcl or its folder"):
-        packer.validate(Template(tmp_path / "gone"), os.environ)
+        packer.validate(found(), Template(tmp_path / "gone"), os.environ)
 
 
 def test_a_missing_packer_is_named() -> None:
-    (missing,) = packer.preflight()
-    assert str(missing).startswith("packer: apt-get install packer, or see https://")
     with pytest.raises(PackerError, match="packer cannot be run"):
-        packer.packer_version()
+        found()
 
 
 def test_packer_gets_the_users_aws_settings_only_for_aws(monkeypatch: pytest.MonkeyPatch) -> None:

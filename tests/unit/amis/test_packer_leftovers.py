@@ -11,6 +11,7 @@ from moto_account import RUN, RUN_TAG, launch, make_client, of_run, snapshots
 
 from nomad_testkit.amis.build import built
 from nomad_testkit.amis.packer import program as packer
+from nomad_testkit.amis.packer.choice import Choice
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.errors import PackerError, UsageError
 from nomad_testkit.runs.run import Run
@@ -45,12 +46,13 @@ def build(account: AccountTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     """Return a function like `built`, with a Packer that tags nothing and may fail after it has copied its AMI."""
     (file := tmp_path / "node.json").write_text(TEMPLATE)
     (instance,) = launch(make_client)
-    monkeypatch.setattr(packer, "preflight", list)
-    monkeypatch.setattr(packer, "packer_version", lambda: (1, 6, 6))
+    monkeypatch.setattr("nomad_testkit.amis.build.choose", lambda *_: Choice(packer.Binary(Path("packer"), (1, 6, 6))))
     monkeypatch.setattr(packer, "validate", lambda *_: None)
     monkeypatch.setattr(aws_account, "clients", lambda region, **_: partial(make_client, region=region))
 
-    def run(error: BaseException | None, template: packer.Template, *_: Any, made: packer.Made, **__: Any) -> str:
+    def run(
+        error: BaseException | None, binary: Any, template: packer.Template, *_: Any, made: packer.Made, **__: Any
+    ) -> str:
         (source,) = Outline.read(template.path).builds
         here, there = (make_client("ec2", region) for region in REGIONS)
         (group,) = here.describe_security_groups(GroupIds=[source.value("security_group_id")])["SecurityGroups"]
