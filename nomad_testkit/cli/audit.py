@@ -66,9 +66,16 @@ def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_
 
 
 def _list(rules: Sequence[Rule], *, as_json: bool) -> None:
+    from nomad_testkit.amis.inspection.defects import RULES
+
     keys = ("id", "severity", "topic", "reason", "remedy", "on_images", "proof")
-    rows = [["RULE", "SEVERITY", "TOPIC"], *([one.id, one.severity, one.topic] for one in rules)]
-    answer({"rules": [{key: getattr(one, key) for key in keys} for one in rules]}, columns(rows), as_json=as_json)
+    rows = [["RULE", "SEVERITY", "TOPIC"], *([name, "error", "The ami suite"] for name in RULES)]
+    rows += [[one.id, one.severity, one.topic] for one in rules]
+    facts = {
+        "rules": [{key: getattr(one, key) for key in keys} for one in rules],
+        "ami_rules": [{"id": name, "remedy": remedy} for name, remedy in RULES.items()],
+    }
+    answer(facts, columns(rows), as_json=as_json)
 
 
 def _summary(result: Result, rules: int) -> str:

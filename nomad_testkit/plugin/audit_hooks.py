@@ -1,8 +1,10 @@
-"""The audit in pytest: its waivers, and its findings in every report."""
+"""The audit and the `ami` suite in pytest: their waivers, and their findings in every report."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import sys
+from collections.abc import Generator, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import pytest
@@ -14,6 +16,8 @@ from nomad_testkit.plugin.session import FINDINGS, ini_files_of
 from nomad_testkit.settings.ini_files import IniFiles
 
 if TYPE_CHECKING:
+    from nomad_testkit.amis.inspection.defects import Defect
+    from nomad_testkit.audit.findings import Finding
     from nomad_testkit.audit.result import Entry
     from nomad_testkit.audit.waivers import Waiver
 
@@ -27,7 +31,7 @@ class AuditWarning(UserWarning):
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Refuse invalid waivers before anything is deployed, if a test uses them."""
-    if any(topologies.uses(item, "_nomad_waivers") for item in session.items):
+    if any(topologies.uses(item, "_nomad_waivers") or _image_rules(item) for item in session.items):
         try:
             waivers_of(session.config)
         except SettingsError as error:
@@ -41,6 +45,7 @@ def _nomad_waivers(pytestconfig: pytest.Config) -> tuple[Waiver, ...]:
 
 def waivers_of(config: pytest.Config | IniFiles) -> tuple[Waiver, ...]:
     """Return the waivers of a session or of ini files, once their rules are registered. Raise SettingsError."""
+    from nomad_testkit.amis.inspection.defects import RULES
     from nomad_testkit.audit import rules
     from nomad_testkit.audit.waivers import SYNTAX, parse_waivers
 
@@ -48,17 +53,85 @@ def waivers_of(config: pytest.Config | IniFiles) -> tuple[Waiver, ...]:
         lines, file = (config if isinstance(config, IniFiles) else ini_files_of(config)).get(WAIVERS)
     except (TypeError, pytest.UsageError) as error:  # pytest refuses the type of a TOML value
         raise SettingsError(f"{error}; expected lines of the form {SYNTAX}") from error
-    return parse_waivers(lines, [one.id for one in rules()], f"{WAIVERS} in {file}")
+    return parse_waivers(lines, [*(one.id for one in rules()), *RULES], f"{WAIVERS} in {file}")
 
 
 def record(item: pytest.Item, entries: Sequence[Entry], *, failing: Sequence[Entry] = (), why: str = "") -> None:
     """Add entries to a test's reports. Those in `failing` fail it, with the rule's reason; other findings warn."""
+    _attach(item, entries, failing)
+    if failing:
+        remedies = dict.fromkeys(f"remedy: {entry.remedy}" for entry in failing)
+        raise Explained("\n".join([*map(str, failing), f"why: {why}", *remedies]), pytrace=False)
+
+
+def _attach(item: pytest.Item, entries: Sequence[Entry], failing: Sequence[Entry]) -> None:
     item.stash[FINDINGS] = [entry.describe() for entry in entries]
     for entry in entries:
         item.user_properties.append((entry.status, str(entry)))
         if entry not in failing and entry.status not in ("waived", "not checked"):
             place = (str(item.path), (item.location[1] or 0) + 1)
             overrides.warn(item.config, item.nodeid, place, f"{entry}\nremedy: {entry.remedy}", AuditWarning)
-    if failing:
-        remedies = dict.fromkeys(f"remedy: {entry.remedy}" for entry in failing)
-        raise Explained("\n".join([*map(str, failing), f"why: {why}", *remedies]), pytrace=False)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
+    """Apply the waivers to the findings of a test of the `ami` suite. Its other failures and errors stay."""
+    __tracebackhide__ = True
+    if not (checked := _image_rules(pyfuncitem)):
+        return (yield)
+    from nomad_testkit.amis.inspection.defects import ImageDefects
+
+    defects: Sequence[Defect] = ()
+    try:
+        yield
+    except ImageDefects as error:
+        defects = error.defects
+    _judge_image(pyfuncitem, checked, defects)
+    return True
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """List the waived findings, whose tests look like any other that has passed."""
+    reports = [one for kind in terminalreporter.stats.values() for one in kind if getattr(one, "when", "") == "call"]
+    properties = [pair for report in reports for pair in getattr(report, "user_properties", ())]
+    if waived := dict.fromkeys(str(text) for name, text in properties if name == "waived"):
+        terminalreporter.section("waived findings", yellow=True)
+        for line in waived:
+            terminalreporter.write_line(line)
+
+
+def _image_rules(item: pytest.Item) -> tuple[str, ...]:
+    # Only the suite loads this module, and other sessions should not pay for it.
+    if (defects := sys.modules.get("nomad_testkit.amis.inspection.defects")) is None:
+        return ()
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    return tuple(defects.rules_of(getattr(item, "function", None), parameters))
+
+
+def _judge_image(item: pytest.Item, checked: Sequence[str], defects: Sequence[Defect]) -> None:
+    """Record what a test has found, and fail it unless all of that is waived."""
+    from nomad_testkit.audit.findings import Report
+    from nomad_testkit.audit.result import apply_waivers
+
+    passed = tuple(rule for rule in checked if all(one.rule != rule for one in defects))
+    report = Report(tuple(one.finding() for one in defects), passed=passed)
+    result = apply_waivers(report, [one for one in waivers_of(item.config) if one.rule in checked], {})
+    entries = result.entries()
+    _attach(item, entries, [entry for entry in entries if entry.status == "error"])
+    if result.findings:
+        pytest.fail(_image_failure(result.findings, item.config), pytrace=False)
+
+
+def _image_failure(findings: Sequence[Finding], config: pytest.Config) -> str:
+    from nomad_testkit.amis.inspection.remedies import template_lines, waiver_lines
+
+    ini, template = ini_files_of(config), None
+    with suppress(SettingsError):  # an AMI can be tested without its template
+        template = next(iter(ini.paths("nomad_template")), None)
+    lines = [f"{one.rule}: {one.found}" for one in findings]
+    for rule, remedy in {one.rule: one.remedy for one in findings}.items():
+        lines.append(f"remedy: {remedy}")
+        for place, line in template_lines(rule, template):
+            lines += [f"  {f'in {template.name}, ' if template else ''}{place}:", f"    {line}"]
+    place, pasted = ini.additions(WAIVERS, waiver_lines(findings))
+    return "\n".join([*lines, f"or, to accept it, {place}:", *pasted])

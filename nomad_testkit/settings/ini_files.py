@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -86,6 +87,21 @@ class IniFiles:
                 expected = f"an existing {'directory' if folders else 'path'} relative to {file.parent}"
                 raise SettingsError(f"{key} in {file.name}: found {text!r}, expected {expected}")
         return [file.parent / text for text in texts]
+
+    def additions(self, key: str, values: Sequence[str]) -> tuple[str, list[str]]:
+        """Return where to paste which lines, so that a key gets these values too. Raise SettingsError."""
+        texts, file = self.get(key)
+        if not texts:
+            existing = list(filter(os.path.isfile, self.files))
+            file = existing[-1] if existing else Path("pytest.ini")
+        toml = file.suffix == ".toml"
+        if not KEYS[key].repeatable:
+            return f"set in {file.name}", [f"{key} = {json.dumps(values[0]) if toml else values[0]}"]
+        lines = [f"    {json.dumps(value)}," if toml else f"    {value}" for value in values]
+        if texts:
+            return f"add to {key} in {file.name}", lines
+        header = [] if file.is_file() else ["[pytest]"]
+        return f"add to {file.name}", [*header, f"{key} ={' [' * toml}", *lines, *["]"] * toml]
 
     def settings(self, options: Mapping[str, Any], environ: Mapping[str, str], skip: Collection[str] = ()) -> Settings:
         """Combine options, the environment and these files, whose settings in `skip` are not read."""

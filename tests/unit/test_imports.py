@@ -43,7 +43,7 @@ IMPORT_PYTEST = ("plugin", "suite")
 # What users may import, and so all that the bundled suite does, but for tests of the kit's own inside.
 PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_testkit.__all__)]
 INSIDE = {
-    "test_ami": "amis.inspection audit.result plugin.audit_hooks",
+    "test_ami": "amis.inspection amis.inspection.defects audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
     "test_cluster": (
         "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks "

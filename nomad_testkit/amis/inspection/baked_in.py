@@ -12,6 +12,7 @@ from fnmatch import fnmatch
 
 from nomad_testkit.agents.configuration import read_files, values_in
 from nomad_testkit.amis.inspection.configuration import config_files
+from nomad_testkit.amis.inspection.defects import PACKER_KEY, Defect
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.login_key import public_line
@@ -54,20 +55,23 @@ _SETTINGS = {
     "a token": (r"\b(tokens\.|(token|replication_token|acl_[a-z_]*token)$)", "(?!true$|false$)[^$<{%@_A-Z].*"),
 }
 """The path and the value of a setting in an agent's configuration. A token does not begin like a placeholder."""
+_PACKER = re.compile(r"packer_[\w-]+")
+"""The name of a temporary key pair: Packer's own, or the one that a run gives it."""
 
 
-def agent_state(host: Host, launched: float) -> list[str]:
+def agent_state(host: Host, launched: float) -> list[Defect]:
     """List the node ids, Raft state and keyrings that came with the image. Raise HostError."""
     patterns = " -o ".join(f"-path {shlex.quote(pattern)}" for pattern in _STATE)
     files = from_image(host, launched, _find(host, _DISKS, f"\\( {patterns} \\)"), born=True)
-    found = [f"{path} has {next(what for at, what in _STATE.items() if fnmatch(path, at))}" for path in files]
+    found = [(path, next(what for at, what in _STATE.items() if fnmatch(path, at))) for path in files]
     units = [agent.unit for agent in host.agents.values() if agent.unit]
     option = f'systemctl cat "$file" | grep -qE -e {shlex.quote(f"-node-id[= ]{UUID}")}'
-    found += [f"{unit} has a node id" for unit in _filter(host, units, option)]
-    return found + _in_settings(host, launched, "a node id")
+    found += [(unit, "a node id") for unit in _filter(host, units, option)]
+    found += _in_settings(host, launched, "a node id")
+    return [Defect("ami-agent-state", f"{path} has {what}", path) for path, what in found]
 
 
-def secrets(host: Host, launched: float) -> list[str]:
+def secrets(host: Host, launched: float) -> list[Defect]:
     """List the files of the image that have a private key, a gossip key, a token or a credential. Raise HostError."""
     agents = host.agents.values()
     own = [path for agent in agents for path in (*agent.config_paths, agent.data_dir) if path]
@@ -82,11 +86,11 @@ def secrets(host: Host, launched: float) -> list[str]:
     found = _in_settings(host, launched, "a token")
     for what, pattern in _SECRETS.items():
         test = f'grep -ohE {shlex.quote(pattern)} "$file" | grep -qvE {shlex.quote(SAMPLES[IMAGE])}'
-        found += [f"{path} has {what}" for path in _filter(host, files, test)]
-    return sorted(set(found))
+        found += [(path, what) for path in _filter(host, files, test)]
+    return [Defect("ami-secret", f"{path} has {what}", path) for path, what in sorted(set(found))]
 
 
-def authorized_keys(host: Host) -> list[str]:
+def authorized_keys(host: Host) -> list[Defect]:
     """List the SSH keys that may log in, other than that of the run and certificate authorities. Raise HostError."""
     own = public_line(host.ssh.key_path).split()[1]
     names = "\\( -name authorized_keys -o -name authorized_keys2 -o -path '*/ssh/authorized_keys*/*' \\)"
@@ -97,7 +101,12 @@ def authorized_keys(host: Host) -> list[str]:
             key = re.search(r"(?:ssh|ecdsa|sk)-\S+ +(\S+) *(.*)", re.sub(r'="(?:[^"\\]|\\.)*"', "", line))
             # cloud-init adds the run's key for root too, with a command that refuses logins.
             if key and own not in line and not line.lstrip().startswith("#") and "cert-authority" not in line:
-                found.append(f"{path}:{number} has the key of {key[2] or 'an unnamed owner'}")
+                owner = key[2].strip()
+                text = f"{path}:{number} has the key of {owner or 'an unnamed owner'}"
+                if _PACKER.fullmatch(owner):
+                    found.append(Defect(PACKER_KEY, text))
+                else:
+                    found.append(Defect("ami-authorized-key", text, owner or key[1][-12:]))
     return found
 
 
@@ -133,11 +142,11 @@ def _filter(host: Host, paths: Sequence[str], test: str) -> list[str]:
     return host.run(script, sudo=True, timeout=SEARCH_SECONDS).stdout.splitlines()
 
 
-def _in_settings(host: Host, launched: float, what: str) -> list[str]:
+def _in_settings(host: Host, launched: float, what: str) -> list[tuple[str, str]]:
     files = from_image(host, launched, [path for agent in host.agents.values() for path in config_files(host, agent)])
     name, form = _SETTINGS[what]
     return [
-        f"{path} has {what}"
+        (path, what)
         for path, text in read_files(host.ssh, files).items()
         if any(re.search(name, key) and re.fullmatch(form, value) for key, value in values_in(text))
     ]

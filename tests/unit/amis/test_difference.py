@@ -128,7 +128,7 @@ def test_the_options_of_an_authorized_key_are_not_reported(monkeypatch: pytest.M
     monkeypatch.setattr(baked_in, "public_line", lambda _: "ssh-ed25519 OWN")
     monkeypatch.setattr(baked_in, "_find", lambda *_: ["/keys"])
     host = Mock(read=Mock(return_value='command="ssh-gate -p opensesame" ssh-ed25519 AAAA ci'))
-    assert baked_in.authorized_keys(host) == ["/keys:1 has the key of ci"]
+    assert [one.found for one in baked_in.authorized_keys(host)] == ["/keys:1 has the key of ci"]
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ def test_the_options_of_an_authorized_key_are_not_reported(monkeypatch: pytest.M
 def test_a_configured_token_is_found(monkeypatch: pytest.MonkeyPatch, text: str, found: bool) -> None:
     monkeypatch.setattr(baked_in, "from_image", lambda *_: [HCL])
     monkeypatch.setattr(baked_in, "read_files", lambda *_: {HCL: text})
-    assert baked_in._in_settings(Mock(agents={}), 0, "a token") == [f"{HCL} has a token"] * found
+    assert baked_in._in_settings(Mock(agents={}), 0, "a token") == [(HCL, "a token")] * found
 
 
 def compared(monkeypatch: pytest.MonkeyPatch, old: dict[str, File], new: dict[str, File]) -> AmiDiff:

@@ -1,0 +1,81 @@
+"""What the `ami` suite can find in an image, under the rule names that waivers take."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import TypeVar
+
+from nomad_testkit.audit.findings import Finding
+
+PACKER_KEY, MACHINE_ID = "ami-packer-key", "ami-machine-id"
+_AGENTS = ("consul", "nomad")
+RULES = {
+    "ami-no-agent": "Install Nomad or Consul in the template.",
+    **{f"ami-{agent}-version": f"Install the version of {agent} that the settings name." for agent in _AGENTS},
+    **{f"ami-{agent}-configuration": f"Correct the configuration of {agent} in the image." for agent in _AGENTS},
+    **{f"ami-{agent}-files": f"Leave the files of install_{agent}.py as it has written them." for agent in _AGENTS},
+    "ami-agent-state": "Every host would share this state; remove it at the end of the build.",
+    PACKER_KEY: "Set ssh_clear_authorized_keys, so that Packer removes its temporary key.",
+    "ami-authorized-key": "Every host lets this key in; remove it at the end of the build.",
+    "ami-secret": "Anyone who can launch the image can read this; deliver it at boot instead.",
+    "ami-host-key": "Remove /etc/ssh/ssh_host_* at the end of the build.",
+    MACHINE_ID: "Empty /etc/machine-id at the end of the build.",
+    "ami-kernel": "Start from an image with a newer kernel.",
+    "ami-failed-unit": "Correct or disable the unit.",
+    "ami-slow-boot": "`systemd-analyze blame` on a host shows what takes the time.",
+    "ami-reboot": "Make the host come back from a reboot as it was before.",
+}
+"""The remedy of each rule."""
+_FINDS = "nomad_testkit_finds"
+_Test = TypeVar("_Test", bound=Callable[..., None])
+
+
+@dataclass(frozen=True, slots=True)
+class Defect:
+    """One finding in an image."""
+
+    rule: str
+    found: str
+    subject: str = ""
+    """The file, unit or key, for a rule that can have several findings. A waiver names it after ``on``."""
+
+    def finding(self) -> Finding:
+        """Return it as the audit's finding, with the subject in place of a host.
+
+        >>> Defect("ami-secret", "a key", "/etc/a b.pem").finding().hosts
+        ('/etc/a_b.pem',)
+        """
+        # These characters would end the name in a waiver, or need quoting in an ini file.
+        name = re.sub(r"[^\w./@+=-]", "_", self.subject)
+        return Finding(self.rule, "error", (name,) if name else (), self.found, RULES[self.rule])
+
+
+class ImageDefects(AssertionError):
+    """All findings of a test that has run to its end. Only these can be waived."""
+
+    def __init__(self, defects: Iterable[Defect]) -> None:
+        self.defects = tuple(defects)
+        super().__init__("\n".join(one.found for one in self.defects))
+
+
+def require_none(defects: Iterable[Defect]) -> None:
+    """Raise ImageDefects if there are any. It is a test's last statement, so that a waiver skips no check."""
+    if found := tuple(defects):
+        raise ImageDefects(found)
+
+
+def finds(*rules: str) -> Callable[[_Test], _Test]:
+    """Declare the rules that a test checks; ``{agent}`` stands for its parameter."""
+
+    def declare(test: _Test) -> _Test:
+        setattr(test, _FINDS, rules)
+        return test
+
+    return declare
+
+
+def rules_of(test: object, parameters: Mapping[str, object]) -> tuple[str, ...]:
+    """Return the rules that `finds` has declared for a test."""
+    return tuple(rule.format_map(parameters) for rule in getattr(test, _FINDS, ()))
