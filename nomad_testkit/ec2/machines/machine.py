@@ -23,6 +23,7 @@ from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.host_mounts import show_sysfs, unmount
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import IdPool, Isolation, mount_mapped, user_namespace
+from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.layers import inject
 from nomad_testkit.ec2.machines.nspawn import Container
 from nomad_testkit.ec2.machines.sizes import HostSize, HostSizes
@@ -170,6 +171,7 @@ class Machine:
         self.disks = {self._folder / "disk"}
         """Its file systems in memory."""
         self.attachments = Attachments()
+        self.simulated = Record()
         self.base = 0
         """The first id of its range on this machine; 0 without a user namespace."""
 

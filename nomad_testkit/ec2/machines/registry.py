@@ -122,6 +122,10 @@ class NspawnMachines:
         """Tell on a host's console why something fails there."""
         self._machine(instance_id).explain(text)
 
+    def simulated(self) -> dict[str, dict[str, list[str]]]:
+        """Return what was only simulated, by instance id and kind; terminated hosts are included."""
+        return {name: found for name, machine in tuple(self._machines.items()) if (found := machine.simulated.all())}
+
     def has_image(self, image_id: str) -> bool:
         """Whether hosts can be booted from this image."""
         return self._images.has(image_id)

@@ -48,7 +48,7 @@ def machine_addresses() -> list[str]:
 
 
 def egress_rules(machine: Iterable[str]) -> str:
-    """Return nftables rules for the cloud, which keep hosts from the addresses of this machine.
+    """Return nftables rules for the cloud, which keep hosts and their downloads from the addresses of this machine.
 
     To slirp4netns these would be as reachable as any other.
     """
@@ -58,6 +58,10 @@ def egress_rules(machine: Iterable[str]) -> str:
             chain closed {{
                 type filter hook forward priority filter - 10;
                 oifname "{INTERNET_LINK}" ip daddr {{ {closed} }} reject with icmp net-unreachable
+            }}
+            chain downloads {{
+                type filter hook output priority filter - 10;
+                oifname "{INTERNET_LINK}" ip daddr {{ {closed} }} tcp dport {{ 80, 443 }} reject with tcp reset
             }}
             chain leaving {{
                 type nat hook postrouting priority srcnat;

@@ -1,0 +1,137 @@
+"""Pass public downloads under names of AWS on to the internet; the API gets every other request."""
+
+from __future__ import annotations
+
+import http.client
+import ipaddress
+import socket
+import ssl
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing
+from functools import cache, partial
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+
+from dnslib import QTYPE, DNSError, DNSRecord
+from werkzeug.datastructures import EnvironHeaders
+from werkzeug.wrappers import Response
+from werkzeug.wsgi import ClosingIterator
+
+from nomad_testkit.ec2.api.errors import ApiError
+from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS, InstanceView
+from nomad_testkit.ec2.vpc.download_names import CHECK_IP, Download, public_download
+from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER
+from nomad_testkit.ec2.vpc.network import INTERNET_LINK
+
+if TYPE_CHECKING:
+    from nomad_testkit.ec2.api.hardware import Hardware
+
+_SECONDS = 60.0
+_CHUNK = 1 << 18
+_NOT_RETURNED = ("connection", "keep-alive", "transfer-encoding", "upgrade", "set-cookie", "date", "server")
+
+
+def connect_outside(name: str, *, secure: bool) -> socket.socket:
+    """In the cloud: connect to the real site of a name, by the way that hosts take. Raises OSError."""
+    try:
+        answer = DNSRecord.parse(DNSRecord.question(name).send(EGRESS_RESOLVER, timeout=10))
+    except (DNSError, UnicodeError) as error:
+        raise OSError(f"its name does not resolve: {error}") from error
+    found = [ipaddress.IPv4Address(str(record.rdata)) for record in answer.rr if record.rtype == QTYPE.A]
+    failure = OSError("its name does not resolve")
+    for address in [one for one in found if not (one.is_loopback or one.is_link_local or one.is_unspecified)][:3]:
+        with ExitStack() as on_failure:
+            connection = on_failure.enter_context(socket.socket())
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, INTERNET_LINK.encode())
+            connection.settimeout(_SECONDS)
+            try:
+                connection.connect((str(address), 443 if secure else 80))
+            except OSError as error:
+                failure = error
+                continue
+            ready = _trusted().wrap_socket(connection, server_hostname=name) if secure else connection
+            on_failure.pop_all()
+            return ready
+    raise failure
+
+
+@cache
+def _trusted() -> ssl.SSLContext:
+    return ssl.create_default_context()
+
+
+class PublicDownloads:
+    """A WSGI application in front of the API.
+
+    `instance` returns the instance at an address, and `closed` the addresses of the hosts without a route to the
+    internet. Redirects go back to the client, so its next request is judged like the first.
+    """
+
+    def __init__(
+        self,
+        api: WSGIApplication,
+        hardware: Hardware,
+        instance: Callable[[str], InstanceView | None],
+        closed: Callable[[], Iterable[str]],
+    ) -> None:
+        self._api, self._hardware, self._instance, self._closed = api, hardware, instance, closed
+
+    def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        headers = {name.lower(): value for name, value in EnvironHeaders(environ)}
+        download = public_download(environ["REQUEST_METHOD"], environ["RAW_URI"], headers)
+        if download is None or self._has_bucket(download.bucket):
+            return self._api(environ, start_response)
+        address = environ["REMOTE_ADDR"]
+        host = self._instance(address)
+        refuse = partial(self._refuse, environ, start_response, host, download)
+        if not self._hardware.egress:
+            return refuse(HTTPStatus.FORBIDDEN, f"egress is off: {NO_EGRESS}")
+        # A gateway endpoint leads to S3 without such a route.
+        if not download.bucket and address in self._closed():
+            return refuse(HTTPStatus.FORBIDDEN, "the subnet of this host has no route to the internet")
+        if download.name == CHECK_IP and host is None:
+            # Terraform and Packer open security groups to the answer, and hosts see this machine at this address.
+            return Response(f"{address}\n")(environ, start_response)
+        try:
+            return _fetch(download, start_response, secure=environ["wsgi.url_scheme"] == "https")
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            return refuse(HTTPStatus.BAD_GATEWAY, f"the download failed: {error}")
+
+    def _has_bucket(self, name: str) -> bool:
+        from moto.s3.models import s3_backends
+
+        with self._hardware.lock.reading():
+            return name in s3_backends.bucket_accounts
+
+    def _refuse(
+        self,
+        environ: WSGIEnvironment,
+        start_response: StartResponse,
+        host: InstanceView | None,
+        download: Download,
+        status: HTTPStatus,
+        reason: str,
+    ) -> Iterable[bytes]:
+        what = f"the bucket {download.bucket}" if download.bucket else download.name
+        text = f"{what} is outside this cloud, and {reason}"
+        if host is not None:  # `curl -f` shows only the status
+            self._hardware.machines.explain(host.instance_id, text)
+        code = "AccessDenied" if status is HTTPStatus.FORBIDDEN else "BadGateway"
+        return ApiError("s3", status, code, f"{EXPLANATION}{text}").respond(environ, start_response)
+
+
+def _fetch(download: Download, start_response: StartResponse, *, secure: bool) -> Iterable[bytes]:
+    with ExitStack() as on_failure:
+        connection = on_failure.enter_context(closing(http.client.HTTPConnection(download.name)))
+        connection.sock = connect_outside(download.name, secure=secure)
+        connection.request(download.method, download.target, headers=dict(download.headers))
+        response = on_failure.enter_context(connection.getresponse())
+        returned = [(name, value) for name, value in response.getheaders() if name.lower() not in _NOT_RETURNED]
+        start_response(f"{response.status} {response.reason}", returned)
+        return ClosingIterator(_chunks(response), on_failure.pop_all().close)
+
+
+def _chunks(response: http.client.HTTPResponse) -> Iterator[bytes]:
+    while chunk := response.read1(_CHUNK):
+        yield chunk
