@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.access_key import AccessKey
 from nomad_testkit.ec2.api_failures import failures_in
 from nomad_testkit.ec2.aws_proxy import aws_proxy
@@ -259,6 +260,31 @@ class EmbeddedEc2:
         """Return the folder of the first image in the line from which an image descends. Raises Ec2Error."""
         return Path(self._ask_apart("lowest_layer", image_id=image_id)["layer"])
 
+    def layers(self, image_id: str) -> list[Path]:
+        """Return the folders of an image, top layer first. Raises Ec2Error."""
+        return list(map(Path, self._ask_apart("layers", image_id=image_id)["layers"]))
+
+    @property
+    def records_lookups(self) -> bool:
+        """Whether the cloud's release has `take_lookups` and `answer_lookup`."""
+        return "take_lookups" in self._operations
+
+    def take_lookups(self, client: str) -> list[tuple[Lookup, str]]:
+        """Return the new lookups of a build or run that found no real image, the latest one last. Raises Ec2Error.
+
+        Each comes with the id of the imitation that it matches, or with nothing.
+        """
+        lookups = self._ask_apart("take_lookups", client=client)["lookups"]
+        return [(Lookup.from_fields(lookup), imitation) for lookup, imitation in lookups]
+
+    def answer_lookup(self, client: str, lookup: Lookup, image_id: str, name: str = "") -> None:
+        """Make an image, under `name` if one is given, the answer to a lookup of a build or run. Raises Ec2Error."""
+        self._ask_apart("answer_lookup", client=client, lookup=asdict(lookup), image_id=image_id, name=name)
+
+    def simulated(self) -> Mapping[str, Mapping[str, Sequence[str]]]:
+        """Return what was only simulated, by instance id and kind; nothing for a cloud of an earlier release."""
+        return dict(self._ask_apart("simulated")["hosts"]) if "simulated" in self._operations else {}
+
     def registry(self, operation: str, **arguments: object) -> Mapping[str, Any]:
         """Send a request to the cloud's container registry. Raises Ec2Error."""
         return self._ask_apart(operation, **arguments)
@@ -366,7 +392,7 @@ _NO_VARIABLES: dict[str, tuple[Any, Any, Any, Any]] = dict.fromkeys(
 
 def _environment() -> dict[str, str]:
     """Return the few variables that a program needs: the user's AWS_ variables must not change the cloud's API."""
-    kept = ("PATH", "HOME", "LANG", "LC_ALL", "PYTHONPATH", "VIRTUAL_ENV", "TMPDIR")
+    kept = ("PATH", "HOME", "LANG", "LC_ALL", "PYTHONPATH", "VIRTUAL_ENV", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR")
     return {name: os.environ[name] for name in kept if name in os.environ}
 
 

@@ -13,8 +13,27 @@ USER_AGENT = "nomad_testkit.user_agent"
 NAME_REGEX = "name_regex:"
 """Before a pattern among the ExecutableUsers of DescribeImages: the cloud returns only images whose name matches."""
 REPLACED = "nomad-testkit-replaced"
-"""A filter of DescribeImages, with a run's id: each result is the stand-in, whose Description is what it replaced."""
+"""A filter of DescribeImages, with a run's id: each result is the stand-in, whose Description is what it replaced.
+
+It is Public if it is the base image, which imitates Debian's AMI, and not the image under test.
+"""
 _PRODUCT = re.compile(r"\bnomad-testkit-stand-in/(ami-\w+)\.(\S+)")
+_BUILD = re.compile(r"\bnomad-testkit-build-(\w+)")
+
+
+def build_variables(client: str) -> dict[str, str]:
+    """Return the environment variables by which the AWS SDKs of a build name it in their user agents."""
+    return {"AWS_EXECUTION_ENV": f"nomad-testkit-build-{client}"}
+
+
+def build_of(user_agent: str) -> str:
+    """Return the build that a user agent names; empty for none.
+
+    >>> build_of("aws-sdk-go/1.44 (go1.20) exec-env/nomad-testkit-build-7f3a")
+    '7f3a'
+    """
+    found = _BUILD.search(user_agent)
+    return found[1] if found else ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -189,6 +189,10 @@ class Supervisor:
         self._operations["export_image"] = lambda image_id, folder: images.export(image_id, Path(folder))
         self._operations["export_snapshot"] = machines.export_snapshot
         self._operations["lowest_layer"] = lambda image_id: {"layer": str(images.layers(image_id)[-1])}
+        self._operations["layers"] = lambda image_id: {"layers": list(map(str, images.layers(image_id)))}
+        self._operations["simulated"] = lambda: {"hosts": machines.simulated()}
+        self._operations["take_lookups"] = api.take_lookups
+        self._operations["answer_lookup"] = api.answer_lookup
         self._operations["add_images"] = api.add_images
         self._operations["remove_image"] = api.remove_image
 

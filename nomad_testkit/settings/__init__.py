@@ -20,6 +20,8 @@ T = TypeVar("T")
 ENV_PREFIX = "NOMAD_TESTKIT_"
 SEPARATOR = ";"
 """Separates the values of a repeatable setting in its environment variable."""
+NO_DOWNLOADS = "off"
+"""The value of `source_mirror` with which no site is asked for an image."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,9 +311,12 @@ class Settings:
     )
     source_mirror: str | None = setting_field(
         None,
-        read.matching(r"(https?|file)://\S+", "the URL of a mirror, such as https://mirror.example.com/images"),
+        read.matching(
+            rf"(https?://|file:///)\S+|{NO_DOWNLOADS}",
+            f"the URL of a mirror, such as https://mirror.example.com/images, or {NO_DOWNLOADS}",
+        ),
         "URL",
-        "mirror of the vendors' cloud images, from which the embedded EC2 gets source AMIs",
+        f"mirror of the sites from which the embedded EC2 downloads source AMIs; {NO_DOWNLOADS} for no downloads",
     )
     source_stand_in: bool = setting_field(
         False, read.switch, None, "build from Debian 12 under the requested name if a source AMI cannot be had"

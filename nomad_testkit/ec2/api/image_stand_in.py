@@ -1,19 +1,26 @@
-"""Let the image under test answer a run's lookups of AMIs, and boot for its ids of AMIs, where the cloud has none."""
+"""Let the image under test answer a run's lookups of AMIs, and boot for its ids of AMIs, where the cloud has none.
+
+The lookups of a run or a Packer build that find no real image are recorded, so that its process can download one and
+make it the answer. An answer is for that run or build alone.
+"""
 
 from __future__ import annotations
 
 import copy
 import re
-import warnings
 from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import asdict
 from typing import Any
 
 import flask
 from moto.core.responses import ActionResult
 from moto.core.utils import utcnow
 
+from nomad_testkit.downloads.source_images.catalogue import example_name, example_owner
+from nomad_testkit.downloads.source_images.lookup import ALIASES, AMAZON, Lookup, regex_matches
 from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
-from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, USER_AGENT, StandIn
+from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, USER_AGENT, StandIn, build_of
 
 _AMI_ID = re.compile(r"ami-\w+")
 _LAUNCHES = ("RunInstances", "CreateLaunchTemplate", "CreateLaunchTemplateVersion", "RequestSpotInstances")
@@ -40,11 +47,51 @@ class StandIns(Ec2Part):
     def __init__(self, region_name: str, account_id: str) -> None:
         self.replaced: dict[str, dict[str, str]] = defaultdict(dict)
         """For each run, the id of the stand-in by the description of what it replaced."""
+        self._lookups: dict[str, dict[Lookup, str]] = defaultdict(dict)
+        self._answers: dict[tuple[str, Lookup], tuple[str, str]] = {}
         super().__init__(region_name, account_id)
+
+    def client(self) -> str:
+        """Return the build or run that the current request belongs to; empty for none."""
+        stand_in = self.requested_stand_in()
+        return build_of(_user_agent()) or (stand_in.run_id if stand_in else "")
+
+    def take_lookups(self, client: str) -> list[tuple[dict[str, Any], str]]:
+        """Return and forget the recorded lookups of a client, each with the id of the imitation that it matches."""
+        return [(asdict(lookup), imitation) for lookup, imitation in self._lookups.pop(client, {}).items()]
+
+    def answer_lookup(self, client: str, lookup: Mapping[str, Any], image_id: str, name: str) -> None:
+        """Set the answer to a lookup of a client."""
+        self._answers[client, Lookup.from_fields(lookup)] = image_id, name
+        self.replaced[client].pop(str(Lookup.from_fields(lookup)), None)
+
+    def answer(self, lookup: Lookup) -> Any:
+        """Return the image that was chosen for a lookup of the current request's client, if any."""
+        image_id, name = self._answers.get((self.client(), lookup), ("", ""))
+        if image := copy.copy(self.amis.get(image_id)):
+            image.name = name or image.name
+        return image
+
+    def in_place_of(self, lookup: Lookup, imitation: str = "") -> Any:
+        """Record a lookup that has found no real image, and return what the current request gets instead, if anything.
+
+        A build gets nothing, not even the `imitation` that it has found: its process decides.
+        """
+        if client := self.client():
+            self._lookups[client].pop(lookup, None)
+            self._lookups[client][lookup] = imitation
+        if build_of(_user_agent()):
+            return None
+        if imitation:
+            if client:
+                self.replaced[client][str(lookup)] = imitation
+            return self.amis[imitation]
+        image_id = self.stand_in_for(str(lookup))
+        return _as_looked_up(self.amis[image_id], lookup) if image_id else None
 
     def requested_stand_in(self) -> StandIn | None:
         """Return the stand-in that the current request asks for, if the cloud has that image."""
-        stand_in = StandIn.of(flask.request.environ.get(USER_AGENT, "")) if flask.has_request_context() else None
+        stand_in = StandIn.of(_user_agent())
         return stand_in if stand_in and stand_in.image_id in self.amis else None
 
     def stand_in_for(self, what: str) -> str | None:
@@ -69,6 +116,8 @@ class StandInResponses(Ec2Requests):
 
     def call_action(self) -> Any:
         if self._get_action() in _LAUNCHES:
+            # A build that launches has its source, whatever it fails on later.
+            self.ec2_backend.take_lookups(build_of(_user_agent()))
             for part in (self.params, self.params.get("LaunchTemplateData"), self.params.get("LaunchSpecification")):
                 if part and part.get("ImageId"):
                     part["ImageId"] = self.ec2_backend.with_stand_in(part["ImageId"])
@@ -84,27 +133,37 @@ class StandInResponses(Ec2Requests):
         backend, filters = self.ec2_backend, self._filters_from_querystring()
         if REPLACED in filters:
             replaced = [pair for run in filters[REPLACED] for pair in backend.replaced.get(run, {}).items()]
-            images = [{"ImageId": image, "Description": what, "CreationDate": utcnow()} for what, image in replaced]
+            images = [
+                {"ImageId": image, "Description": what, "CreationDate": utcnow(), "Public": image in backend.imitations}
+                for what, image in replaced
+            ]
             return ActionResult({"Images": images})
-        if backend.requested_stand_in() is None:
-            return super().describe_images()
         users = self._get_param("ExecutableUsers", [])
         patterns = [user.removeprefix(NAME_REGEX) for user in users if user.startswith(NAME_REGEX)]
         self.params["ExecutableUsers"] = [user for user in users if not user.startswith(NAME_REGEX)]
         by_id = self._get_param("ImageIds", [])
+        lookup = Lookup.of_request(self._get_param("Owners", []), filters, by_id, patterns)
+        if answer := backend.answer(lookup):
+            return ActionResult({"Images": [answer]})
         named = [backend.with_stand_in(image_id) for image_id in by_id or filters.get("image-id", ())]
         if any(isinstance(image_id, ForeignImageId) for image_id in named):
             return ActionResult({"Images": [self._shown(one) for one in named if bootable(one) in backend.amis]})
-        found = super().describe_images().result["Images"]
-        found = [image for image in found if all(_matches(pattern, image.name or "") for pattern in patterns)]
-        if found or by_id or any(image_id in backend.deleted_amis for image_id in named):
+        if by_id and lookup.image_id not in backend.amis and build_of(_user_agent()):
+            backend.in_place_of(lookup)  # before moto refuses the id
+        found = [
+            image
+            for image in super().describe_images().result["Images"]
+            if (named or image.id not in backend.unlisted)
+            and all(regex_matches(one, image.name or "") for one in patterns)
+        ]
+        real = [image for image in found if named or image.id not in backend.imitations]
+        if real or by_id or not backend.client() or any(image_id in backend.deleted_amis for image_id in named):
             return ActionResult({"Images": found})
         # An id that the cloud has, such as that of the image under test, beats the owners that are expected on AWS.
         if existing := [backend.amis[image_id] for image_id in named if image_id in backend.amis]:
             return ActionResult({"Images": existing})
-        asked = {"owners": self._get_param("Owners", []), **filters, "name_regex": patterns}
-        words = "; ".join(f"{name} {', '.join(values)}" for name, values in sorted(asked.items()) if values)
-        return ActionResult({"Images": [backend.amis[backend.stand_in_for(f"the lookup of an AMI with {words}")]]})
+        image = backend.in_place_of(lookup, found[0].id if found else "")
+        return ActionResult({"Images": [image] if image else []})
 
     def _shown(self, image_id: str) -> Any:
         """Return the image that boots for an id, under this id."""
@@ -113,10 +172,17 @@ class StandInResponses(Ec2Requests):
         return image
 
 
-def _matches(pattern: str, name: str) -> bool:
-    """Whether a pattern of Go matches a name; one that Python cannot compile matches none."""
-    try:
-        with warnings.catch_warnings(action="ignore", category=FutureWarning):  # about classes such as [[:digit:]]
-            return re.search(pattern, name) is not None
-    except re.error:
-        return False
+def _user_agent() -> str:
+    return str(flask.request.environ.get(USER_AGENT, "")) if flask.has_request_context() else ""
+
+
+def _as_looked_up(stand_in: Any, lookup: Lookup) -> Any:
+    """Return a stand-in with a name and an owner that match a lookup: configurations check them."""
+    image = copy.copy(stand_in)
+    if not lookup.accepts_name(image.name or ""):
+        image.name = example_name(lookup) or image.name
+    if owner := example_owner(lookup):
+        aliases = {**dict.fromkeys(AMAZON, "amazon"), **{account: alias for alias, account in ALIASES.items()}}
+        image.owner_id, image.owner_alias = owner, aliases.get(owner)
+    image.image_location = f"{image.owner_alias or image.owner_id}/{image.name}"
+    return image

@@ -18,6 +18,7 @@ from moto.ec2.exceptions import EC2ClientError
 from moto.ec2.utils import random_ami_id
 from moto.s3.models import s3_backends
 
+from nomad_testkit.downloads.source_images.lookup import AMAZON
 from nomad_testkit.ec2.api.parts import Ec2Part
 from nomad_testkit.ec2.api.resources import CloudAmi
 from nomad_testkit.ec2.machines.layers import ROOT_DEVICE, LocalImage
@@ -26,8 +27,6 @@ from nomad_testkit.errors import TestkitError
 log = logging.getLogger(__name__)
 
 _GIB = 2**30
-_AMAZON = ("137112412989", "099720109477", "136693071363")
-"""The accounts of Amazon Linux, Ubuntu and Debian, whose images belong to the owner `amazon` too."""
 
 
 @dataclass
@@ -57,6 +56,9 @@ class CloudImages(Ec2Part):
 
     def __init__(self, region_name: str, account_id: str) -> None:
         self.import_tasks: dict[str, ImportTask] = {}
+        self.unlisted: set[str] = set()
+        self.imitations: set[str] = set()
+        """The ids of the images that `LocalImage` describes so."""
         super().__init__(region_name, account_id)
 
     def include_image(self, record: LocalImage) -> None:
@@ -73,7 +75,7 @@ class CloudImages(Ec2Part):
             root_device_name=root,
             volume_size=volumes.pop(root, {}).get("VolumeSize", 8),
             owner_id=record.owner_id or None,
-            owner_alias="amazon" if record.owner_id in _AMAZON else None,
+            owner_alias="amazon" if record.owner_id in AMAZON else None,
             public=bool(record.owner_id),
             region_name=zone,
             creation_date=datetime.fromisoformat(created).replace(tzinfo=None) if created else None,
@@ -89,6 +91,10 @@ class CloudImages(Ec2Part):
         if tags := attributes.get("Tags"):
             image.add_tags({tag["Key"]: tag["Value"] for tag in tags})
         self.hardware.machines.include_image(record, contents)
+        if not record.listed:
+            self.unlisted.add(image.id)
+        if record.imitation:
+            self.imitations.add(image.id)
         self.amis[image.id] = image
 
     def exclude_image(self, image_id: str) -> None:

@@ -321,6 +321,16 @@ class CloudApi:
                     self._ec2.include_image(image)
                     self.given_images.append(image.image_id)
 
+    def take_lookups(self, client: str) -> dict[str, Any]:
+        """Return and forget the lookups of a build or run that found no real image, the latest one last."""
+        with self._lock:
+            return {"lookups": self._ec2.take_lookups(client)}
+
+    def answer_lookup(self, client: str, lookup: Mapping[str, Any], image_id: str, name: str) -> None:
+        """Answer a lookup of a build or run with an image from now on, under `name` unless that is empty."""
+        with self._lock:
+            self._ec2.answer_lookup(client, lookup, image_id, name)
+
     def remove_image(self, image_id: str, layer: str) -> dict[str, bool]:
         """Remove an image of this machine's disk, and report whether an instance or AMI still needs its layer."""
         with self._lock:

@@ -19,6 +19,7 @@ from moto.ssm.exceptions import SSMException
 from moto.ssm.models import Command, Parameter, ParameterDict, ssm_backends
 from moto.ssm.responses import SimpleSystemManagerResponse
 
+from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.ssh import CommandResult
 
@@ -71,6 +72,7 @@ class CloudParameters(ParameterDict):
             return
         ec2: Any = ec2_backends[self.account_id][self.region_name]
         public = [image for image in ec2.amis.values() if image.owner_id != self.account_id]
+        public = [image for image in public if image.id not in ec2.unlisted]
         parameters = public_parameters((str(image.name), image.id) for image in public)
         if parameters == self._public:  # moto also calls this while it iterates over the parameters
             return
@@ -81,19 +83,21 @@ class CloudParameters(ParameterDict):
             self[name] = [self._of_image(name, image_id)]
 
     def __contains__(self, name: Any) -> bool:
-        return super().__contains__(name) or self._stand_in(name) is not None
+        return self._image(name) is not None if _AMI.fullmatch(name or "") else super().__contains__(name)
 
     def __getitem__(self, name: str) -> Any:
-        stand_in = self._stand_in(name) if _AMI.fullmatch(name) and not super().__contains__(name) else None
-        return [stand_in] if stand_in else super().__getitem__(name)
+        image_id = self._image(name) if _AMI.fullmatch(name) else None
+        return [self._of_image(name, image_id)] if image_id else super().__getitem__(name)
 
-    def _stand_in(self, name: str | None) -> Parameter | None:
-        """Answer a parameter of an AMI that only AWS has with the image under test; other runs have other images."""
-        if not _AMI.fullmatch(name or ""):
-            return None
+    def _image(self, name: str) -> str | None:
+        """Return the AMI of a public parameter for the current request; other runs and builds get other images."""
+        self._check_loading_status(name)
         ec2: Any = ec2_backends[self.account_id][self.region_name]
-        image_id = ec2.stand_in_for(f"the AMI of the parameter {name}")
-        return self._of_image(str(name), image_id) if image_id else None
+        lookup, listed = Lookup(parameter=name), self._public.get(name, "")
+        if listed and listed not in ec2.imitations:
+            return listed
+        image = ec2.answer(lookup) or ec2.in_place_of(lookup, listed)
+        return str(image.id) if image else None
 
     def _of_image(self, name: str, image_id: str) -> Parameter:
         return Parameter(

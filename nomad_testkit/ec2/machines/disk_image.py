@@ -6,7 +6,7 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,7 +14,8 @@ from nomad_testkit.errors import UsageError
 from nomad_testkit.programs import complete
 
 _SECTOR = 512
-_NO_ROOT = ("bc13c2ff-59e6-4262-a352-b275fd6f7172", "82", "0657fd6d-a4ab-43c4-84e5-0933c84b4f4f")
+_BOOT = "bc13c2ff-59e6-4262-a352-b275fd6f7172"
+_NO_ROOT = (_BOOT, "82", "0657fd6d-a4ab-43c4-84e5-0933c84b4f4f")
 """The types of partitions for /boot and swap, which may have the root's file system, or an old one."""
 _ROOTS = ("ext2", "ext3", "ext4", "xfs", "btrfs")
 _MOUNT = """
@@ -34,16 +35,31 @@ class Partition:
     name: str
     offset: int
     size: int
+    kind: str = ""
+    """Its type in the partition table."""
 
 
 @contextmanager
 def root_of_disk(disk: Path, source: Path, work: Path) -> Iterator[Path]:
-    """Mount the root file system of a raw disk read-only for the block. Raises UsageError, which names `source`.
+    """Mount the root file system of a raw disk read-only for the block. Raises UsageError, which names `source`."""
+    with _mounted(disk, find_root(disk, source), source, work / "mounted") as root:
+        yield root
+
+
+@contextmanager
+def boot_of_disk(disk: Path, source: Path, work: Path) -> Iterator[Path | None]:
+    """Mount a disk's separate /boot, which Ubuntu has since 24.04, as `root_of_disk` does; None if it has none."""
+    boots = [one for one in _volumes(disk) if one.kind == _BOOT and _content(disk, one.offset) in _ROOTS]
+    with _mounted(disk, boots[0], source, work / "boot") if len(boots) == 1 else nullcontext() as boot:
+        yield boot
+
+
+@contextmanager
+def _mounted(disk: Path, root: Partition, source: Path, folder: Path) -> Iterator[Path]:
+    """Mount a partition on a new folder.
 
     It is mounted in separate namespaces, whose processes end with this one, so the kernel always unmounts it.
     """
-    root = find_root(disk, source)
-    folder = work / "mounted"
     folder.mkdir()
     limit = f",sizelimit={root.size}" if root.size else ""
     # With noload the kernel does not replay the journal, which would write to the user's file.
@@ -75,7 +91,7 @@ def root_of_disk(disk: Path, source: Path, work: Path) -> Iterator[Path]:
 
 def find_root(disk: Path, source: Path) -> Partition:
     """Find the only partition with a Linux file system. Raises UsageError with a list of all partitions."""
-    table = [(volume, _content(disk, volume.offset)) for volume in _volumes(disk)]
+    table = [(volume, _content(disk, volume.offset)) for volume in _volumes(disk) if volume.kind not in _NO_ROOT]
     listed = (
         ", ".join(f"{volume.name} ({content or 'nothing known, or several: see wipefs'})" for volume, content in table)
         or "none"
@@ -103,9 +119,8 @@ def _volumes(disk: Path) -> list[Partition]:
     table = json.loads(done.stdout)["partitiontable"]
     sector = table.get("sectorsize", _SECTOR)
     return [
-        Partition(f"partition {number}", part["start"] * sector, part["size"] * sector)
+        Partition(f"partition {number}", part["start"] * sector, part["size"] * sector, part["type"].lower())
         for number, part in enumerate(table.get("partitions", ()), 1)
-        if part["type"].lower() not in _NO_ROOT
     ]
 
 

@@ -186,6 +186,10 @@ class LocalImage:
     """CreationDate, Tags, RootDeviceName and BlockDeviceMappings, as DescribeImages returns them; all optional."""
     snapshots: str = ""
     """The folder with the content of its data volumes, by the snapshot ids in `attributes`."""
+    listed: bool = True
+    """Whether filters find it; if not, only its id does, and the lookups that it was chosen to answer."""
+    imitation: bool = False
+    """Whether it only has the name of a vendor's AMI, so that the real one is preferred."""
 
     @classmethod
     def from_fields(cls, raw: Mapping[str, Any]) -> LocalImage:

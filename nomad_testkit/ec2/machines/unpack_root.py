@@ -16,7 +16,7 @@ from typing import Any
 
 from nomad_testkit.downloads.architecture import ON_EC2, elf_architecture, machine_architecture
 from nomad_testkit.ec2.machines import container_storage
-from nomad_testkit.ec2.machines.disk_image import root_of_disk
+from nomad_testkit.ec2.machines.disk_image import boot_of_disk, root_of_disk
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.programs import complete, missing, run
@@ -90,6 +90,8 @@ def unpack(source: Path, folder: Path) -> None:
             _copy(source, folder)
         elif kind == "tar":
             _extract(source, folder)
+            if (disk := _only_disk(folder)) is not None:
+                _copy_disk(disk.rename(work / "disk"), source, folder, work)
         elif kind.startswith("oci"):
             layout = source
             if kind == "oci-archive":
@@ -98,17 +100,33 @@ def unpack(source: Path, folder: Path) -> None:
                 _extract(source, layout)
             _unpack_oci(source, layout, folder)
         else:
-            need("sfdisk")
             disk = source
             if kind == "qcow2":
                 disk = work / "disk"
                 _convert(source, disk)
-            with root_of_disk(disk, source, work) as root:
-                _copy(root, folder)
+            _copy_disk(disk, source, folder, work)
     finally:
         shutil.rmtree(work)
     container_storage.adopt(folder)
     _remove_devices(source, folder)
+
+
+def _only_disk(folder: Path) -> Path | None:
+    """Return the disk of an unpacked archive that has nothing else, as those of Debian's cloud images."""
+    disk = folder / "disk.raw"
+    return disk if list(folder.iterdir()) == [disk] and stat.S_ISREG(disk.lstat().st_mode) else None
+
+
+def _copy_disk(disk: Path, source: Path, folder: Path, work: Path) -> None:
+    need("sfdisk")
+    with root_of_disk(disk, source, work) as root:
+        _copy(root, folder)
+    point = folder / "boot"
+    # Only into an empty folder, in which no link can lead out of the root.
+    if point.is_dir() and not point.is_symlink() and not any(point.iterdir()):
+        with boot_of_disk(disk, source, work) as boot:
+            if boot:
+                _copy(boot, point)
 
 
 def need(program: str) -> str:

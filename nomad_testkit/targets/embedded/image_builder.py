@@ -38,7 +38,7 @@ def base(cache: Cache, progress: Progress) -> LocalImage:
     root = base_image.base_image(cache, progress)
     key = base_image.image_key()
     facts = (base_image.DESCRIPTION, ON_EC2[machine_architecture()], base_image.OWNER_ID)
-    return LocalImage(image_id(key), base_image.NAME, (root,), *facts)
+    return LocalImage(image_id(key), base_image.NAME, (root,), *facts, imitation=True)
 
 
 def source_images(cache: Cache, progress: Progress) -> list[LocalImage]:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 import logging
+import re
+import secrets
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.ec2 import image_updates
 from nomad_testkit.ec2.machines.layers import LocalImage
+from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.errors import ImageError, TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.locks import FileLock, locked_folder
@@ -33,6 +36,9 @@ logger = logging.getLogger(__name__)
 
 ROOT, SNAPSHOTS = "root", "snapshots"
 """The folders of an image: its root volume, and the content of its data volumes."""
+NAME = re.compile(r"[A-Za-z0-9()\[\] ./'@_-]{3,128}")
+"""EC2's rule for the name of an AMI."""
+USER = re.compile(r"[a-z_][a-z0-9_-]{0,31}")
 _FACTS = "ami.json"
 _DELETED = "deleted"
 """A file that marks a deleted image whose files a host may still need."""
@@ -56,6 +62,8 @@ class ImportedImage:
     """The run that built it; empty if it was imported."""
     attributes: Mapping[str, Any] = field(default_factory=dict, hash=False)
     """As in `LocalImage`, and its Description."""
+    build: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    """Which build of which release it is, if it was downloaded for a lookup."""
 
     @property
     def folder(self) -> Path:
@@ -67,7 +75,7 @@ class ImportedImage:
         description = self.attributes.get("Description", "") if self.run_id else f"imported from {self.source}"
         folder = self.folder.resolve()
         facts = (description, self.architecture, self.owner_id, self.attributes, str(folder / SNAPSHOTS))
-        return LocalImage(self.ami_id, self.name, (folder / ROOT,), *facts)
+        return LocalImage(self.ami_id, self.name, (folder / ROOT,), *facts, listed=not self.build)
 
 
 def images_path() -> Path:
@@ -108,6 +116,24 @@ def imported_image(ami_id: str | None) -> ImportedImage | None:
     return next((image for image in imported_images() if image.ami_id == ami_id), None)
 
 
+def unpack_and_store(source: Path, image: ImportedImage, progress: Progress) -> ImportedImage:
+    """Store a disk, archive or folder as an image with a new id; leave nothing behind on an error or interrupt.
+
+    Raise UsageError if the source cannot be used or the name is taken, PreflightError or ImageError.
+    """
+    with new_folder() as folder:
+        progress(f"unpacking {source}")
+        try:
+            architecture = unpack_root(source, folder / ROOT)
+        except OSError as error:
+            raise ImageError(f"{source} cannot be unpacked in {images_path()}: {error.strerror or error}") from error
+        # 17 hexadecimal digits, as AWS has them.
+        image = replace(image, ami_id=f"ami-{secrets.token_hex(9)[:17]}", architecture=architecture)
+        store(image, folder, progress)
+        progress(f"imported {image.name} as {image.ami_id}")
+    return image
+
+
 def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
     """Store the filled `new_folder` of an image, and add the image to the embedded EC2s that run.
 
@@ -115,7 +141,7 @@ def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
     """
     (folder / _FACTS).write_text(json.dumps(numbered(asdict(image))))
     with locked_folder(images_path(), "another process to name its image"):
-        if not image.run_id:  # another process may have taken the name meanwhile
+        if not (image.run_id or image.build):  # another process may have taken the name meanwhile
             require_free(image.name, image.owner_id)
         folder.rename(image.folder)
     for failure in image_updates.add(store_name(), [image.local()]):
@@ -137,7 +163,7 @@ def _in_earlier_clouds() -> list[Run]:
 def require_free(name: str, owner: str) -> None:
     """Raise UsageError if a stored image has this name and owner."""
     for other in imported_images():
-        if (other.name, other.owner_id) == (name, owner):
+        if (other.name, other.owner_id) == (name, owner) and not other.build:
             raise UsageError(
                 f"--name: {name!r} is {other.ami_id} already; `ami delete {other.ami_id}` makes room for it"
             )

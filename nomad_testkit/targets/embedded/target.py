@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.parse import urlsplit
 
+from nomad_testkit import setup
 from nomad_testkit.downloads import base_image, prepare
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2 import handle as ec2_handle
@@ -24,6 +25,7 @@ from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.base import OnEc2, console_output, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, imported
 from nomad_testkit.targets.embedded.imported import home_of
+from nomad_testkit.targets.embedded.stand_in_image import login_of
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -83,6 +85,9 @@ class EmbeddedTarget(OnEc2):
         from nomad_testkit.targets.embedded import image_builder, trial
 
         cache = Cache()
+        if settings.egress:
+            with suppress(TestkitError):  # the preflight reports it, with all else that is missing
+                setup.install_programs("slirp4netns")
         if missing := preflight(settings, cache):
             raise PreflightError(missing)
         prepare.make_missing(settings, cache=cache, progress=progress)
@@ -200,11 +205,13 @@ class EmbeddedTarget(OnEc2):
         )
 
     def login_user(self, image_id: str | None) -> str | None:
-        """Return the user that an AMI, or the one that it was built from, was imported with; else None."""
+        """Return the user that an AMI, or the one that it was built from, was imported with or stands in for."""
         image = imported.imported_image(image_id)
         if image is None and image_id and image_id != self.own_image:
             with suppress(Ec2Error):  # an unknown AMI, or a cloud of an earlier release
                 image = imported.imported_image(self.ec2.lowest_layer(image_id).parent.name)
+                if image is None:
+                    return login_of(self.ec2.layers(image_id))
         return (image.user or None) if image else None
 
     @contextmanager

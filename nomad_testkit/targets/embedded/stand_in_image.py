@@ -1,0 +1,67 @@
+"""The base image under the name, owner and login of an AMI that cannot be had."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import stat
+from collections.abc import Iterable
+from pathlib import Path
+
+from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.ec2.machines.layers import LocalImage, image_id
+
+_OWN_LOGIN = "admin"
+_ACCOUNTS = ("passwd", "shadow", "group", "gshadow", "subuid", "subgid")
+_CONFIG = "etc/cloud/cloud.cfg.d/91_stand_in_login.cfg"
+
+
+def stand_in_image(cache: Cache, below: LocalImage, *, name: str, owner: str, login: str) -> LocalImage:
+    """Return an image that only the lookup for which it was made finds; it is never stored. Raise CacheError."""
+    layers = below.layers
+    if login != _OWN_LOGIN:
+        key = {"base": below.image_id, "login": login}
+        layers = (cache.get("stand-in-login", key, lambda layer: _add_login(layer, below.layers[0], login)), *layers)
+    identity = image_id({"base": below.image_id, "name": name, "owner": owner, "login": login})
+    return LocalImage(
+        identity, name, layers, f"a stand-in: {below.description}", below.architecture, owner, listed=False
+    )
+
+
+def login_of(layers: Iterable[Path]) -> str | None:
+    """Return the login of the stand-in among the layers of an image, if there is one."""
+    for layer in layers:
+        if layer.parent.parent.name == "stand-in-login":
+            return (layer / _CONFIG).read_text().split('"')[1]
+    return None
+
+
+def _add_login(layer: Path, root: Path, login: str) -> None:
+    """Fill a layer that gives the base image's user another name, as `usermod --login --move-home` would."""
+    _make_folders(layer, root, "etc", "etc/cloud", "etc/cloud/cloud.cfg.d", "home")
+    (layer / _CONFIG).write_text(f'system_info:\n  default_user:\n    name: "{login}"\n')
+    (layer / _CONFIG).chmod(0o644)
+    if any(re.search(rf"^{login}:", (root / "etc" / name).read_text(), re.MULTILINE) for name in ("passwd", "group")):
+        return  # such as root, which cloud-init only has to give the key
+    for source in filter(Path.exists, (root / "etc" / name for name in _ACCOUNTS)):
+        copy = layer / "etc" / source.name
+        copy.write_text(re.sub(rf"\b{_OWN_LOGIN}\b", login, source.read_text()))
+        _copy_owner(source, copy)
+    old, new = root / "home" / _OWN_LOGIN, layer / "home" / login
+    shutil.copytree(old, new)
+    for path in (new, *new.rglob("*")):
+        _copy_owner(old / path.relative_to(new), path)
+    os.mknod(layer / "home" / _OWN_LOGIN, stat.S_IFCHR, 0)  # a whiteout of overlayfs
+
+
+def _make_folders(layer: Path, root: Path, *names: str) -> None:
+    for name in names:
+        (layer / name).mkdir()
+        _copy_owner(root / name, layer / name)
+
+
+def _copy_owner(source: Path, copy: Path) -> None:
+    facts = source.stat()
+    os.chown(copy, facts.st_uid, facts.st_gid)
+    copy.chmod(stat.S_IMODE(facts.st_mode))
