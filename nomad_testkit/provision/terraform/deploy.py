@@ -11,7 +11,7 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,6 +23,8 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.files.private import write_private
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.terraform.account.first_stage import refuse_unplanned
+from nomad_testkit.provision.terraform.account.lookups import explain_failure
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
 from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
@@ -95,18 +97,10 @@ def apply_terraform(
             key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, tags),))
             apply(key_pair, target.client, run.journal, deadline=deadline)
         try:
-            if target.time_limit is None:
-                run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
-                with reporting_stand_in(workspace, target, run.run_id, context.progress):
-                    workspace.apply(runner, deadline=deadline, progress=progress)
-            else:  # an account of the user, which may hold what the configuration describes
-                guard_plan(
-                    saved_plan(workspace, runner, workspace.folder / PLAN, deadline) or {}, workspace, example, context
-                )
-                run.journal.record(KIND, str(workspace.directory), tool=str(tool.path))
-                with state_kept(workspace, context):
-                    apply_plan(workspace, runner, deadline, progress)
+            _apply_stages(workspace, runner, example, context, deadline, progress)
         except TerraformError as error:
+            if target.time_limit is None and not deadline.passed:
+                explain_failure(error, runner, example, replace(context.settings, region=target.region))
             if deadline.passed:
                 error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
             try:
@@ -136,6 +130,36 @@ def apply_terraform(
         others=others,
         state=state,
     )
+
+
+def _apply_stages(
+    workspace: Workspace,
+    runner: Runner,
+    example: TerraformExample,
+    context: Context,
+    deadline: Deadline,
+    progress: Progress,
+) -> None:
+    """Apply the addresses of the setting `apply_first`, if it has any, and then everything."""
+    run, target, first = context.run, context.target, context.settings.apply_first
+    in_account = target.time_limit is not None  # which may hold what the configuration describes
+    with nullcontext() if in_account else reporting_stand_in(workspace, target, run.run_id, context.progress):
+        for number, targets in enumerate([first, ()] if first else [()]):
+            if targets:
+                context.progress(f"applying {', '.join(targets)} first")
+            if targets or in_account:
+                plan = saved_plan(workspace, runner, workspace.folder / PLAN, deadline, targets) or {}
+                if targets:
+                    refuse_unplanned(plan, context.settings)
+                if in_account:
+                    guard_plan(plan, workspace, example, context, applied=first if number else ())
+            if not number:
+                run.journal.record(KIND, str(workspace.directory), tool=str(runner.tool.path))
+            if targets or in_account:
+                with state_kept(workspace, context):
+                    apply_plan(workspace, runner, deadline, progress)
+            else:
+                workspace.apply(runner, deadline=deadline, progress=progress)
 
 
 def guarded_copy(
@@ -170,9 +194,10 @@ def guarded_copy(
     return workspace, needs_key_pair
 
 
-def destroy_terraform(run: Run, *, target: Target, progress: Progress) -> list[str]:
+def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str = "") -> list[str]:
     """Destroy what was applied in a run's folder, prove that its state is empty, and return what was destroyed.
 
+    `down` is the run whose teardown this is, if that is another one.
     Raise TeardownError, with how to try again, if something is left, and PreflightError if the program is gone.
     """
     workspace = Workspace.load(run.folder)
@@ -192,7 +217,8 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress) -> list[s
         strays = terminate_strays(workspace, runner, target, run.run_id)
         gone = workspace.destroy(
             runner,
-            remedy=f"Run `python -m nomad_testkit down {run.run_id}` again once the cause is removed.",
+            remedy=f"Run `python -m nomad_testkit down {down or run.run_id}` again once the cause is removed.",
+            embedded=target.time_limit is None,
             deadline=deadline,
             progress=progress,
         )

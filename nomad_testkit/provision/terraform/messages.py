@@ -9,7 +9,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from nomad_testkit.redaction import HIDDEN, KnownSecrets, redact
 
@@ -27,6 +27,13 @@ _PLACE = re.compile(r"[│ ]*on (.+) line \d+(, in .*)?:")
 _SOURCE_LINE = re.compile(r"[│ ]*\d+:( |$)")
 
 
+class Failure(NamedTuple):
+    """The error of one resource or data source."""
+
+    address: str
+    text: str
+
+
 @dataclass
 class Output:
     """A program's output so far; `secrets` are redacted."""
@@ -35,6 +42,13 @@ class Output:
     errors: list[str] = field(default_factory=list)
     lines: list[str] = field(default_factory=list)
     """All messages as text, for a log."""
+    failures: list[Failure] = field(default_factory=list)
+    completed: list[str] = field(default_factory=list)
+    """The addresses that were read, created, changed or destroyed."""
+    errored: list[str] = field(default_factory=list)
+    """Those for which that failed; the error of a deletion has no address."""
+    has_plan: bool = False
+    """Whether the command got as far as a summary of its changes."""
     _in_tfvars: bool = False
     """Whether the last place that output without ``-json`` named is a tfvars file."""
 
@@ -53,6 +67,10 @@ class Output:
         if "diagnostic" in message:
             self._note(message["diagnostic"])
             return None
+        self.has_plan |= message.get("type") == "change_summary"
+        outcome = {"apply_complete": self.completed, "apply_errored": self.errored}.get(str(message.get("type")))
+        if outcome is not None and (address := message.get("hook", {}).get("resource", {}).get("addr")):
+            outcome.append(address)
         text = self.hide(_RANDOM_ID.sub(rf"\1{HIDDEN}]", str(message.get("@message", line))))
         self.lines.append(f"{str(message.get('@timestamp', ''))[11:19]} {text}")
         return text if message.get("type") in _TOLD else None
@@ -79,6 +97,8 @@ class Output:
         self.lines.append(message)
         if facts.get("severity") == "error":
             self.errors.append(message)
+            if address := facts.get("address"):
+                self.failures.append(Failure(address, self.hide(f"{facts.get('summary')}: {facts.get('detail')}")))
 
 
 def diagnostic(facts: Mapping[str, Any], *, hide: Callable[[str], str] = str) -> str:

@@ -33,7 +33,7 @@ class Planned:
     @property
     def block(self) -> str:
         """Its address without any index."""
-        return _INDEX.sub("", self.address)
+        return without_indices(self.address)
 
     @property
     def after(self) -> Mapping[str, Any]:
@@ -59,6 +59,11 @@ class Planned:
         """Return whether any part of an attribute is marked as sensitive."""
         marks = self.change.get("after_sensitive")
         return marks is True or "True" in str((marks or {}).get(attribute))
+
+
+def without_indices(address: str) -> str:
+    """Return the address of the block that an instance belongs to."""
+    return _INDEX.sub("", address)
 
 
 def _values(value: Any, unknown: Any, path: list[str]) -> Iterator[Any]:

@@ -21,7 +21,7 @@ from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.files.private import owner_only
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.programs import run
-from nomad_testkit.provision.terraform.messages import Output
+from nomad_testkit.provision.terraform.messages import Failure, Output
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -43,6 +43,13 @@ class Runner:
     log: Path
     """The program's output, readable by its owner only; that of a command is masked once the command has ended."""
     secrets: Sequence[str] = field(default=(), repr=False)
+    failures: list[Failure] = field(default_factory=list, repr=False, compare=False)
+    """Of all its commands so far, like `completed`."""
+    completed: list[str] = field(default_factory=list, repr=False, compare=False)
+
+    def hide(self, text: str) -> str:
+        """Redact a text like the program's output."""
+        return Output(self.secrets).hide(text)
 
     def work(self, arguments: Sequence[str], *, deadline: Deadline, progress: Progress) -> tuple[int, Output]:
         """Run a long command to its end, and return its status and output.
@@ -80,6 +87,8 @@ class Runner:
                 said.hear(rest.decode(errors="replace"))
                 output.truncate(start)
                 output.write("".join(f"{line}\n" for line in said.lines).encode(errors="replace"))
+        self.failures.extend(said.failures)
+        self.completed.extend(said.completed)
         if late:
             raise TerraformError(
                 f"`{self._name(arguments)}` did not end in time and was interrupted; its output:\n{said.own_words()}"

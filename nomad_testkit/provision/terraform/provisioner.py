@@ -18,6 +18,7 @@ from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Machines, Waiting
 from nomad_testkit.provision.ec2 import Ec2Provisioner
 from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
+from nomad_testkit.provision.terraform.account.setup import HOME, release_setup, uses_setup, with_setup
 from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
@@ -54,7 +55,7 @@ class Terraform(Ec2Provisioner):
     @classmethod
     def owns(cls, run: Run) -> bool:
         """Return whether the run has a copy of a configuration."""
-        return (run.folder / FOLDER / NOTE).exists()
+        return (run.folder / FOLDER / NOTE).exists() or uses_setup(run)
 
     @classmethod
     def seconds(cls, settings: Settings) -> float:
@@ -66,6 +67,7 @@ class Terraform(Ec2Provisioner):
         """Check a configuration, and apply it; raise as `apply_terraform`."""
         assert isinstance(example, TerraformExample)
         self.target.check_capacity(None, progress=context.progress)
+        example = with_setup(example, context, deadline, step)
         tags = terraform_tags(example)
         if self.target.time_limit is None:  # on AWS the plan tells more, and all refusals are reported together
             refuse_tags_in_use(tags, self.target, self.run.run_id)
@@ -122,7 +124,7 @@ class Terraform(Ec2Provisioner):
             except TeardownError as left:
                 error.add_note(f"Then what has the run's tag was swept: {left}")
             raise
-        return [*gone, *self._sweep(progress)]
+        return [*gone, *self._sweep(progress), *release_setup(self.run, self.target, progress)]
 
     def _sweep(self, progress: Progress) -> list[str]:
         if not self.is_in_account:
@@ -133,10 +135,11 @@ class Terraform(Ec2Provisioner):
     @classmethod
     def save_evidence(cls, run: Run, folder: Path) -> None:
         """Copy the program's log, without secrets."""
-        with suppress(OSError, ValueError, KeyError):  # must never hide the failure that it explains
-            if (workspace := Workspace.load(run.folder)) is not None and workspace.log.exists():
-                private_folder(folder)
-                write_private(folder / "terraform.log", workspace.log_text(), errors="replace")
+        for name, place in (("terraform.log", run.folder), ("terraform-setup.log", run.folder / HOME)):
+            with suppress(OSError, ValueError, KeyError):  # must never hide the failure that it explains
+                if (workspace := Workspace.load(place)) is not None and workspace.log.exists():
+                    private_folder(folder)
+                    write_private(folder / name, workspace.log_text(), errors="replace")
 
     @classmethod
     def announce_teardown(cls, run: Run, progress: Progress) -> None:
@@ -147,7 +150,8 @@ class Terraform(Ec2Provisioner):
     @classmethod
     def require_nothing_outside(cls, run: Run) -> None:
         """Raise TeardownError if the state has resources of other providers."""
-        if (workspace := Workspace.load(run.folder)) is not None and (left := workspace.elsewhere()):
+        workspaces = filter(None, map(Workspace.load, (run.folder, run.folder / HOME)))
+        if left := [address for workspace in workspaces for address in workspace.elsewhere()]:
             raise TeardownError(
                 f"{run.run_id}: the embedded EC2 has ended, but Terraform's state lists resources outside it: "
                 f"{', '.join(left)}. Its state is below {run.folder}: destroy them, then remove that folder"

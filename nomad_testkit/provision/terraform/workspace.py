@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import re
 import shutil
@@ -26,7 +27,9 @@ from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment, in_file, is_json, read_text
 from nomad_testkit.redaction import remember
-from nomad_testkit.wait import Deadline
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+logger = logging.getLogger(__name__)
 
 STATE = "terraform.tfstate"
 _LOG, _GIVEN, _SOURCE = "terraform.log", "given.tfvars.json", "source"
@@ -36,6 +39,7 @@ _OVERRIDE = "zzz_nomad_testkit_override.tf"
 _LEFT_OUT = (".terraform", "terraform.tfstate*", ".terraform.tfstate.lock.info", "*.tfplan", ".git", "__pycache__")
 _CACHES = (".tox", ".mypy_cache", ".terragrunt-cache", "nomad-artifacts")
 _OTHER_VERSION = re.compile(r"Error: (Unsupported (argument|block type|attribute)|Invalid (data source|resource type))")
+_UNSUPPORTED = re.compile(r"StatusCode: 501|status code: 501|NotImplemented")
 _MOST_BYTES = 256 * 2**20
 _LOCK_TIMEOUT = "-lock-timeout=120s"
 """For the program of a killed run to end."""
@@ -239,9 +243,27 @@ class Workspace:
         except (ValueError, KeyError):  # encrypted, or being written
             return runner.ask("state", "list").splitlines()
 
-    def destroy(self, runner: Runner, *, remedy: str, deadline: Deadline, progress: Progress) -> list[str]:
+    def await_state(self, deadline: Deadline) -> None:
+        """Wait until the program of a killed process has written the state. Raise WaitTimeout."""
+        with (self.directory / STATE).open("r+") as file:
+
+            def probe() -> Ok[None] | Pending:
+                import fcntl  # missing on Windows
+
+                try:
+                    fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # the lock of the local backend
+                except OSError:
+                    return Pending("it is locked")
+                return Ok(None)
+
+            wait_until(f"the state of {self.origin}", probe, deadline=deadline)
+
+    def destroy(
+        self, runner: Runner, *, remedy: str, deadline: Deadline, progress: Progress, embedded: bool = False
+    ) -> list[str]:
         """Destroy everything in the state, prove that it is empty, and return what was destroyed.
 
+        What an `embedded` cloud has no operation to delete is dropped from the state, with a warning.
         Raise TeardownError, with how to try again, and keep the state, if something is left.
         """
         try:
@@ -252,6 +274,15 @@ class Workspace:
                 return []
             arguments = ["destroy", "-auto-approve", *self.options()]
             status, said = runner.work(arguments, deadline=deadline, progress=progress)
+            if status and said.failures and not said.has_plan:
+                # It first reads every data source, also those that made the apply fail.
+                arguments.append("-refresh=false")
+                status, said = runner.work(arguments, deadline=deadline, progress=progress)
+            while status and embedded and (stuck := _undeletable(said, self.in_state(runner))):
+                logger.warning("warning: the embedded EC2 cannot delete %s; that ends with the cloud", ", ".join(stuck))
+                runner.ask("state", "rm", *stuck)
+                before = [address for address in before if address not in stuck]
+                status, said = runner.work(arguments, deadline=deadline, progress=progress)
             left = self.in_state(runner)
         except TerraformError as error:
             raise TeardownError(f"{error}\nThe state is kept in {self.directory}. {remedy}") from error
@@ -310,6 +341,11 @@ class Workspace:
         return error
 
 
+def _undeletable(said: Output, addresses: Sequence[str]) -> list[str]:
+    """List the resources whose deletion has failed because of the embedded cloud, and not of the configuration."""
+    return [address for address in addresses if address in said.errored and all(map(_UNSUPPORTED.search, said.errors))]
+
+
 def _copy_var_files(files: Sequence[Path], folder: Path) -> None:
     """Keep the user's var files for `destroy`, in their order and in the encoding and suffix that Terraform needs."""
     for number, file in enumerate(files, start=1):
@@ -343,12 +379,15 @@ def _refuse_large(folder: Path, top: Path) -> None:
             )
 
 
-def saved_plan(workspace: Workspace, runner: Runner, file: Path, deadline: Deadline) -> dict[str, Any] | None:
-    """Write a plan to a file, and return it as JSON, with secrets; None if it is empty.
+def saved_plan(
+    workspace: Workspace, runner: Runner, file: Path, deadline: Deadline, targets: Sequence[str] = ()
+) -> dict[str, Any] | None:
+    """Write a plan, of `targets` or of everything, to a file; return it as JSON, with secrets, or None if it is empty.
 
     Raise ExampleError if a configuration that was never applied is invalid, and TerraformError for other failures.
     """
     arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options()]
+    arguments += [f"-target={address}" for address in targets]
     status, said = runner.work(arguments, deadline=deadline, progress=lambda line: None)
     if status == 0:
         return None

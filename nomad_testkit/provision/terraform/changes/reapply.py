@@ -24,7 +24,16 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
-from nomad_testkit.errors import BrokenError, DeployError, Lacking, QuorumAtRisk, TestkitError, UsageError, WaitTimeout
+from nomad_testkit.errors import (
+    BrokenError,
+    DeployError,
+    Lacking,
+    QuorumAtRisk,
+    TerraformError,
+    TestkitError,
+    UsageError,
+    WaitTimeout,
+)
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.roles import Roles
@@ -33,6 +42,8 @@ from nomad_testkit.interrupts import deferred, termination_raises
 from nomad_testkit.operations.health import WITHIN, require_healthy
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
+from nomad_testkit.provision.terraform.account.first_stage import applied_so_far, may_declare
+from nomad_testkit.provision.terraform.account.lookups import explain_failure
 from nomad_testkit.provision.terraform.changes.quorum_guard import quorum_risks
 from nomad_testkit.provision.terraform.changes.regrouping import (
     UNGROUPED,
@@ -47,6 +58,7 @@ from nomad_testkit.provision.terraform.changes.regrouping import (
 )
 from nomad_testkit.provision.terraform.changes.rollout_watch import INTERVAL, RolloutWatch
 from nomad_testkit.provision.terraform.changes.second_plan import Change, changes_in
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.deploy import guarded_copy, refuse_region, running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
@@ -56,6 +68,7 @@ from nomad_testkit.provision.terraform.hosts.groups import Group, holders
 from nomad_testkit.provision.terraform.hosts.login import with_login
 from nomad_testkit.provision.terraform.hosts.role_discovery import RoleDiscovery, is_bastion
 from nomad_testkit.provision.terraform.messages import Output
+from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.stand_in import report_recorded, stand_in_of
 from nomad_testkit.provision.terraform.state import Applied, State
@@ -149,6 +162,9 @@ def reapply(
         )
         folder = Path(directory or earlier.origin).absolute()
         example = next_example(earlier, folder, variables, [Path(file).absolute() for file in var_files], scratch)
+        # The next version of a configuration may have dropped one.
+        first = tuple(one for one in settings.apply_first if may_declare(Module.read(folder), one))
+        settings = replace(settings, apply_first=first)
         if ami:
             example = with_new_image(example, settings, target, besides=variables)
         context = Context(run, public_line(run.key_path), target, run_tags(cluster), settings, say)
@@ -168,16 +184,24 @@ def reapply(
             workspace = replace(workspace, secrets=[*workspace.secrets, *earlier.secrets])
             with running_again(workspace, run.run_id, target, context.tags) as runner:
                 names = groups_by_address(cluster, state := workspace.state(runner))
-                plan = saved_plan(workspace, runner, workspace.folder / PLAN, deadline) or {}
-        changes = changes_in(plan, Output(workspace.secrets).hide)
-        say(f"the plan of {folder}: {', '.join(f'{one.action} {one.address}' for one in changes) or 'no changes'}")
-        if target.time_limit is not None:
-            guard_plan(plan, workspace, example, context)
-            inherit_adopted(workspace, earlier)
-        _guard_quorum(cluster, plan, state, names, say if allow_quorum_loss else None)
+                plan = _plan(workspace, runner, example, context, deadline, first) if first else {}
+                is_staged = bool(changes_in(plan, str))
+                if not is_staged:
+                    plan = _plan(workspace, runner, example, context, deadline)
+
+        def accept(plan: Mapping[str, Any], applied: Sequence[str] = ()) -> list[Change]:
+            changes = changes_in(plan, Output(workspace.secrets).hide)
+            say(f"the plan of {folder}: {', '.join(f'{one.action} {one.address}' for one in changes) or 'no changes'}")
+            if target.time_limit is not None:
+                guard_plan(plan, workspace, example, context, applied=applied)
+                inherit_adopted(workspace, earlier)
+            _guard_quorum(cluster, plan, state, names, say if allow_quorum_loss else None, applied)
+            moves = {one.get("previous_address"): one["address"] for one in plan.get("resource_changes", ())}
+            names.update({moves[address]: name for address, name in names.items() if address in moves})
+            return list(changes)
+
+        changes = accept(plan)
         _claim(example, context, deadline, needs_key_pair=needs_key_pair)
-        moves = {one.get("previous_address"): one["address"] for one in plan.get("resource_changes", ())}
-        names |= {moves[address]: name for address, name in names.items() if address in moves}
         with RolloutWatch(cluster, lambda: list(named(state, names)), say) as watch:
             watch.groups = lambda: list(named(state_so_far(workspace), names))
             with _taken_over(run, watch, workspace, earlier, example, names):
@@ -189,6 +213,10 @@ def reapply(
                             watch.in_background(),
                         ):
                             apply_plan(workspace, runner, deadline, say)
+                            if is_staged and (plan := _plan(workspace, runner, example, context, deadline)):
+                                state = workspace.state(runner)
+                                changes += accept(plan, first)
+                                apply_plan(workspace, runner, deadline, say)
                     state = workspace.state(runner)
                 settle(watch, example, state, names, context, deadline, allow_quorum_loss=allow_quorum_loss)
     now = {host.instance_id for host in cluster.hosts}
@@ -206,6 +234,22 @@ def reapply(
     else:
         say(f"{len(result.replaced)} hosts are gone, {len(result.launched)} are new and {len(result.kept)} were kept")
     return result
+
+
+def _plan(
+    workspace: Workspace,
+    runner: Runner,
+    example: TerraformExample,
+    context: Context,
+    deadline: Deadline,
+    targets: Sequence[str] = (),
+) -> dict[str, Any]:
+    try:
+        return saved_plan(workspace, runner, workspace.folder / PLAN, deadline, targets) or {}
+    except TerraformError as error:
+        if context.target.time_limit is None and runner.failures:
+            explain_failure(error, runner, example, context.settings)
+        raise
 
 
 @contextmanager
@@ -246,7 +290,12 @@ def _inherit(copy: Workspace, earlier: Workspace, *, lock: bool) -> None:
 
 
 def _guard_quorum(
-    cluster: Cluster, plan: Mapping[str, Any], state: State, names: Mapping[str, str], warn: Progress | None
+    cluster: Cluster,
+    plan: Mapping[str, Any],
+    state: State,
+    names: Mapping[str, str],
+    warn: Progress | None,
+    applied: Sequence[str] = (),
 ) -> None:
     """Raise QuorumAtRisk for a plan that would lose a quorum; with `warn`, only report it."""
     sizes = {address: _size(cluster, one) for address in names for one in named(state, {address: names[address]})}
@@ -257,7 +306,7 @@ def _guard_quorum(
     risks = "\n".join(quorum_risks(plan, servers))
     if risks and warn is None:
         raise QuorumAtRisk(
-            redact(f"{risks}\nNothing has been applied. To apply it anyway, pass allow_quorum_loss=True")
+            redact(f"{risks}\n{applied_so_far(applied)} To apply it anyway, pass allow_quorum_loss=True")
         )
     if risks and warn:
         warn(f"warning: {risks}")

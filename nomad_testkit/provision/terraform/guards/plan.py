@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, cached_property
@@ -15,6 +15,7 @@ from nomad_testkit.files.private import write_private
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.join_tags import JoinTag
 from nomad_testkit.provision.tag_in_use import AUTO_JOIN, bearers_of, others_bearing
+from nomad_testkit.provision.terraform.account.first_stage import applied_so_far
 from nomad_testkit.provision.terraform.config.module_tree import Block, Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.providers import PREFIX
@@ -44,8 +45,18 @@ class Refusal:
     """The names in the setting `allow_outside` that allow it, the narrowest first."""
 
 
-def guard_plan(plan: Mapping[str, Any], workspace: Workspace, example: TerraformExample, context: Context) -> None:
-    """Raise one ExampleError with everything in a plan that lacks consent, and report what has it."""
+def guard_plan(
+    plan: Mapping[str, Any],
+    workspace: Workspace,
+    example: TerraformExample,
+    context: Context,
+    *,
+    applied: Sequence[str] = (),
+) -> None:
+    """Raise one ExampleError with everything in a plan that lacks consent, and report what has it.
+
+    `applied` are the addresses of an earlier stage in this workspace, whose plan was judged too.
+    """
     judge = _Judge(plan, workspace, example, context)
     allowed, hide = set(context.settings.allow_outside or ()), Output(workspace.secrets).hide
     refusals = list(dict.fromkeys(judge.refusals()))
@@ -55,14 +66,17 @@ def guard_plan(plan: Mapping[str, Any], workspace: Workspace, example: Terraform
         consent = f"\nTo accept that, give --nomad-allow-outside {names}. The teardown destroys what a run adopts."
         raise ExampleError(
             hide(f"{example.folder}: its plan is not safe in account {judge.identity['Account']}:{lines}\n")
-            + "Nothing has been applied."
+            + applied_so_far(applied)
             + consent * all(one.consents for one in refused)
         )
     for one in refusals:
         context.progress(hide(f"allowed: {one.what}: {one.objection.reason}"))
     owner = judge.ownership
     adopted = {one.block for one in owner.planned if one.is_managed and owner.objections(one)}
-    write_private(workspace.folder / _ADOPTED, json.dumps(sorted(adopted)))
+    file = workspace.folder / _ADOPTED
+    if applied and not file.exists():  # `inherit_adopted` protects everything
+        return
+    write_private(file, json.dumps(sorted({*adopted, *(json.loads(file.read_text()) if applied else ())})))
 
 
 def inherit_adopted(workspace: Workspace, earlier: Workspace) -> None:

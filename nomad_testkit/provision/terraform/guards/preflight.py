@@ -13,6 +13,8 @@ from typing import Any
 from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.hcl import unquoted
+from nomad_testkit.provision.terraform.account.first_stage import refuse_undeclared
+from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.config.module_tree import Block, Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.regions import wishes
@@ -23,6 +25,8 @@ from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
 
 _MOST_PLACES = 3
+_OF_EXAMPLE = "Expected a file with their values in --nomad-var-file FILE, or --nomad-var NAME=VALUE for each"
+_OF_SETUP = "Expected a default for each, or a terraform.tfvars there: the example's variables do not reach it"
 _CONTAINED = {
     f"hashicorp/{name}"
     for name in ("aws", "archive", "cloudinit", "local", "null", "random", "template", "terraform", "time", "tls")
@@ -45,16 +49,25 @@ def preflight(example: Example, settings: Settings) -> None:
         embedded = settings.target == "embedded"
         known = embedded or settings.source("region") != "default"
         refuse(Values(example, Module.read(example.folder), settings, embedded), settings.region if known else None)
+        if embedded and (setup := read_setup(example, settings)):
+            try:
+                refuse(setup, settings.region, is_setup=True)
+            except ExampleError as error:
+                raise SettingsError(f"{settings.source('setup')}: {error}") from error
     elif settings.var_file:
         raise SettingsError(
             f"{settings.source('var_file')}: found {example.file}; expected an example of *.tf for a tfvars file, "
             "or --nomad-var NAME=VALUE"
         )
+    elif settings.setup or settings.apply_first:
+        source = settings.source("setup" if settings.setup else "apply_first")
+        raise SettingsError(f"{source}: found {example.file}; expected an example of *.tf for this setting")
 
 
-def refuse(values: Values, region: str | None) -> None:
+def refuse(values: Values, region: str | None, *, is_setup: bool = False) -> None:
     """Raise one ExampleError with everything that the user has to set; `region` is the target's, if it is known."""
-    problems = [_missing(values)]
+    refuse_undeclared(values.root, values.settings)
+    problems = [_missing(values, is_setup=is_setup)]
     if not values.upstream:
         problems += [_other_region(values, region), _without_consent(values)]
     elif not values.embedded:
@@ -82,8 +95,10 @@ def notices(values: Values, region: str) -> Iterator[str]:
         yield f"{'' if allowed else 'warning: '}{_listed(name, places)} can act outside the target{remedy}"
 
 
-def _missing(values: Values) -> str:
+def _missing(values: Values, *, is_setup: bool) -> str:
     example, supplied = values.example, values.supplied()
+    if values.embedded and (setup := read_setup(example, values.settings)):
+        supplied |= set(setup.example.configuration.outputs)
     declared = example.configuration.variables
     have = {*supplied, *example.given, *in_environment(os.environ), *example.configuration.mentioned()}
     missing = [one for one in declared.values() if one.required and one.parsed and one.name not in have]
@@ -99,7 +114,7 @@ def _missing(values: Values) -> str:
     hints = {name: did_you_mean(name, [variable.name for variable in missing]) for name in unknown}
     return (
         f"found no value for {len(missing)} required variable{'s' if len(missing) > 1 else ''}:{''.join(lines)}\n"
-        "Expected a file with their values in --nomad-var-file FILE, or --nomad-var NAME=VALUE for each"
+        + (_OF_SETUP if is_setup else _OF_EXAMPLE)
         + "".join(f"\nThere is a value for {name}, which is not declared{hint}" for name, hint in hints.items() if hint)
     )
 

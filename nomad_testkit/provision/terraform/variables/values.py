@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import itertools
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -92,6 +92,10 @@ class Values:
             "allowed_ssh_cidr_blocks": list(target.inbound_cidrs),
         }
         return {name: value for name, value in values.items() if self._takes_suggestion(name)}
+
+    def chosen_by_run(self, names: Iterable[str]) -> set[str]:
+        """Return those of these well-known names that get the run's value, because the user has set none."""
+        return set(filter(self._takes_suggestion, names)) - {*self.example.assigned, *self.example.given}
 
     def regions(self, region: str) -> dict[str, Any]:
         """Return the values that put the configuration into a region.

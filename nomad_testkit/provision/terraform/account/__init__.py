@@ -1,0 +1,1 @@
+"""What a configuration expects to find in its account, and the two ways to create it first."""

@@ -1,0 +1,385 @@
+"""Find what a configuration expects in its account: its data sources, and the names that it gives to AWS as text.
+
+An embedded EC2 starts empty, so each has to come from the set-up configuration, or from an earlier stage of the apply.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import textwrap
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
+from typing import Any
+
+from nomad_testkit.files.hcl import expression
+from nomad_testkit.provision.terraform.account.first_stage import covers
+from nomad_testkit.provision.terraform.account.resources import KINDS, TO_FILL_IN, Wanted, Writer
+from nomad_testkit.provision.terraform.config.evaluation import ComputedError, Inputs, Instance, Scope, UnknownError
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.origins import origins
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.planned import without_indices
+from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.settings import Settings
+
+logger = logging.getLogger(__name__)
+
+_NOT_MISSING = re.compile(
+    r"multiple|too many|more than one|NotImplemented|does not offer|InternalError|condition", re.IGNORECASE
+)
+"""In the error of a lookup that another resource would not repair."""
+_ACCOUNT = "123456789012"
+_PLURALS = ("aws_subnets", "aws_subnet_ids", "aws_security_groups", "aws_vpcs")
+"""These find nothing without an error, and what uses them fails."""
+_TYPES = {
+    **dict.fromkeys(("aws_subnets", "aws_subnet_ids"), "aws_subnet"),
+    "aws_security_groups": "aws_security_group",
+    "aws_vpcs": "aws_vpc",
+    "aws_secretsmanager_secret_version": "aws_secretsmanager_secret",
+    "aws_s3_bucket_object": "aws_s3_object",
+    "aws_alb_target_group": "aws_lb_target_group",
+    "terraform_remote_state": "aws_s3_object",
+}
+"""The data sources that look up a resource of another type."""
+_ARGUMENTS = {
+    "domain": "domain_name",
+    "secret_id": "name",
+    "group_name": "name",
+    "user_name": "name",
+    "cidr": "cidr_block",
+}
+"""The arguments and filters of data sources that have another name in the resource."""
+_IDS = ("id", "arn", "zone_id", "key_id", "key_pair_id", "file_system_id")
+_NO_CRITERIA = ("count", "for_each", "provider", "depends_on", "lifecycle", "filter", "dynamic", "timeouts", "region")
+_OF_AWS = re.compile(r"/aws/(service|reference)/|alias/aws/|arn:aws:iam::aws:")
+_MANAGED_POLICY = re.compile(r"Amazon|AWS|CloudWatch|AutoScaling|\w+Access$|SecurityAudit")
+_NO_RESOURCE = re.compile("aws_(ami|arn|iam_policy_document|ec2_instance_type|region|availability_zone|caller_id)")
+_HOSTS = "aws_(instance|spot_instance_request|launch_configuration|launch_template)"
+_NAMES = (
+    (_HOSTS, "key_name", "aws_key_pair"),
+    (_HOSTS, "iam_instance_profile", "aws_iam_instance_profile"),
+    ("aws_iam_(instance_profile|role_policy|role_policy_attachment)", "role", "aws_iam_role"),
+    ("aws_iam_role_policy_attachment", "policy_arn", "aws_iam_policy"),
+    (r"aws_s3_(object|bucket_\w+)", "bucket", "aws_s3_bucket"),
+    ("aws_route53_record", "zone_id", "aws_route53_zone"),
+)
+"""The arguments of resources that name an existing one: the types that have it, the argument, and what it names."""
+_UNIQUE = {"nomad_testkit_run", "cluster_name", "nomad_cluster_name", "consul_cluster_name", "cluster_tag_value"}
+
+
+@dataclass(frozen=True, slots=True)
+class MissingLookup:
+    """A lookup that fails on the embedded target, and its remedy."""
+
+    address: str
+    """Of the data source or resource."""
+    what: str
+    """Such as ``aws_route53_zone "corp.example"``."""
+    resources: str = ""
+    """The blocks for the set-up configuration; empty if an earlier lookup of the list has them."""
+    apply_first: str = ""
+    """The resource of the same configuration that creates it."""
+    note: str = ""
+
+
+def missing_lookups(
+    example: TerraformExample, settings: Settings, *, root: Module | None = None, failed: Collection[str] = ()
+) -> list[MissingLookup]:
+    """List the lookups that fail on the embedded target in spite of the settings `setup` and `apply_first`.
+
+    It runs nothing, and leaves out those that it cannot judge, unless their addresses are known to have `failed`.
+    `root` has the modules that `init` has installed; by default only local ones are read.
+    """
+    values = Values(example, root or Module.read(example.folder), settings, embedded=True)
+    search = _Search(values, {without_indices(address) for address in failed})
+    return list(dict.fromkeys(search.missing()))
+
+
+def advice(lookups: Sequence[MissingLookup], settings: Settings) -> str:
+    """Say what to do about these lookups, with the lines to paste; empty if there are none."""
+    parts = []
+    if absent := [one for one in lookups if not one.apply_first]:
+        place = f"a *.tf file in {settings.setup}, the directory of nomad_setup"
+        if settings.setup is None:
+            place = "a new directory, as setup/main.tf, and set nomad_setup = setup (--nomad-setup setup)"
+        parts.append(f"The embedded EC2 starts empty, and the configuration expects these to exist:{_listed(absent)}")
+        if text := "\n\n".join(one.resources for one in absent if one.resources):
+            parts.append(f"Put this into {place}. It is applied first, and never on AWS:\n")
+            parts.append(textwrap.indent(text, "    ") + "\n")
+        else:
+            parts.append(f"Create them in {place}.")
+    if own := [one for one in lookups if one.apply_first]:
+        addresses = dict.fromkeys([*settings.apply_first, *(one.apply_first for one in own)])
+        parts.append(f"The configuration looks these up before it has created them:{_listed(own)}")
+        parts.append("Apply them first, with this setting (or --nomad-apply-first ADDRESS for each):\n")
+        parts.append("    nomad_apply_first =" + "".join(f"\n        {address}" for address in addresses))
+    return "\n".join(parts).rstrip()
+
+
+def _listed(lookups: Sequence[MissingLookup]) -> str:
+    lines = (f"\n  - {one.what}, for {one.address}{one.note and '; '}{one.note}" for one in lookups)
+    return "".join(dict.fromkeys(lines))
+
+
+def explain_failure(error: Exception, runner: Runner, example: TerraformExample, settings: Settings) -> None:
+    """Add the remedy for all missing lookups to the error of a plan or apply on the embedded target; never raise."""
+    failed = {one.address for one in runner.failures if not _NOT_MISSING.search(one.text)}
+    try:
+        lookups = missing_lookups(example, settings, root=Module.read(runner.directory, installed=True), failed=failed)
+    except Exception as second:  # it must not hide the failure
+        logger.warning("the lookups of %s cannot be listed: %s", example.folder, second)
+        return
+    # The cloud may have more than the set-up configuration has created.
+    passed = set(map(without_indices, runner.completed)) - set(map(without_indices, failed))
+    found = {address for address in passed if re.search(r"(^|\.)data\.", address) and not _is_plural(address)}
+    if text := advice([one for one in lookups if without_indices(one.address) not in found], settings):
+        error.add_note(f"\n{runner.hide(text)}")
+
+
+def _is_plural(address: str) -> bool:
+    return address.split(".")[-2] in _PLURALS
+
+
+class _Search:
+    def __init__(self, values: Values, failed: set[str]) -> None:
+        self.values, self.settings, self.failed = values, values.settings, failed
+        example, region = values.example, values.settings.region
+        self.inputs = _inputs(example, {**example.variables, **values.regions(region)}, region)
+        self.instances = list(Scope(values.root, self.inputs).walk())
+        self.prepared: list[Instance] = []
+        addresses: list[str] = []
+        if self.settings.setup and self.settings.setup.is_dir():
+            setup, root = TerraformExample.of(self.settings.setup), Module.read(self.settings.setup)
+            self.prepared = list(Scope(root, _inputs(setup, setup.variables, region)).walk())
+            addresses = [block.address for block in root.blocks]
+        self.outputs = {address.removeprefix("output.") for address in addresses if address.startswith("output.")}
+        self.writer = Writer(region, addresses)
+
+    def missing(self) -> Iterator[MissingLookup]:
+        for instance in self.instances:
+            self.inputs.used.clear()
+            is_data = instance.block.kind == "data"
+            found = list(self._looked_up(instance) if is_data else self._named(instance))
+            unique = sorted(self.inputs.used & self.values.chosen_by_run(_UNIQUE))
+            for wanted in found:
+                yield from self._judge(instance, wanted, unique)
+
+    def _has_failed(self, instance: Instance) -> bool:
+        return instance.block.kind == "data" and without_indices(instance.address) in self.failed
+
+    def _judge(self, instance: Instance, wanted: Wanted, unique: Sequence[str]) -> Iterator[MissingLookup]:
+        criteria = wanted.name or {name: one for name, one in wanted.arguments.items() if name != "availability_zone"}
+        lookup = MissingLookup(instance.address, f"{wanted.type} {json.dumps(criteria)}".removesuffix(" {}"))
+        failed, creator = self._has_failed(instance), _creator(wanted, self.instances)
+        if creator is not None:
+            is_first = any(covers(target, creator.address + creator.index) for target in self.settings.apply_first)
+            if instance.block.kind == "data" and not is_first and (failed or not _waits(instance)):
+                yield replace(lookup, apply_first=creator.address)
+        elif (wanted.output and wanted.output[0] in self.outputs) or _creator(wanted, self.prepared):
+            if failed:
+                yield replace(lookup, note="the set-up configuration has one, which the lookup does not accept")
+        elif failed or not _waits_for(instance, wanted.type, self.instances):
+            if wanted.type == "aws_s3_object" and wanted.parent and _creator(wanted.parent, self.instances):
+                note = "the configuration creates its bucket, so it has to upload it too: no set-up can"
+                yield replace(lookup, note=note)
+                return
+            notes = [f"give it a fixed name with nomad_var = {name}=VALUE: each run sets its own" for name in unique]
+            if fixed := [name for name in _IDS if name in wanted.arguments]:
+                notes.append(
+                    f"the cloud chooses each {fixed[0]}, so take it from a variable, which an output of the set-up "
+                    "configuration with the same name then sets"
+                )
+            elif TO_FILL_IN in str(wanted.arguments):
+                notes.append(f"fill in {TO_FILL_IN}")
+            elif wanted.type not in KINDS:
+                notes.append("add the arguments that the resource requires")
+            if wanted.parent and (parent := _creator(wanted.parent, self.prepared)):
+                self.writer.knows(wanted.parent, parent.address + parent.index)
+            yield replace(lookup, resources="" if fixed else self.writer.write(wanted), note="; ".join(notes))
+
+    def _looked_up(self, instance: Instance) -> Iterator[Wanted]:
+        """Yield what a data source needs; nothing if every cloud has it, or if only the apply can tell."""
+        (source, label), failed = instance.block.labels, self._has_failed(instance)
+        type_ = _TYPES.get(source, source)
+        if type_ not in KINDS and not (failed and source.startswith("aws_") and not _NO_RESOURCE.match(source)):
+            return
+        if source == "terraform_remote_state":
+            yield from _remote_state(instance)
+            return
+        arguments: dict[str, Any] = {}
+        parent = None
+        for name, scope, value in _criteria(instance):
+            try:
+                _add(arguments, name, scope.value(value))
+            except ComputedError as error:
+                other = error.source
+                if name not in ("vpc_id", "bucket") or other is None or other.block.kind != "data":
+                    if not failed or other is not None:  # the source is reported, or created
+                        return
+                    _add(arguments, name, TO_FILL_IN)
+                else:
+                    parent = next(self._looked_up(other), None)
+            except UnknownError:
+                _add(arguments, name, TO_FILL_IN)
+        if type_ == "aws_s3_object" and "bucket" in arguments:
+            parent = Wanted("aws_s3_bucket", {"bucket": arguments["bucket"]}, label)
+        wanted = self._by_name(Wanted(type_, arguments, label, parent), instance, instance.block.body)
+        if wanted is not None and (failed or not _exists_anyway(wanted)):
+            has_zone = "availability_zone" in arguments or "cidr_block" in arguments
+            zones = "abc" if type_ == "aws_subnet" and source in _PLURALS and not has_zone else ""
+            for zone in (self.settings.region + letter for letter in zones):
+                yield replace(wanted, arguments={**arguments, "availability_zone": zone})
+            yield from [wanted] * (not zones)
+
+    def _named(self, instance: Instance) -> Iterator[Wanted]:
+        """Yield the existing resources that a resource names."""
+        for types, argument, type_ in _NAMES:
+            if not (re.fullmatch(types, instance.block.labels[0]) and (value := instance.block.body.get(argument))):
+                continue
+            inner = next((block.body for block in instance.block.nested(argument)), {})
+            value = inner.get("name") or inner.get("arn") or value
+            variables = {origin.variable for origin in origins(instance.scope.module, value)}
+            if argument == "key_name" and variables - {"", *self.values.example.given}:  # it gets the run's key pair
+                continue
+            with suppress(UnknownError):
+                if "data." not in str(value) and (name := instance.scope.value(value)) and isinstance(name, str):
+                    key = argument if argument in _IDS else "arn" if name.startswith("arn:") else KINDS[type_].name
+                    wanted = self._by_name(Wanted(type_, {key: name}, instance.block.labels[1]), instance, {key: value})
+                    yield from [wanted] if wanted and not _exists_anyway(wanted) else []
+
+    def _by_name(self, wanted: Wanted, instance: Instance, body: Mapping[str, Any]) -> Wanted | None:
+        """Replace an ARN by the name in it, and an id by an output for its variable; None if the run supplies it."""
+        arguments, type_ = dict(wanted.arguments), wanted.type
+        key = next((name for name in _IDS if name in arguments), "")
+        text = str(arguments.get(key, wanted.name))
+        if _OF_AWS.match(text):
+            return None
+        if type_ == "aws_kms_key" and (alias := re.search("alias/.*", text)):
+            return replace(wanted, type="aws_kms_alias", arguments={"name": alias[0]})
+        if type_.startswith("aws_iam_") and text.startswith(f"arn:aws:iam::{_ACCOUNT}:"):
+            return replace(wanted, arguments={"name": text.rpartition("/")[2]})
+        if not key and not text.startswith("arn:"):
+            return wanted
+        found = origins(instance.scope.module, body.get(key or "secret_id"), owner=instance.block.body)
+        if type_ in ("aws_vpc", "aws_subnet") and any(origin.variable for origin in found):
+            return None
+        if len(found) != 1 or not found[0].variable or found[0].path:
+            return replace(wanted, arguments={key or "arn": text})
+        name = KINDS[type_].name if type_ in KINDS else ""
+        made_up = wanted.label.replace("_", "-") + ".example" * (type_ in ("aws_route53_zone", "aws_acm_certificate"))
+        output = found[0].variable, "arn" if key == "arn" or text.startswith("arn:") else "id"
+        return replace(wanted, arguments={name: made_up} if name else {}, output=output)
+
+
+def _inputs(example: TerraformExample, variables: Mapping[str, Any], region: str) -> Inputs:
+    """Leave out the values of sensitive variables: what is computed gets printed."""
+    declared = example.configuration.variables
+    known = {name: value for name, value in variables.items() if name in declared and not declared[name].sensitive}
+    # Two names that are made of the same unknown text are still equal.
+    texts = (name for name, variable in declared.items() if variable.type in ("", "string") and name not in known)
+    known |= {name: f"{TO_FILL_IN}(var.{name})" for name in texts}
+    for name in (name for name in known if declared[name].type == "bool" and isinstance(known[name], str)):
+        known[name] = known[name] == "true"
+    facts = {
+        "aws_region": dict.fromkeys(("name", "id", "region"), region),
+        "aws_caller_identity": dict.fromkeys(("account_id", "id"), _ACCOUNT),
+        "aws_partition": {"partition": "aws", "dns_suffix": "amazonaws.com"},
+    }
+    return Inputs(known, facts)
+
+
+def _criteria(instance: Instance) -> Iterator[tuple[str, Scope, Any]]:
+    """Yield the name and the expression of each argument and filter of a data source."""
+    scope = instance.scope
+    for name, value in instance.block.body.items():
+        if name not in _NO_CRITERIA and not name.startswith("__"):
+            yield _ARGUMENTS.get(name, name), scope, value
+    for block in instance.block.nested("filter"):
+        with suppress(UnknownError):
+            name = str(scope.value(block.body.get("name")))
+            if not name.startswith("tag:"):
+                name = re.sub("-|(?<=[a-z])(?=[A-Z])", "_", name).lower()
+                name = "id" if name == f"{instance.block.labels[0][4:].removesuffix('s')}_id" else name
+            yield _ARGUMENTS.get(name, name), scope, f"${{element({expression(block.body.get('values'))}, 0)}}"
+
+
+def _add(arguments: dict[str, Any], name: str, value: Any) -> None:
+    """Add a criterion; a wildcard stays in it, since it matches itself."""
+    if name.startswith("tag:"):
+        name, value = "tags", {name.removeprefix("tag:"): value}
+    if name == "tags" and isinstance(value, dict):
+        value = {**arguments.get("tags", {}), **value}
+    if value not in (None, "", {}):
+        arguments[name] = value
+
+
+def _remote_state(instance: Instance) -> Iterator[Wanted]:
+    """Yield the object with another configuration's state, which has the outputs that this module reads."""
+    label = instance.block.labels[1]
+    with suppress(UnknownError, KeyError, TypeError):
+        if instance.get("backend") == "s3":
+            config = instance.scope.module.merged("data", *instance.block.labels)["config"]
+            bucket, key = (instance.scope.value(config[name]) for name in ("bucket", "key"))
+            text = str([block.body for block in instance.scope.module.blocks])
+            names = re.findall(rf"terraform_remote_state\.{label}(?:\[[^]]*\])?\.outputs\.(\w+)", text)
+            state = {"version": 4, "outputs": {name: {"value": TO_FILL_IN, "type": "string"} for name in names}}
+            arguments = {"bucket": bucket, "key": key, "content": state}
+            yield Wanted("aws_s3_object", arguments, label, Wanted("aws_s3_bucket", {"bucket": bucket}, label))
+
+
+def _exists_anyway(wanted: Wanted) -> bool:
+    """Return whether an empty cloud has it: the default network, or a policy that AWS manages."""
+    arguments = wanted.arguments
+    if wanted.type == "aws_iam_policy":
+        return bool(_MANAGED_POLICY.match(wanted.name))
+    if wanted.type in ("aws_vpc", "aws_subnet", "aws_security_group"):
+        is_named = wanted.name not in ("", "default") or arguments.keys() & {"tags", "cidr_block", "id"}
+        is_default = arguments.get("default") is True or TO_FILL_IN in str(arguments.get("id"))
+        return is_default or not (is_named or (wanted.parent and wanted.type == "aws_subnet"))
+    return False
+
+
+def _creator(wanted: Wanted, instances: Sequence[Instance]) -> Instance | None:
+    """Return the resource that creates what is wanted."""
+    kind = KINDS.get(wanted.type)
+    names = [kind.name] if kind and wanted.name else ["name", "bucket", "cidr_block", "tags"]
+    criteria = {name: wanted.arguments[name] for name in names if name in wanted.arguments}
+    if TO_FILL_IN in criteria.values() or not (criteria or wanted.parent):
+        return None
+    for one in instances:
+        if one.block.kind == "resource" and _TYPES.get(one.block.labels[0], one.block.labels[0]) == wanted.type:
+            with suppress(UnknownError):
+                if all(_satisfies(one.get(name), value) for name, value in criteria.items()):
+                    return one
+    return None
+
+
+def _satisfies(value: Any, criterion: Any) -> bool:
+    if isinstance(criterion, dict):
+        return isinstance(value, dict) and all(_satisfies(value.get(key), item) for key, item in criterion.items())
+    return fnmatchcase(str(value).rstrip("."), str(criterion).rstrip("."))
+
+
+def _waits(instance: Instance | None) -> bool:
+    """Return whether Terraform reads a data source only during the apply, after other resources."""
+    if instance is None:
+        return False
+    direct = instance.block.kind == "data" and re.search(r"(?<![\w.])aws_\w+\.", str(instance.block.body))
+    return "depends_on" in instance.block.body or bool(direct) or _waits(instance.scope.call)
+
+
+def _waits_for(instance: Instance, type_: str, instances: Sequence[Instance]) -> bool:
+    """Return whether a lookup may be for a resource of its own configuration whose name cannot be computed."""
+    waits = _waits(instance) or instance.block.kind == "resource"
+    for one in instances if waits else ():
+        if one.block.kind == "resource" and one.block.labels[0] == type_:
+            try:
+                one.get(KINDS[type_].name or "tags")
+            except UnknownError:
+                return True
+    return _waits(instance) and "module." in str(instance.block.body.get("depends_on"))

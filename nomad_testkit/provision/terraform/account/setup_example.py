@@ -1,0 +1,36 @@
+"""The set-up configuration as an example, which gets the same checks and guards as the cluster's."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.provision.terraform.config.configuration import files
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.settings import Settings
+
+
+def read_setup(example: TerraformExample, settings: Settings) -> Values | None:
+    """Return the set-up configuration of an example, with its own settings; None without one. Raise SettingsError."""
+    if (folder := settings.setup) is None:
+        return None
+    source, expected = settings.source("setup"), "a directory of *.tf with the resources that the example looks up"
+    try:
+        if not folder.is_dir():
+            raise SettingsError(f"{source}: found {folder}, which does not exist; expected {expected}")
+        if not files(folder):
+            raise SettingsError(f"{source}: found no *.tf in {folder}; expected {expected}")
+        if folder.samefile(example.folder):
+            raise SettingsError(
+                f"{source}: found {folder}, the example itself; expected {expected}. To apply a part of the example "
+                "first, use --nomad-apply-first ADDRESS"
+            )
+        setup, root = TerraformExample.of(folder.absolute()), Module.read(folder)
+    except (ExampleError, OSError) as error:
+        raise SettingsError(f"{source}: {error}") from error
+    used = {name for module in root.walk() for name in module.provider_names()}
+    versions = {name: version for name, version in settings.provider_version.items() if name in used}
+    own = replace(settings, setup=None, apply_first=(), ami=None, var={}, var_file=(), provider_version=versions)
+    return Values(setup, root, own, embedded=True)
