@@ -176,10 +176,12 @@ class CloudApi:
 
         `sites` are folders that are served too, under these names. So is `registry`, under its own.
         """
+        from nomad_testkit.ec2.api.downloads import PublicDownloads
         from nomad_testkit.ec2.api.server import ApiServer
         from nomad_testkit.ec2.api.sites import with_sites
 
-        application = with_sites(self._application, sites or {}, registry)
+        downloads = PublicDownloads(self._application, self._hardware, self.instance, lambda: self._separated.closed)
+        application = with_sites(downloads, sites or {}, registry)
         self._hardware.reserved.add(address)
         self._ca = ca
         self._servers.append(ApiServer(address, http_port, application))
