@@ -5,26 +5,23 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.amis.packer import program as packer
-from nomad_testkit.amis.packer.adapted import adapted
-from nomad_testkit.amis.packer.checked import FIRST_THAT_TAGS, Checked
-from nomad_testkit.amis.packer.choice import choose
 from nomad_testkit.amis.packer.guard import AS_IT_IS
-from nomad_testkit.amis.packer.inputs import INSTANCE_TYPES, TemplateInputs
-from nomad_testkit.amis.packer.outline import Outline
-from nomad_testkit.amis.packer.program import Binary, Declarations, Made, Template
+from nomad_testkit.amis.packer.inputs import INSTANCE_TYPES
+from nomad_testkit.amis.packer.prepared import Prepared
+from nomad_testkit.amis.packer.program import Binary, Made, Template
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.deployment.teardown import new_run
-from nomad_testkit.downloads.agents import Agent, get_agents
+from nomad_testkit.downloads.agents import Agent
 from nomad_testkit.downloads.agents.mirror import pack
 from nomad_testkit.errors import DeployError, PackerError, TestkitError, full_message
 from nomad_testkit.events import Progress
@@ -92,7 +89,8 @@ def built(
     `template` is any Packer template, by default the bundled one; `only` is a glob that selects one of several builds.
     `variables` and `var_files` are Packer's -var and -var-file. With the setting `keep` nothing is deleted.
 
-    In an AWS account, a copy of the template is built, with the run's name and tags; see `amis.packer`.
+    In an AWS account, a copy of the template is built, with the run's name and tags; see `amis.packer`. On the
+    embedded target, substitutes stand in for what only the team's account has, such as its subnet.
 
     Raise PreflightError if no Packer fits, UsageError for a wrong variable, no choice among several builds or
     missing consent, PackerError with Packer's output if it rejects the template (before anything is created) or the
@@ -102,39 +100,16 @@ def built(
         endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
     )
     path, allowed = template or default_template(), settings.allow_outside or ()
+    if "hcp_packer_registry" not in allowed and not (target.time_limit is not None and AS_IT_IS in allowed):
+        environment["HCP_PACKER_REGISTRY"] = "off"  # environment variables alone make Packer publish a build
     given = Template(path, variables or {}, only or "", var_files)
-    checked = None
-
-    def prepared(declared: Declarations) -> tuple[TemplateInputs, Sequence[Agent], Template]:
-        inputs = TemplateInputs.of(given, declared, only is None)
-        agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
-        return inputs, agents, inputs.filled("", host_scripts()[0].parent, settings, target, agents)
-
-    if target.time_limit is not None and AS_IT_IS not in allowed:
-        if "hcp_packer_registry" not in allowed:  # environment variables alone make Packer publish a build
-            environment["HCP_PACKER_REGISTRY"] = "off"
-        outline = Outline.read(given.argument(packer.FIRST_WITH_PLUGINS))
-        inputs, agents, recipe = prepared(outline.declarations())
-        # The guard comes first, since choosing a Packer installs and runs the template's plugins.
-        Checked.of(outline, recipe, FIRST_THAT_TAGS, target, allowed)
-        choice = choose(path, progress)
-        version = choice.binary.version
-        checked = Checked.of(Outline.read(given.argument(version)), recipe, version, target, allowed)
-        checked = replace(checked, built_in=[plugin.name for plugin in choice.replaced])
-    else:
-        choice = choose(path, progress)
-        with target.in_place_of_aws() as more, adapted(Template(path), choice) as readable:
-            declared = packer.inspect(choice.binary, readable, {**environment, **more})
-            inputs, agents, recipe = prepared(declared)
-
-    def to_build(recipe: Template, tags: Mapping[str, str] | None = None) -> AbstractContextManager[Template]:
-        return checked.copy(recipe, tags) if checked else adapted(recipe, choice)
-
-    # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
-    with target.in_place_of_aws() as more, to_build(recipe) as recipe:
-        packer.validate(choice.binary, recipe, {**environment, **more})
-    for line in choice.substitutions():
+    prepared = Prepared.of(given, settings, target, environment, progress, choose_build=only is None)
+    binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
+    for line in prepared.substitutions():
         substitutions.state(line, progress)
+    # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
+    with target.in_place_of_aws() as more, prepared.changes.copy(prepared.unnamed) as recipe:
+        packer.validate(binary, recipe, {**environment, **more})
     for source in inputs.ignored(settings):
         progress(f"{source} has no effect on the AMI: {path} declares no variable for it")
     if template and checked and checked.withheld:
@@ -144,16 +119,19 @@ def built(
         )
     with new_run(settings, (), target=target, progress=progress) as run, _with_copies(run, settings, target, progress):
         name, tags = f"nomad-consul-{run.run_id}", {RUN_TAG: run.run_id, **expiry_tags(target.time_limit)}
-        progress(f"building an AMI with Packer {choice.binary.number} as {run.run_id}")
+        progress(f"building an AMI with Packer {binary.number} as {run.run_id}")
         run.journal.record(IMAGE, name, template=str(path))
         note_regions(run, checked.regions if checked else (), target)
+        upload = run.folder / "upload"
+        filled = inputs.filled(run.run_id, upload, settings, target, prepared.agents)
+        inputs.report(filled, settings, progress, bundled=path == default_template())
         with (
-            _staged(run.folder / "upload", agents) as upload,
+            _staged(upload, prepared.agents),
             target.in_place_of_aws() as more,
-            to_build(inputs.filled(run.run_id, upload, settings, target, agents), tags) as recipe,
+            prepared.changes.copy(filled, tags) as recipe,
             _claimed(run, tags, target, progress) as made,
         ):
-            ami = _build(choice.binary, recipe, {**environment, **more}, target, progress, made)
+            ami = _build(binary, recipe, {**environment, **more}, target, progress, made)
         run.journal.created(IMAGE, name, ami)
         if template is None and target.time_limit is not None:
             _support_tokens(target.client("ec2"), ami, progress)

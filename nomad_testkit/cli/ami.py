@@ -17,7 +17,7 @@ from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings import AGENTS, EC2_OPTIONS
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS, SOURCES
 from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.targets.embedded.imported import built_amis
 
@@ -58,7 +58,7 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="Read template variables from an HCL2 or JSON file; can be repeated.",
 )
-@settings_options("target", "region", "allow_outside", *EC2_OPTIONS, *AGENTS)
+@settings_options("target", "region", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES)
 @json_option
 def build(
     template: Path | None,

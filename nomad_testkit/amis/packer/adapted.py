@@ -1,24 +1,47 @@
-"""The copy of a template that a run builds where the guard does not apply."""
+"""A template that is built without the guard: on the embedded target, or with the consent to build it as it is."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from nomad_testkit.amis.packer.choice import Choice
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.private_copy import drop_plugins, written
 from nomad_testkit.amis.packer.program import Template
+from nomad_testkit.amis.packer.substitutes import substitute
+from nomad_testkit.redaction import KnownSecrets, redact
+from nomad_testkit.targets.base import Target
 
 
-@contextmanager
-def adapted(template: Template, choice: Choice) -> Iterator[Template]:
-    """Yield the template, or a copy if it needs changes."""
-    if not choice.replaced:
-        yield template
-        return
-    outline = Outline.read(template.argument(choice.binary.version))
-    drop_plugins(outline, [plugin.name for plugin in choice.replaced])
-    with written(outline) as copy:
-        yield replace(template, path=copy)
+@dataclass(frozen=True)
+class Adapted:
+    """The changes that a template needs for its Packer, and for the embedded EC2."""
+
+    edited: Outline | None
+    """None if it needs none."""
+    substitutions: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, template: Template, choice: Choice, embedded: Target | None = None) -> Adapted:
+        """Work out the changes for a template with its values; only an embedded target gets substitutes."""
+        outline, lines = Outline.read(template.argument(choice.binary.version)), []
+        if embedded:
+            values = outline.values(template)
+            sensitive = KnownSecrets(
+                text for name in outline.sensitive for text in values.texts(values.variables[name])
+            )
+            lines = substitute(outline, template.only, values, embedded)
+            lines = [redact(sensitive.hide(template.secrets.hide(line))) for line in lines]
+        drop_plugins(outline, choice.built_in)
+        return cls(outline if lines or choice.built_in else None, tuple(lines))
+
+    @contextmanager
+    def copy(self, template: Template, tags: Mapping[str, str] | None = None) -> Iterator[Template]:
+        """Yield the template to build. Unlike the copy of `Checked`, it gets no tags."""
+        if self.edited is None:
+            yield template
+            return
+        with written(self.edited) as copy:
+            yield replace(template, path=copy)

@@ -27,6 +27,11 @@ class Choice:
     replaced: tuple[Plugin, ...] = ()
     """The required plugins that cannot be installed. The built-in ones stand in, in a copy that does not list them."""
 
+    @property
+    def built_in(self) -> list[str]:
+        """The names of those plugins."""
+        return [plugin.name for plugin in self.replaced]
+
     def substitutions(self) -> list[str]:
         """Return a line for each plugin that a built-in one stands in for."""
         return [

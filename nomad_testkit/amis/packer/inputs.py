@@ -5,16 +5,18 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit import substitutions
 from nomad_testkit.amis.packer.program import Declarations, Template
 from nomad_testkit.downloads.agents import Agent
 from nomad_testkit.errors import UsageError, near_miss
+from nomad_testkit.events import Progress
 from nomad_testkit.provision.terraform.variables.tfvars import in_file
-from nomad_testkit.redaction import LEAST, KnownSecrets, is_secret_name, remember
+from nomad_testkit.redaction import LEAST, KnownSecrets, is_secret_name, redact, remember
 from nomad_testkit.runs.tags import RUN_TAG, expiry_tags
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import Target
@@ -40,6 +42,8 @@ class TemplateInputs:
     declared: Declarations
     assigned: frozenset[str]
     """The variables that the user has set; a run leaves them alone."""
+    offered: Mapping[str, str] = field(default_factory=dict)
+    """The target's values for variables that have none."""
 
     @classmethod
     def of(cls, template: Template, declared: Declarations, choose_build: bool) -> TemplateInputs:
@@ -93,7 +97,29 @@ class TemplateInputs:
         if agents and os.uname().machine == "aarch64":  # these agents run only on hosts of this machine's architecture
             values |= {"architecture": "arm64", "instance_type": INSTANCE_TYPES["arm64"]}
         own = {name: value for name, value in values.items() if self._sets(name, settings)}
+        unset = (self.declared.variables.keys() & self.offered.keys()) - self.assigned
+        own = {name: self.offered[name] for name in sorted(unset) if self.declared.variables[name] is None} | own
         return replace(self.template, variables={**own, **self.template.variables})
+
+    def report(self, filled: Template, settings: Settings, progress: Progress, *, bundled: bool) -> None:
+        """Print each variable that the run changes, with its old value; a replaced version is a substitution.
+
+        The bundled template pins nothing, and most of its variables exist only for the run to set.
+        """
+        for name, value in filled.variables.items():
+            old = self.declared.variables.get(name)
+            is_version = name in ("consul_version", "nomad_version")
+            if name in self.assigned or value == old or (bundled and not (is_version or name == "aws_region")):
+                continue
+            shown = "a sensitive value" if name in self.declared.sensitive else redact(filled.secrets.hide(old or ""))
+            if is_version and old and not bundled:
+                source = settings.source(name)
+                why = f"--nomad-{name.replace('_', '-')} chooses the version" if source == "default" else f"by {source}"
+                substitutions.state(
+                    f"the build sets {name} to {value} instead of the template's {shown} ({why})", progress
+                )
+            else:
+                progress(f"the build sets {name} to {value or 'nothing'}" + (f" instead of {shown}" if old else ""))
 
     def _sets(self, name: str, settings: Settings) -> bool:
         """Whether a run sets a variable: all those of the bundled template, and of another as few as possible."""

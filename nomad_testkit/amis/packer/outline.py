@@ -109,6 +109,21 @@ class Outline:
                 found += file.blocks(kind, labels)
         return found
 
+    def amazon_builds(self, only: str) -> list[Build]:
+        """List the builds on EC2 that -only may select; every such source if the builds cannot be read."""
+        builds = [build for build in self.builds if build.may_match(only)]
+        if self.unread:
+            builds = [Build(source.labels[0], (source,), (), ()) for source in self.readable("source", 2)]
+        return [build for build in builds if build.type.startswith("amazon-")]
+
+    @property
+    def sensitive(self) -> frozenset[str]:
+        """The variables whose values Packer hides."""
+        names = [block.labels[0] for block in self.readable("variable", 1) if block.value("sensitive")]
+        listed = (file.value("sensitive-variables") for file in self.files.values())
+        names += [str(name) for one in listed if isinstance(one, list) for name in one]
+        return frozenset(names).intersection(self.defaults)
+
     def _read_hcl(self) -> None:
         self.defaults = {block.labels[0]: block.value("default") for block in self._blocks("variable", 1)}
         self.defaults |= _values(self._blocks("variables"))
@@ -162,7 +177,7 @@ class Outline:
         found = {name: values.of(value) for name, value in values.variables.items()}
         texts = {name: one if one is None or isinstance(one, str) else json.dumps(one) for name, one in found.items()}
         builds = [(f"{'*' * is_hcl(self.argument)}{build.names[0]}", build.type) for build in self.builds]
-        return Declarations(texts, builds, list(self.files))
+        return Declarations(texts, builds, list(self.files), self.sensitive)
 
 
 @dataclass(frozen=True)

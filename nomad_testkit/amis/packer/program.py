@@ -36,6 +36,12 @@ _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Wait
 _COPYING = re.compile(r": Copying to: ([a-z]+(?:-[a-z]+)+-[0-9]+)$")
 _SOURCE_REMEDY = "An embedded EC2 has Debian 12 and the AMIs of `nomad-testkit ami list`; `ami import` adds others."
 _PLUGIN_REMEDY = "List its plugin in required_plugins, or install it with `packer plugins install SOURCE`."
+_VARIABLE_REMEDY = (
+    "Put the values into a file that nomad_template_var_file lists, or give `ami build` --var NAME=VALUE."
+)
+_PATH_REMEDY = "Packer resolves relative paths against its working directory, which nomad_template_cwd sets."
+_BUNDLED = re.compile(r"\s*Warning: Bundled plugins used(?!.*^Error: )", re.DOTALL | re.MULTILINE)
+"""Advice to add the `required_plugins` that the build may have had to leave out."""
 _NOT_INSTALLED = re.compile(r'Failed getting the "([^"]+)" plugin')
 _NO_SUCH_VERSION = re.compile(r"no (release|matching) version found")
 _INSTALLED = re.compile(r"packer-plugin-([\w-]+?)_v(\d+\.\d+\.\d+)")
@@ -44,6 +50,10 @@ _REMEDIES = {
     "Unknown post-processor type": _PLUGIN_REMEDY,
     "Unknown source type": _PLUGIN_REMEDY,
     "is unknown by Packer": _PLUGIN_REMEDY,
+    "Unset variable": _VARIABLE_REMEDY,
+    "required variable not set": _VARIABLE_REMEDY,
+    "Bad script": _PATH_REMEDY,
+    "Bad source": _PATH_REMEDY,
     "The region of this cloud is": "Pass the template's region with --nomad-region.",
     "No AMI was found matching": _SOURCE_REMEDY,
     "InvalidAMIID": _SOURCE_REMEDY,
@@ -126,6 +136,7 @@ class Declarations:
     builds: Sequence[tuple[str, str]]
     """The glob that selects each build, and the type of its builder."""
     files: Sequence[Path]
+    sensitive: frozenset[str] = frozenset()
 
 
 @dataclass
@@ -246,7 +257,8 @@ def build(
     if len(images) != 1:
         found = ", ".join(images) or "none"
         which = f"the builds {template.only!r}" if template.only else "all builds"
-        raise PackerError(f"{which} of {template.path} made these AMIs: {found}; expected one, which --only can choose")
+        remedy = ", which --only can choose" if images else ": does it set skip_create_ami?"
+        raise PackerError(f"{which} of {template.path} made these AMIs: {found}; expected one{remedy}")
     return images[0]
 
 
@@ -280,7 +292,7 @@ class _Said:
         """Add a line of output, and return its text for users, if it has any."""
         _, _, kind, *data = [*line.rstrip("\n").split(",", 4), "", "", ""]
         words = [_plain(word) for word in data if word]
-        if kind == "ui" and len(words) == 2:
+        if kind == "ui" and len(words) == 2 and not _BUNDLED.match(words[1]):
             text = redact(self.secrets.hide(words[1]))
             self.texts.append(text.strip())
             if words[0] == "error":
@@ -307,7 +319,9 @@ def _refuse(said: _Said, what: str) -> None:
     if said.status:
         words = said.own_words()
         remedies = [f"\n{remedy}" for sign, remedy in _REMEDIES.items() if sign in words]
-        raise PackerError(f"{what} (status {said.status}). Packer's own words:\n{words}{''.join(remedies)}")
+        raise PackerError(
+            f"{what} (status {said.status}). Packer's own words:\n{words}{''.join(dict.fromkeys(remedies))}"
+        )
 
 
 def _run(

@@ -46,7 +46,9 @@ def build(account: AccountTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     """Return a function like `built`, with a Packer that tags nothing and may fail after it has copied its AMI."""
     (file := tmp_path / "node.json").write_text(TEMPLATE)
     (instance,) = launch(make_client)
-    monkeypatch.setattr("nomad_testkit.amis.build.choose", lambda *_: Choice(packer.Binary(Path("packer"), (1, 6, 6))))
+    monkeypatch.setattr(
+        "nomad_testkit.amis.packer.prepared.choose", lambda *_: Choice(packer.Binary(Path("packer"), (1, 6, 6)))
+    )
     monkeypatch.setattr(packer, "validate", lambda *_: None)
     monkeypatch.setattr(aws_account, "clients", lambda region, **_: partial(make_client, region=region))
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from command_line import call
 
+from nomad_testkit import substitutions
 from nomad_testkit.amis.packer.inputs import TemplateInputs
 from nomad_testkit.amis.packer.program import Declarations, Template
 from nomad_testkit.errors import UsageError
@@ -49,6 +50,24 @@ def test_a_run_sets_few_variables(
     declared: dict[str, str | None], options: dict[str, str], expected: dict[str, str]
 ) -> None:
     assert values(inputs(declared), options) == expected
+
+
+def test_each_variable_that_a_run_changes_is_printed_and_a_replaced_version_is_a_substitution() -> None:
+    pinned = {"consul_version": "1.9.6", "nomad_version": None, "aws_region": "us-east-1", "ec2_endpoint": "secret"}
+    declared = Declarations({**pinned, "own": ""}, ONE, [], sensitive=frozenset({"ec2_endpoint"}))
+    made = TemplateInputs.of(Template(Path("web"), {"own": "value"}), declared, True)
+    settings = Settings.load(options={"nomad_cached_releases": "true"}, environ={})
+    printed: list[str] = []
+    with substitutions.collected() as stated:
+        made.report(made.filled("nt-1", Path(), settings, TARGET, []), settings, printed.append, bundled=False)
+    replaced = f"the build sets consul_version to {settings.consul_version} instead of the template's 1.9.6"
+    assert stated == [f"{replaced} (--nomad-consul-version chooses the version)"]
+    assert printed == [
+        "the build sets aws_region to eu-west-1 instead of us-east-1",
+        "the build sets ec2_endpoint to http://ec2 instead of a sensitive value",
+        *stated,
+        f"the build sets nomad_version to {settings.nomad_version}",
+    ]
 
 
 def test_the_values_of_the_user_win(tmp_path: Path) -> None:

@@ -1,0 +1,93 @@
+"""Everything that precedes a build: the template's values, the guard, the choice of a Packer, and the changes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from nomad_testkit.amis.packer import program
+from nomad_testkit.amis.packer.adapted import Adapted
+from nomad_testkit.amis.packer.checked import FIRST_THAT_TAGS, Checked
+from nomad_testkit.amis.packer.choice import Choice, choose
+from nomad_testkit.amis.packer.guard import AS_IT_IS
+from nomad_testkit.amis.packer.inputs import TemplateInputs
+from nomad_testkit.amis.packer.outline import Outline
+from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
+from nomad_testkit.amis.packer.substitutes import open_variables
+from nomad_testkit.amis.packer.syntax import UNKNOWN
+from nomad_testkit.downloads.agents import Agent, get_agents
+from nomad_testkit.events import Progress
+from nomad_testkit.modules.bundle import host_scripts
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+
+@dataclass(frozen=True)
+class Prepared:
+    """A template that is ready to be validated and built."""
+
+    choice: Choice
+    inputs: TemplateInputs
+    agents: Sequence[Agent]
+    """Those that the build uploads."""
+    unnamed: Template
+    """The template with all values but those of a run."""
+    changes: Checked | Adapted
+
+    @classmethod
+    def of(
+        cls,
+        given: Template,
+        settings: Settings,
+        target: Target,
+        environment: Mapping[str, str],
+        progress: Progress,
+        *,
+        choose_build: bool,
+    ) -> Prepared:
+        """Create nothing in the target. Raise PreflightError, UsageError and PackerError as `build.built` does."""
+        allowed = settings.allow_outside or ()
+        embedded = target if isinstance(target, EmbeddedTarget) else None
+        is_guarded = target.time_limit is not None and AS_IT_IS not in allowed
+        outline, choice = Outline.read(given.argument(FIRST_WITH_PLUGINS)), None
+        if is_guarded or not outline.unread:
+            declared = outline.declarations()
+        else:
+            choice = choose(given.path, progress)
+            with target.in_place_of_aws() as more, Adapted.of(given, choice).copy(given) as readable:
+                declared = program.inspect(choice.binary, readable, {**environment, **more})
+            declared = replace(declared, files=list(outline.files), sensitive=outline.sensitive)
+        inputs = TemplateInputs.of(given, declared, choose_build)
+        if embedded:
+            inputs = replace(inputs, offered=open_variables(outline, inputs.template.only, embedded))
+        agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
+        unnamed = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
+        if not is_guarded:
+            choice = choice or choose(given.path, progress)
+            return cls(choice, inputs, agents, unnamed, Adapted.of(unnamed, choice, embedded))
+        # The guard comes first, since choosing a Packer installs and runs the template's plugins.
+        Checked.of(outline, unnamed, FIRST_THAT_TAGS, target, allowed)
+        choice = choose(given.path, progress)
+        version = choice.binary.version
+        checked = Checked.of(Outline.read(given.argument(version)), unnamed, version, target, allowed)
+        return cls(choice, inputs, agents, unnamed, replace(checked, built_in=choice.built_in))
+
+    @property
+    def checked(self) -> Checked | None:
+        """The guard's result; None where it does not apply."""
+        return self.changes if isinstance(self.changes, Checked) else None
+
+    def substitutions(self) -> list[str]:
+        """Return a line for each plugin and each resource that something else stands in for."""
+        return [
+            *self.choice.substitutions(),
+            *(self.changes.substitutions if isinstance(self.changes, Adapted) else ()),
+        ]
+
+    def login(self) -> str:
+        """Return the chosen build's `ssh_username`; empty if only Packer can tell."""
+        outline = Outline.read(self.unnamed.argument(self.choice.binary.version))
+        values = outline.values(self.unnamed)
+        names = {values.of(build.value("ssh_username")) for build in outline.amazon_builds(self.unnamed.only)}
+        return name if len(names) == 1 and isinstance(name := names.pop(), str) and name != UNKNOWN else ""
