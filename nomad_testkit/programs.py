@@ -46,7 +46,8 @@ OPTIONAL = {
     "gpg-agent": "gpg-agent",  # makes keys and signatures
     "haproxy": "haproxy",  # for load balancers
     "mkfs.ext4": "e2fsprogs",
-    "packer": "packer",
+    "mkfs.vfat": "dosfstools",
+    "mkfs.xfs": "xfsprogs",
     "qemu-img": "qemu-utils",
     "qemu-system-x86_64": "qemu-system-x86",
     "sfdisk": "fdisk",

@@ -28,6 +28,7 @@ OLDEST_PYTHON = (3, 11)
 TOX = ("tox>=4.60,<5", "tox-uv>=1.25", "packaging>=24", "platformdirs>=4.3", "requests>=2.32")
 """With pip, each of tox's environments takes most of a minute to make, with uv a few seconds. The others are what
 `start_preparation` imports."""
+_DOWNLOADS_IMPORT = ("packaging", "platformdirs", "requests")
 USAGE = """usage: python3 -m nomad_testkit.setup COMMAND [ARGUMENT…]
 
 Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in PATH, for example:
@@ -35,7 +36,7 @@ Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in P
     python3 -m nomad_testkit.setup tox -e colocated    the main job: a real cluster, checked
     python3 -m nomad_testkit.setup tox                 the quick tests, two suites at a time
     python3 -m nomad_testkit.setup tox -m integration  the next tier; the last one is `extensive`
-    python3 -m nomad_testkit.setup --install packer    what only some tests need: they install it by themselves
+    python3 -m nomad_testkit.setup --install zstd      what only some tests need: they install it by themselves
 
 It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slow (default: ~/.cache/nomad-testkit)."""
 
@@ -47,6 +48,12 @@ _SERVICES = ("docker-registry", "haproxy")
 _NO_SERVICES = Path(__file__).with_name("no_services")
 """Programs that do nothing, in place of those with which packages start services. A policy-rc.d would have the same
 effect, but on the whole machine, and for good if this process were killed."""
+_PACKER = Path("/usr/local/bin/packer")
+_FETCH_PACKER = """
+import sys
+from nomad_testkit.downloads.agents import tools, versions
+print(tools.get_tool("packer", versions.PACKER_WITH_PLUGINS, progress=lambda line: print(line, file=sys.stderr)))
+"""
 _APT_STATE = "/var/lib/apt"
 _APT_LOCK_SECONDS = 600
 """For another apt, such as unattended-upgrades on a machine that has just booted."""
@@ -120,6 +127,28 @@ def install(packages: Iterable[str]) -> None:
 def install_programs(*names: str) -> None:
     """Install the packages of those programs that are missing. Raises TestkitError."""
     install(program.package for program in missing(*names) if program.package)
+
+
+def install_packer() -> None:
+    """Put a Packer with built-in plugins into PATH unless it has one; Debian 13 has no package. Raises TestkitError."""
+    if find("packer"):
+        return
+    install_programs("gpgv", "/etc/ssl/certs/ca-certificates.crt")
+    python = Path(sys.executable)
+    if sys.version_info[:2] < OLDEST_PYTHON or not all(map(importlib.util.find_spec, _DOWNLOADS_IMPORT)):
+        with alone() as tools:
+            prepare_machine()
+            python = tox_environment(tools) / "bin" / "python"
+    say(f"downloading Packer to {_PACKER}")
+    cached = run(python, "-c", _FETCH_PACKER, seconds=_SECONDS, cwd=Path(__file__).parents[1]).strip()
+    # A copy, since the cache may be deleted; it appears as a whole.
+    partial = _PACKER.with_name(".packer.partial")
+    with alone():
+        try:
+            shutil.copy(cached, partial)
+            partial.replace(_PACKER)
+        finally:
+            partial.unlink(missing_ok=True)
 
 
 def prepare_machine() -> None:
@@ -212,9 +241,11 @@ def main(arguments: Sequence[str]) -> int:
     try:
         if arguments[0] == "--install":
             for name in arguments[1:] or ["nothing"]:
-                if name not in PACKAGES:
-                    raise TestkitError(f"--install: found {name}, {near_miss(name, PACKAGES)}")
-            install_programs(*arguments[1:])
+                if name not in (*PACKAGES, "packer"):
+                    raise TestkitError(f"--install: found {name}, {near_miss(name, [*PACKAGES, 'packer'])}")
+            install_programs(*(name for name in arguments[1:] if name != "packer"))
+            if "packer" in arguments:
+                install_packer()
             return 0
         with alone() as tools:
             prepare_machine()

@@ -24,7 +24,8 @@ jobs:
       contents: read
       id-token: write
     env:
-      TOOLS: packer/1.9.5 terraform/1.9.8
+      # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
+      TOOLS: terraform/1.9.8
       NOMAD_TESTKIT_TARGET: aws
       NOMAD_TESTKIT_REGION: ${{ vars.NOMAD_TESTKIT_REGION }}
       NOMAD_TESTKIT_TIMEOUT: "900"
@@ -44,7 +45,7 @@ jobs:
         run: |
           python -m venv .venv
           .venv/bin/pip install --requirement requirements.txt
-      - name: Install Packer and Terraform
+      - name: Install Terraform
         run: |
           for tool in $TOOLS; do
             name=${tool%/*} version=${tool#*/} zip=${tool/\//_}_linux_$(dpkg --print-architecture).zip
@@ -96,6 +97,7 @@ jobs:
       id-token: write
     env:
       # The night's version: it destroys from the state of a lost run.
+      # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
       TOOLS: terraform/1.9.8
     steps:
       - uses: actions/checkout@v7

@@ -13,7 +13,8 @@
     AWS_ID_TOKEN:
       aud: https://gitlab.com
   variables:
-    TOOLS: packer/1.9.5 terraform/1.9.8
+    # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
+    TOOLS: terraform/1.9.8
     # boto3 takes the role AWS_ROLE_ARN, a variable of the project, with the token in this file.
     AWS_WEB_IDENTITY_TOKEN_FILE: /run/aws-id-token
     AWS_ROLE_SESSION_NAME: nomad-nightly-$CI_PIPELINE_ID

@@ -20,7 +20,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
-      TOOLS: packer/1.9.5 terraform/1.9.8
+      # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
+      TOOLS: terraform/1.9.8
       # Agents, the base image and the last good AMI. Only root can keep their files' owners, hence one archive.
       KEPT: /var/cache/nomad-testkit
       NOMAD_TESTKIT_CACHE: /var/cache/nomad-testkit/cache
@@ -37,7 +38,7 @@ jobs:
         run: |
           python -m venv .venv
           .venv/bin/pip install --requirement requirements.txt
-      - name: Install Packer and Terraform
+      - name: Install Terraform
         run: |
           for tool in $TOOLS; do
             name=${tool%/*} version=${tool#*/} zip=${tool/\//_}_linux_$(dpkg --print-architecture).zip
@@ -62,7 +63,6 @@ jobs:
       - name: Prepare the machine
         run: |
           as_root() { sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" "$@"; }
-          as_root python -m nomad_testkit.setup --install slirp4netns
           as_root nomad-testkit doctor --fix
       # `exec`, because a cancelled job signals only the step's own process. sudo passes the signal on.
       - name: Build, test and roll out

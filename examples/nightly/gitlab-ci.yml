@@ -13,7 +13,8 @@ nomad-embedded:
         CACHE_POLICY: pull
     - if: ($CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web") && $SWEEP != "only"
   variables:
-    TOOLS: packer/1.9.5 terraform/1.9.8
+    # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
+    TOOLS: terraform/1.9.8
     # Agents, the base image and the last good AMI. Only root can keep their files' owners, hence one archive.
     KEPT: /var/cache/nomad-testkit
     NOMAD_TESTKIT_CACHE: /var/cache/nomad-testkit/cache
@@ -46,7 +47,6 @@ nomad-embedded:
         rm nomad-testkit.tar.zst
       fi
     - export PATH="$PWD/.venv/bin:$PATH"
-    - python -m nomad_testkit.setup --install slirp4netns
     - nomad-testkit doctor --fix
     # No `exec`, since a command follows; GitLab signals every process of a cancelled job.
     - nomad-testkit nightly

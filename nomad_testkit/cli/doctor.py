@@ -4,41 +4,40 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import click
 
-from nomad_testkit import programs, setup
+from nomad_testkit import setup
 from nomad_testkit.cli.group import FAILED, answer, json_option, main, say, with_own_options
-from nomad_testkit.cli.options import settings_of, settings_options
+from nomad_testkit.cli.options import repository_files, settings_of, settings_options
+from nomad_testkit.cli.project_needs import on_demand_in_use, project_needs
 from nomad_testkit.errors import FOUND, LATER, MISSING, PreflightError, Requirement
 from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.settings import AGENTS, Settings
+from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.targets import requirements
-
-_OPTIONAL = {"packer": "`nomad-testkit ami build`, and tests of AMIs", "ssh": "`nomad-testkit ssh`"}
-"""Programs that only some commands need."""
 
 
 @main.command(short_help="Show what is missing, and install it.")
 @click.option("--fix", is_flag=True, help="Install what is missing, and build what the first deployment would build.")
 @click.option("--optional", "with_optional", is_flag=True, help="With --fix: install optional tools too.")
 @click.option("--quiet", is_flag=True, help="List only the requirements that are missing.")
-@settings_options("target", "region", "terraform", *AGENTS)
+@settings_options("target", "region", "terraform", "egress", *AGENTS)
 @json_option
 def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: Any) -> None:
     """Check the requirements of a deployment, and show how to fix those that are not met.
 
-    If nothing is missing, the command boots one embedded host and runs a task on it, as a test of this machine.
+    The repository's settings decide what is required, such as Packer for nomad_template. If nothing is missing, the
+    command boots one embedded host and runs a task on it, as a test of this machine.
 
     The exit code is 1 if anything required is missing.
     """
-    settings = settings_of(given)
-    needs = findings(settings)
+    settings = settings_of(given, ini=(ini := repository_files()))
+    needs = findings(settings, ini)
     if fix:
-        mend(settings, needs, optional=with_optional)
-        needs = findings(settings)
+        mend(settings, ini, needs, optional=with_optional)
+        needs = findings(settings, ini)
     if not _missing(needs):
         needs = [need.prove() if need.prove else need for need in needs]
     missing = _missing(needs)
@@ -65,40 +64,31 @@ def _missing(found: Sequence[Requirement]) -> list[Requirement]:
     return [need for need in found if need.state == MISSING and not need.optional]
 
 
-def findings(settings: Settings) -> list[Requirement]:
-    """Check every requirement of the target, and of commands that need more."""
+def findings(settings: Settings, ini: IniFiles) -> list[Requirement]:
+    """Check every requirement of the target, of the project, and of commands that need more."""
     from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, state_path
 
+    used = on_demand_in_use(settings, ini)
+    in_use: dict[str, Any] = {"optional": False, "remedy": "installed at first use, or by --fix"}
     return [
-        *requirements(settings, progress=say),
+        *(replace(need, **in_use) if need.package in used else need for need in requirements(settings, progress=say)),
         writable_folder("folder for runs", state_path(), ENVIRONMENT_VARIABLE),
-        *(
-            replace(programs.requirement(name, optional=True), what=f"{name} ({purpose})")
-            for name, purpose in _OPTIONAL.items()
-        ),
-        _terraform(settings.terraform),
+        *project_needs(settings, ini, say),
     ]
 
 
-def mend(settings: Settings, found: Sequence[Requirement], *, optional: bool) -> None:
+def mend(settings: Settings, ini: IniFiles, found: Sequence[Requirement], *, optional: bool) -> None:
     """Install and build what is missing. Raises TestkitError with the output of a program that fails."""
     chosen = [need for need in found if need.state != FOUND and (optional or not need.optional)]
     if packages := [need.package for need in chosen if need.package]:
         setup.install(packages)
-        chosen = [need for need in findings(settings) if need.state != FOUND and (optional or not need.optional)]
+        chosen = [need for need in findings(settings, ini) if need.state != FOUND and (optional or not need.optional)]
+    failures = []
     for need in chosen:
-        if need.make is not None:
-            need.make()
-
-
-def _terraform(named: Path | None) -> Requirement:
-    """Look for OpenTofu or Terraform; a program that the user names is not optional."""
-    from nomad_testkit.provision.terraform.tool import find_tool
-
-    what = "tofu or terraform (examples in Terraform)"
-    try:
-        return Requirement.met(what, str(find_tool(named, Path())), optional=named is None)
-    except PreflightError as error:
-        (missing,) = error.missing
-        where = "" if named is None else missing.what
-        return Requirement(what, missing.remedy, where=where, optional=named is None)
+        try:
+            if need.make is not None:
+                need.make()
+        except PreflightError as error:  # one tool that cannot be had does not keep back the others
+            failures += error.missing
+    if failures:
+        raise PreflightError(failures)

@@ -18,6 +18,7 @@ import pytest
 import requests
 from eventually import eventually
 from opentofu import cli_configuration, get_opentofu, get_provider_mirror
+from own_packer import get_packer
 from pytest_runs import Project, PytestRun, descendants, project_in
 from resources import resources, tags
 
@@ -140,7 +141,7 @@ def account(nomad_settings: Settings, tmp_path_factory: pytest.TempPathFactory) 
         project.write(SETTINGS, "pytest.ini")
         project.write(ONLY, "conftest.py")
         project.write((TEAM / "node.pkr.hcl").read_text().replace("SOURCE", own.image_id), "image/node.pkr.hcl")
-        made.run("packer", "build", f"-var=ec2_endpoint={cloud.endpoint_url}", "node.pkr.hcl", folder="image")
+        made.run(str(get_packer()), "build", f"-var=ec2_endpoint={cloud.endpoint_url}", "node.pkr.hcl", folder="image")
         named = [{"Name": "name", "Values": ["nomad-prod"]}]
         made.ami = cloud.client("ec2").describe_images(Filters=named)["Images"][0]["ImageId"]
         write_configuration(made, outside / "production.tfstate")

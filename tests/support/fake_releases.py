@@ -5,6 +5,7 @@ import io
 import platform
 import struct
 import zipfile
+from collections.abc import Callable
 
 from file_site import FileSite
 
@@ -59,6 +60,15 @@ def publish(site: FileSite, name: str, version: str, content: bytes, *, architec
         archive.writestr("LICENSE.txt", "terms")
         archive.writestr(name, content)
     publish_zip(site, name, version, buffer.getvalue(), architecture)
+
+
+def publish_opentofu(site: FileSite, version: str, content: bytes, sign: Callable[[bytes], bytes]) -> None:
+    """Publish in the layout that OpenTofu's install-opentofu.sh reads, where the .sig is cosign's."""
+    staged = FileSite("")
+    publish(staged, "tofu", version, content)
+    site.files |= {path.replace("/tofu/", "/v"): data for path, data in staged.files.items()}
+    sums = f"/v{version}/tofu_{version}_SHA256SUMS"
+    site.files |= {f"{sums}.gpgsig": sign(site.files[sums]), f"{sums}.sig": b"MEUCIQ=="}
 
 
 def publish_zip(site: FileSite, name: str, version: str, content: bytes, architecture: str = HERE) -> None:

@@ -1,4 +1,4 @@
-"""OpenTofu and its providers, from conda-forge: what a user has who deploys with Terraform."""
+"""OpenTofu, and its providers from conda-forge: what a user has who deploys with Terraform."""
 
 import json
 import tempfile
@@ -6,10 +6,12 @@ from pathlib import Path
 
 from nomad_testkit.downloads.agents.binary import machine_architecture
 from nomad_testkit.downloads.agents.conda import install_package
+from nomad_testkit.downloads.agents.tools import get_tool
+from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.events import Progress
 
-OPENTOFU, PROVIDER = "1.11.5", "6.46.0"
+OPENTOFU, PROVIDER = OPENTOFU_VERSION, "6.46.0"
 OLD_PROVIDER = "4.67.0"
 """The last version that ignores AWS_ENDPOINT_URL."""
 UTILITY_PROVIDERS = {"local": "2.5.2", "null": "3.2.4", "random": "3.7.2", "tls": "4.0.5"}
@@ -31,7 +33,7 @@ def _package(name: str, version: str, files: dict[str, str], cache: Cache, progr
 
 def get_opentofu(cache: Cache, progress: Progress) -> Path:
     """Return the program `tofu`."""
-    return _package("opentofu", OPENTOFU, {"bin/tofu": "tofu"}, cache, progress) / "tofu"
+    return get_tool("tofu", OPENTOFU, cache=cache, progress=progress)
 
 
 def get_provider_mirror(cache: Cache, progress: Progress, version: str = PROVIDER, *, name: str = "aws") -> Path:

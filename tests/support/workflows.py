@@ -12,7 +12,7 @@ from typing import Any
 import yaml
 
 INSTALLS = re.compile(r"apt-get|venv \.venv|pip install|\$TOOLS")
-"""The steps that fetch programs. The tests' own Python and Packer stand in for these."""
+"""The steps that fetch programs. The tests' own Python and OpenTofu stand in for these."""
 SUDO = '#!/bin/sh\ncase $1 in --preserve-env*) shift ;; esac\nexec "$@"\n'
 
 

@@ -31,6 +31,7 @@ HIDDEN |= {
     "docker",
     "micromamba",
     "nomad",
+    "packer",
     "podman",
     "ssh-keygen",
     "terraform",

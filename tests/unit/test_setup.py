@@ -172,11 +172,11 @@ def test_only_the_standard_library_is_imported(module: Any) -> None:
 def test_what_only_some_tests_need_is_installed_by_them(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], commands: list[list[str]]
 ) -> None:
-    monkeypatch.setattr(programs, "find", lambda name: None if name == "packer" else name)
+    monkeypatch.setattr(programs, "find", lambda name: None if name == "chromium" else name)
     assert setup.main(["--install", "zstd"]) == 0
     assert commands == []
-    assert setup.main(["--install", "zstd", "packer"]) == 0
-    assert commands[-1][-1] == "packer"
+    assert setup.main(["--install", "zstd", "chromium"]) == 0
+    assert commands[-1][-1] == "chromium"
     assert setup.main(["--install", "pcker"]) == 1
     assert "--install: found pcker, did you mean packer?" in capsys.readouterr().err
 
@@ -199,5 +199,5 @@ def test_of_two_at_the_same_time_one_waits(commands: list[list[str]], tmp_path: 
 
 
 def test_what_only_some_tests_need_is_not_part_of_every_run() -> None:
-    assert {"packer", "chromium", "go"} <= set(programs.OPTIONAL)
+    assert {"chromium", "go"} <= set(programs.OPTIONAL)
     assert programs.OPTIONAL.keys().isdisjoint(programs.NEEDED | programs.NEEDED_WITH_GO)

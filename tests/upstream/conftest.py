@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import pytest
+from own_packer import get_packer
 
 from nomad_testkit.amis.packer import program as packer
 from nomad_testkit.downloads.agents import get_agents
@@ -70,7 +71,7 @@ def modules(nomad_settings: Settings, tmp_path_factory: pytest.TempPathFactory) 
 def ami(run: Run, modules: Path) -> str:
     """An AMI that Packer builds from a JSON template."""
     template = Path(__file__).with_name("agents.json")
-    run("packer", "validate", "-var", f"modules={modules}", template)
-    said = run("packer", "build", "-machine-readable", "-var", f"modules={modules}", template)
+    run(get_packer(), "validate", "-var", f"modules={modules}", template)
+    said = run(get_packer(), "build", "-machine-readable", "-var", f"modules={modules}", template)
     (made,) = [line for line in said.splitlines() if ",artifact,0,id," in line]
     return made.rpartition(":")[2]

@@ -1,4 +1,4 @@
-"""The program that applies a configuration: Terraform or OpenTofu, from PATH or named, in a supported version.
+"""The program that applies a configuration: Terraform or OpenTofu, named, from PATH or downloaded.
 
 Terraform 1.4 introduced `terraform_data`, and a plugin cache that works without a lock file
 (https://github.com/hashicorp/terraform/blob/v1.4/CHANGELOG.md); OpenTofu began with 1.6. Both promise compatible
@@ -9,17 +9,24 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Mapping
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from nomad_testkit.downloads.agents.binary import version_of
-from nomad_testkit.errors import PreflightError, Requirement, TerraformError
+from nomad_testkit.downloads.agents.tools import ToolUnavailable, cached_tool, get_tool
+from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION, named_versions, satisfies
+from nomad_testkit.errors import LATER, PreflightError, Requirement, TerraformError
+from nomad_testkit.events import Progress
 
 OPTION = "--nomad-terraform FILE"
 LOCK_FILE = ".terraform.lock.hcl"
 _END = (2, 0)
 """The first version of both that may be incompatible."""
+_REQUIRED = re.compile(r'(?m)^[^#/\n]*\brequired_version"?\s*[=:]\s*"([^"]*)"')
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,25 +76,82 @@ class Tool:
         return f"{self.product} {self.version} ({self.path})"
 
 
-def find_tool(named: Path | None, folder: Path) -> Tool:
-    """Return the program for a configuration: the one that is named, or OpenTofu or Terraform from PATH.
+def _say(line: str) -> None:
+    print(f"nomad_testkit: {line}", file=sys.stderr, flush=True)
+
+
+def find_tool(named: Path | None, folder: Path, progress: Progress = _say) -> Tool:
+    """Return the program for a configuration: the one that is named, one from PATH that fits, or a downloaded OpenTofu.
 
     If PATH has both, the registry of the providers in the configuration's lock file decides, or else it is OpenTofu.
-    Raise PreflightError with what was found and the supported versions.
+    Raise PreflightError with what was found and the supported versions, and AgentSourceError if a download fails its
+    verification.
     """
     if named is not None:
         return checked(named.absolute())
-    paths = {name: Path(path) for name, product in PRODUCTS.items() if (path := shutil.which(product.program))}
-    if not paths:
+    tool, version, unfit = _in_path(folder)
+    if tool:
+        return tool
+    try:
+        return checked(get_tool("tofu", version, progress=progress), why=f"since {unfit}" if unfit else "")
+    except ToolUnavailable as error:
         programs = " or ".join(product.program for product in PRODUCTS.values())
         remedy = " or ".join(f"install {product.range} ({product.remedy})" for product in PRODUCTS.values())
-        what = f"{programs} in PATH, to apply {folder}"
-        raise PreflightError([Requirement(what, f"{remedy}; or name one that is elsewhere by {OPTION}")])
-    if len(paths) == 1:
-        return checked(next(iter(paths.values())))
+        what = f"{programs} in PATH, to apply {folder}" + (f" ({unfit})" if unfit else "")
+        remedy += f"; or name one that is elsewhere by {OPTION}. The download failed: {error}"
+        raise PreflightError([Requirement(what, remedy)]) from error
+
+
+def requirement(named: Path | None, folder: Path, progress: Progress, *, optional: bool) -> Requirement:
+    """Report which program on this machine would apply a configuration, without downloading anything."""
+    what = "tofu or terraform (examples in Terraform)"
+    try:
+        tool, version, unfit = (checked(named.absolute()), "", "") if named else _in_path(folder)
+        if tool is None and (cached := cached_tool("tofu", version)):
+            tool = checked(cached)
+    except PreflightError as error:
+        (missing,) = error.missing
+        return Requirement(what, missing.remedy, where=missing.what, optional=optional)
+    if tool:
+        return Requirement.met(what, str(tool), optional=optional)
+    remedy = f"OpenTofu {version} is downloaded at first use, or by --fix{' --optional' * optional}"
+    make: Callable[[], object] = partial(find_tool, None, folder, progress)
+    return Requirement(what, remedy, LATER, unfit, optional=optional, make=make)
+
+
+def _in_path(folder: Path) -> tuple[Tool | None, str, str]:
+    """Return the program of PATH that fits, or else the version of OpenTofu to download and why PATH's do not fit."""
+    paths = {name: Path(path) for name, product in PRODUCTS.items() if (path := shutil.which(product.program))}
+    required = _required_version(folder)
+    first = ".".join(map(str, PRODUCTS["OpenTofu"].first))
+    versions = [one for one in (OPENTOFU_VERSION, *named_versions(required)) if satisfies(one, f"{required},>={first}")]
     chosen, why = _choose(folder)
-    others = " and ".join(str(path) for name, path in paths.items() if name != chosen)
-    return checked(paths[chosen], why=f"{why}, though there is {others}; {OPTION} chooses another")
+    unfit, refused = [], []
+    for name in sorted(paths, key=lambda name: name != chosen):
+        others = " and ".join(str(path) for other, path in paths.items() if other != name)
+        reason = f"{why}, though there is {others}; {OPTION} chooses another" if others and name == chosen else ""
+        try:
+            tool = checked(paths[name], why=reason)
+        except PreflightError as error:
+            unfit.append(f"PATH lacks {error.missing[0].what}")
+            continue
+        if satisfies(tool.version, required):
+            return tool, "", ""
+        refused.append(tool)
+        unfit.append(f"{tool} does not meet the required_version {required}")
+    if refused and not versions:  # no OpenTofu fits either, and the program's own error has the place
+        return refused[0], "", ""
+    return None, next(iter(versions), OPENTOFU_VERSION), "; ".join(unfit)
+
+
+def _required_version(folder: Path) -> str:
+    """Return the root module's constraints as one; those of an override file replace the others."""
+    found: dict[bool, list[str]] = {True: [], False: []}
+    for file in sorted([*folder.glob("*.tf"), *folder.glob("*.tf.json")]):
+        with suppress(OSError):
+            text = re.sub(r"(?ms)^\s*/\*.*?\*/", "", file.read_text(errors="replace"))
+            found[file.name.partition(".")[0].endswith("override")] += _REQUIRED.findall(text)
+    return ", ".join(found[True][-1:] or found[False])
 
 
 def checked(path: Path, *, why: str = "") -> Tool:

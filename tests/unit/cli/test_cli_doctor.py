@@ -10,13 +10,14 @@ from nomad_testkit import programs, setup
 from nomad_testkit.cli import doctor
 from nomad_testkit.errors import LATER, Requirement
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.ini_files import IniFiles
 
 
 def test_doctor_tells_what_is_missing_with_its_fix_and_fixes_it(monkeypatch: pytest.MonkeyPatch) -> None:
     made: list[str] = []
     there: set[str] = set()
 
-    def findings(settings: Settings) -> list[Requirement]:
+    def findings(settings: Settings, ini: IniFiles) -> list[Requirement]:
         nft = Requirement("nft", "apt-get install nftables", package="nftables")
         image = Requirement("base image", "at first use", LATER, make=lambda: made.append("image"))
         packer = Requirement("packer", "", package="packer", optional=True)
@@ -55,7 +56,7 @@ def test_doctor_proves_last_what_needs_everything_else(monkeypatch: pytest.Monke
         ([], "MISSING  hosts: this machine lacks cgroups\n         mount them"),
         ([nft], "later    hosts"),
     ):
-        monkeypatch.setattr(doctor, "findings", lambda settings, others=others: [*others, hosts])
+        monkeypatch.setattr(doctor, "findings", lambda settings, ini, others=others: [*others, hosts])
         result = call("doctor")
         assert (result.exit_code, words in result.stdout) == (1, True), result.stdout
 
@@ -64,7 +65,7 @@ def test_doctor_looks_at_the_programs_and_the_cache(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(programs, "find", lambda name: None if name in ("nft", "haproxy") else f"/bin/{name}")
     lacking = [Requirement("nomad", "name a binary")]
     monkeypatch.setattr("nomad_testkit.downloads.agents.preflight", lambda *_, **__: lacking)
-    found = {one.what: one for one in doctor.findings(Settings())}
+    found = {one.what: one for one in doctor.findings(Settings(), IniFiles({}))}
     assert (found["nft"].state, found["nft"].remedy) == ("missing", "apt-get install nftables")
     assert (found["ip"].state, found["ip"].where) == ("found", "/bin/ip")
     haproxy = found["haproxy (load balancers)"]
@@ -78,12 +79,12 @@ def test_doctor_looks_for_what_applies_terraforms_examples(tmp_path: Path, monke
     what = "tofu or terraform (examples in Terraform)"
 
     def look(named: Path | None = None) -> Requirement:
-        return {one.what: one for one in doctor.findings(Settings(target="aws", terraform=named))}[what]
+        return {one.what: one for one in doctor.findings(Settings(target="aws", terraform=named), IniFiles({}))}[what]
 
     monkeypatch.setenv("PATH", str(tmp_path))
     none = look()
-    assert (none.state, none.optional) == ("missing", True)
-    assert none.remedy.startswith("install OpenTofu 1.6 or newer")
+    assert (none.state, none.optional) == ("later", True)
+    assert none.remedy == "OpenTofu 1.11.5 is downloaded at first use, or by --fix --optional"
     program = tmp_path / "tofu"
     program.write_text("#!/bin/sh\necho OpenTofu v1.10.10\n")
     program.chmod(0o755)
@@ -93,3 +94,32 @@ def test_doctor_looks_for_what_applies_terraforms_examples(tmp_path: Path, monke
     assert named.where.startswith(
         f"Terraform or OpenTofu (found {tmp_path / 'another'}, which says '{tmp_path / 'another'} "
     )
+
+
+@pytest.mark.parametrize(
+    ("line", "required"),
+    [
+        ("", set()),
+        ("nomad_egress = true", {"slirp4netns"}),
+        ("nomad_template = node.pkr.hcl", {"packer", "bsdtar", "sfdisk", "qemu-img"}),
+        ("nomad_example = plain", {"tofu"}),
+        ("nomad_example = balanced", {"tofu", "haproxy"}),
+        ("nomad_jobs = web.nomad.hcl", {"docker-registry", "skopeo"}),
+    ],
+)
+def test_the_settings_of_the_repository_decide_what_is_required(
+    line: str, required: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, text in {
+        "pytest.ini": f"[pytest]\n{line}\n",
+        "node.pkr.hcl": 'data "amazon-ami" "base" {}',
+        "plain/main.tf": 'resource "aws_instance" "a" {}',
+        "balanced/main.tf": 'resource "aws_lb" "a" {}',
+        "web.nomad.hcl": 'job "web" { task "web" { driver = "docker" } }',
+    }.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("nomad_testkit.downloads.agents.preflight", lambda *_, **__: [Requirement("nomad", "")])
+    found = json.loads(call("doctor", "--json").stdout)["findings"]
+    assert {one["what"].split()[0] for one in found if "(" in one["what"] and not one["optional"]} == required

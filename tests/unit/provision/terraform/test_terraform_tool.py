@@ -21,6 +21,9 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     folder = tmp_path / "bin"
     folder.mkdir()
     monkeypatch.setenv("PATH", str(folder))
+    monkeypatch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setenv("NOMAD_TESTKIT_OPENTOFU_URL", "http://127.0.0.1:1")
+    put(folder, "micromamba", "nothing provides it", status=1)
     return folder
 
 
@@ -62,15 +65,36 @@ def test_of_two_the_one_is_taken_whose_registry_the_lock_file_names(
     assert tool.why == f"{why}, though there is {other}; --nomad-terraform FILE chooses another"
 
 
+@pytest.mark.parametrize(
+    ("in_path", "required", "chosen"),
+    [
+        ("1.9.8", "", "Terraform 1.9.8"),
+        ("0.12.31", "", "OpenTofu 1.11.5"),
+        ("1.5.7", 'required_version = ">= 1.9"', "OpenTofu 1.11.5"),
+        ("1.5.7", '# required_version = ">= 1.9"', "Terraform 1.5.7"),
+        ("1.9.8", 'required_version = "~> 1.8.2"', "OpenTofu 1.8.2"),
+        ("1.9.8", 'required_version = "~> 1.5.0"', "Terraform 1.9.8"),
+    ],
+)
+def test_opentofu_is_downloaded_unless_the_one_in_path_fits(
+    in_path: str, required: str, chosen: str, path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(path, "terraform", f"Terraform v{in_path}")
+    (tmp_path / "main.tf").write_text(f"terraform {{\n  {required}\n}}\n")
+    download = "nomad_testkit.provision.terraform.tool.get_tool"
+    monkeypatch.setattr(download, lambda name, version, progress: put(tmp_path, name, f"OpenTofu v{version}"))
+    assert str(find_tool(None, tmp_path)).startswith(chosen)
+
+
 def test_where_there_is_none_it_says_which_would_do(path: Path, tmp_path: Path) -> None:
     with pytest.raises(PreflightError) as caught:
         find_tool(None, tmp_path)
     (missing,) = caught.value.missing
     assert missing.what == f"tofu or terraform in PATH, to apply {tmp_path}"
-    assert missing.remedy == (
+    assert missing.remedy.startswith(
         "install OpenTofu 1.6 or newer, below 2.0 (https://opentofu.org/docs/intro/install/) or install Terraform 1.4 "
         "or newer, below 2.0 (https://developer.hashicorp.com/terraform/install); or name one that is elsewhere by "
-        "--nomad-terraform FILE"
+        "--nomad-terraform FILE. The download failed: tofu 1.11.5 is not available. Release: http://127.0.0.1:1/"
     )
 
 

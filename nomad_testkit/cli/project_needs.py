@@ -1,0 +1,70 @@
+"""The programs that only some projects need; each is required if the project's settings use it."""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import replace
+from pathlib import Path
+
+from nomad_testkit import programs
+from nomad_testkit.errors import Requirement
+from nomad_testkit.events import Progress
+from nomad_testkit.settings import ENV_PREFIX, Settings
+from nomad_testkit.settings.ini_files import IniFiles
+
+_LOAD_BALANCER = re.compile(r'"aws_(a?lb|elb)"|terraform-aws-modules/(alb|elb)/')
+_CONTAINERS = re.compile(r'"?driver"?\s*[=:]\s*"(docker|podman)"', re.IGNORECASE)
+_DISK_TOOLS = ("bsdtar", "sfdisk", "qemu-img")
+
+
+def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list[Requirement]:
+    """Check Packer, OpenTofu, and on the embedded target what egress and source images need."""
+    from nomad_testkit.amis.build import default_template
+    from nomad_testkit.amis.packer import choice
+    from nomad_testkit.provision.terraform import tool
+
+    template = next(iter(ini.paths("nomad_template")), None)
+    folder = _configuration(ini)
+    what = "packer (`nomad-testkit ami build`, and tests of AMIs)"
+    needs = [
+        choice.requirement(what, template or default_template(), progress, optional=template is None),
+        tool.requirement(settings.terraform, folder or Path(), progress, optional=not (folder or settings.terraform)),
+        _program("ssh", "`nomad-testkit ssh`", optional=True),
+    ]
+    if settings.target == "embedded":
+        needs.append(_program("slirp4netns", "egress", optional=not settings.egress))
+        needs += [_program(name, "source images", optional=template is None) for name in _DISK_TOOLS]
+    return needs
+
+
+def on_demand_in_use(settings: Settings, ini: IniFiles) -> set[str]:
+    """Return the packages that are installed at first use, and that the project will use."""
+    from nomad_testkit.ec2.registry import store
+
+    folder = _configuration(ini)
+    used = ["haproxy"] if folder and any(_has(file, _LOAD_BALANCER) for file in folder.rglob("*.tf")) else []
+    jobs = (file for path in settings.jobs for file in (path.rglob("*") if path.is_dir() else [path]))
+    used += store.PROGRAMS if any(_has(file, _CONTAINERS) for file in jobs) else ()
+    return {programs.PACKAGES[name] for name in used}
+
+
+def _configuration(ini: IniFiles) -> Path | None:
+    """Return the directory of the project's example if it is in Terraform."""
+    from nomad_testkit.provision.terraform.example import TerraformExample
+
+    named, file = ini.get("nomad_example")
+    given = os.environ.get(f"{ENV_PREFIX}EXAMPLE")
+    folders = [Path(given)] if given else [file.parent / one for one in named]
+    return next((folder for folder in folders if folder.is_dir() and TerraformExample.files_in(folder)), None)
+
+
+def _program(name: str, purpose: str, *, optional: bool) -> Requirement:
+    return replace(programs.requirement(name, optional=optional), what=f"{name} ({purpose})")
+
+
+def _has(file: Path, pattern: re.Pattern[str]) -> bool:
+    try:
+        return pattern.search(file.read_text(errors="replace")) is not None
+    except OSError:
+        return False
