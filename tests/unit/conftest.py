@@ -53,9 +53,10 @@ def _required_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module", autouse=True)
 def fresh_machine(_required_programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Hide this machine's cache and optional programs; a test that needs one of these belongs in tests/tools."""
+    """Hide this machine's cache, state and optional programs; a test that needs one of these belongs in tests/tools."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path_factory.mktemp("cache")))
+        patch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path_factory.mktemp("state")))
         patch.setenv("PATH", str(_required_programs))
         patch.setattr(programs, "_ELSEWHERE", ())
         yield
