@@ -12,8 +12,10 @@ from team_jobs import BATCH, NO_RETRY, NOT_JUDGED, WORKING, job, written
 from nomad_testkit import Cluster
 from nomad_testkit.errors import CheckFailed, DeployError
 from nomad_testkit.events import JobEvent, listen
+from nomad_testkit.jobs.job import Job, prepare
 from nomad_testkit.operations import rehearsal
 from nomad_testkit.operations.project_jobs import proof
+from nomad_testkit.operations.project_jobs.ignored import ignored_settings
 from nomad_testkit.operations.project_jobs.submission import read_jobs
 from nomad_testkit.operations.project_jobs.verdicts import require_working, surviving
 
@@ -135,3 +137,19 @@ def test_a_service_behind_its_hosts_firewall_fails(nomad_cluster: Cluster, tmp_p
     finally:
         for host in nomad_cluster.clients:
             host.run("nft delete table inet team", sudo=True, check=False)
+
+
+def test_the_copy_that_shows_ignored_settings_never_runs(
+    nomad_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    spec, stop, seen = prepare(nomad_cluster.nomad, job("once", top=BATCH)), Job.stop, []
+
+    def look_and_stop(copy: Job) -> None:
+        seen.append((copy.nomad.job(copy.id)["Stop"], copy.allocations(), copy))
+        stop(copy)
+
+    monkeypatch.setattr(Job, "stop", look_and_stop)
+    spec["TaskGroups"][0]["Retired"] = True
+    assert ignored_settings(nomad_cluster, spec, spec) == ["g/Retired"]
+    ((stopped, allocations, copy),) = seen
+    assert (stopped, allocations, copy.nomad.find_job(copy.id)) == (True, [], None)

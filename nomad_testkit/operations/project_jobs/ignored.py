@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
+from nomad_testkit.jobs.job import Job, prepare
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -35,6 +36,11 @@ def ignored_settings(cluster: Cluster, spec: Mapping[str, Any], stored_before: M
 
     A plan does not show them, so the servers get a copy that is stopped from the start.
     """
-    with cluster.submitted(json.dumps({**spec, "Stop": True}), name=f"{JOB_PREFIX}stopped") as copy:
+    # `submitted` would drop Stop, as a field that servers set.
+    copy = Job(cluster.nomad, prepare(cluster.nomad, json.dumps(spec), name=f"{JOB_PREFIX}stopped") | {"Stop": True})
+    try:
+        copy.nomad.register(copy.spec)
         lost = (settings_of(spec) & settings_of(stored_before)) - settings_of(copy.nomad.job(copy.id))
+    finally:
+        copy.stop()
     return sorted(path for path in lost if path.rpartition("/")[0] not in lost)

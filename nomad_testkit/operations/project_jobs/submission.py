@@ -248,7 +248,10 @@ class Submission:
         """Return a warning about the settings that another version of Nomad drops."""
         if self._first is None or self._first[0] == (version := once_started(lambda: self.cluster.nomad.version())):
             return ()
-        ignored = ignored_settings(self.cluster, self._fitted(spec), self._first[1])
+        try:
+            ignored = ignored_settings(self.cluster, self._fitted(spec), self._first[1])
+        except AgentApiError as error:  # the servers have accepted the job itself
+            return (f"whether Nomad {version} ignores a setting is unknown: {error}",)
         return (f"Nomad {version} ignores {', '.join(ignored)}",) if ignored else ()
 
     def submit_redefined(self) -> None:
