@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
-from nomad_testkit.events import Progress
+if TYPE_CHECKING:
+    from nomad_testkit.events import Progress
 
+HEADING = "substituted or only simulated, and so not tested"
 _collecting: dict[object, list[str]] = {}
 
 
@@ -42,3 +45,12 @@ def collected() -> Iterator[list[str]]:
         yield _collecting[key]
     finally:
         del _collecting[key]
+
+
+def closing_lines(lines: Sequence[str]) -> list[str]:
+    """Return the end of a verdict; empty if nothing was substituted.
+
+    >>> closing_lines(["swapon /swapfile"])
+    ['substituted or only simulated, and so not tested:', '  - swapon /swapfile']
+    """
+    return [f"{HEADING}:", *(f"  - {line}" for line in lines)] if lines else []

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
 from nomad_testkit.runs.tags import EXPIRES_TAG, RUN_TAG
 from nomad_testkit.targets.embedded import imported
 
@@ -41,6 +43,7 @@ def exported(target: EmbeddedTarget, ami_id: str, *, run_id: str, progress: Prog
                 snapshot = device.get("Ebs", {}).get("SnapshotId")
                 if snapshot and device["DeviceName"] != facts["RootDeviceName"]:
                     target.ec2.export_snapshot(snapshot, folder / imported.SNAPSHOTS / snapshot)
+            store_substitutions(folder, stored_substitutions(Run.find(run_id).folder))
             imported.store(image, folder, progress)
         yield
     except BaseException:

@@ -19,6 +19,7 @@ from nomad_testkit.cluster.check import DEFAULT_WITHIN, NotLookedAt, brief, coun
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import AgentApiError, UsageError, WaitTimeout, near_miss
 from nomad_testkit.files.formats import numbered
+from nomad_testkit.substitutions import closing_lines
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -132,8 +133,9 @@ def _look(
     from nomad_testkit.checks.results import described
     from nomad_testkit.faults.recovery import recover
     from nomad_testkit.provision.existing.left_jobs import left_jobs
+    from nomad_testkit.runs.substituted import stored_substitutions
 
-    faults, jobs = recover(cluster), left_jobs(cluster)
+    faults, jobs, substituted = recover(cluster), left_jobs(cluster), stored_substitutions(run.folder)
     judged = in_order(wait_for_checks(cluster, names, within, earlier))
     counted = _counted(judged, earlier)
     failed = [result for result in counted if result.failed]
@@ -144,7 +146,7 @@ def _look(
             for result in judged
         ]
         facts = {"run_id": run.run_id, "holds": holds, "checks": rows, "faults": [fault.describe() for fault in faults]}
-        facts["left_jobs"] = jobs
+        facts |= {"left_jobs": jobs, "substitutions": substituted}
         return json.dumps(numbered(facts), indent=2), not holds
     why = explained(cluster).lstrip("\n") if failed else ""
     head = with_names("\n".join([summary(judged, earlier), *map(str, faults), *jobs]), cluster.names)
@@ -154,6 +156,7 @@ def _look(
         for result in [*failed, *(result for result in judged if result not in failed and result not in unseen)]
     ]
     last = count_unseen([(result.name, result.seen) for result in unseen], len(judged))
+    last = [*last, *closing_lines(substituted)]
     return "\n".join(
         [head, *texts, *([why] if why else []), *(click.style(line, fg="yellow") for line in last)]
     ), not holds

@@ -18,6 +18,7 @@ from nomad_testkit.cli.options import settings_options
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.settings import DEPLOYING, Settings
+from nomad_testkit.substitutions import closing_lines, collected
 
 if TYPE_CHECKING:
     from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis
@@ -47,7 +48,9 @@ def nightly(
     """
     from nomad_testkit.amis.keep import NightlyAmis
     from nomad_testkit.plugin.asking import configuration
+    from nomad_testkit.plugin.audit_hooks import waivers_of
     from nomad_testkit.plugin.session import load_settings, recipe_of
+    from nomad_testkit.runs.substituted import forget_substitutions, store_substitutions, stored_substitutions
 
     if name is not None and not _NAME.fullmatch(name):
         raise UsageError(f"--name: found {name!r}, expected 1 to 128 letters, digits, spaces and _.:/=+@-")
@@ -56,6 +59,7 @@ def nightly(
     with redirect_stdout(sys.stderr):
         config = configuration("--pyargs", _SUITE, *options)
     settings, recipe = load_settings(config), recipe_of(config)
+    waivers_of(config)  # a wrong one is refused before the build
     for moot in ("attach", "keep"):
         if getattr(settings, moot):
             raise UsageError(f"{settings.source(moot)}: a nightly run deploys and destroys its clusters; leave it out")
@@ -75,12 +79,16 @@ def nightly(
     report = settings.report or settings.artifacts / "report.html"
     options[:0] = ["-m", " or ".join(suites or marks), "-ra", f"--nomad-report={report}"]
     options.insert(0, f"--junitxml={settings.artifacts / 'junit.xml'}")
+    options.insert(0, f"--nomad-substitutions={settings.artifacts}")
+    forget_substitutions(settings.artifacts)
     if settings.ami:
         say(f"no build: {settings.source('ami')} names the AMI to test")
         new, passed = settings.ami, run_suites(options, quiet=as_json)
         outcome = new
     else:
-        built = amis.build(recipe.built)
+        with collected() as of_build:
+            built = amis.build(recipe.built)
+        store_substitutions(settings.artifacts, of_build)
         new, passed = built.ami_id, _judge(amis, built, options, quiet=as_json)
         narrowed = any(config.getoption(option, None) for option in _NARROWING)
         partial = bool(suites) or narrowed or any(option.startswith("-m") for option in pytest_options)
@@ -95,7 +103,8 @@ def nightly(
     if old and not passed:
         lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
     facts = {"passed": passed, "ami": new, "from_ami": old, "suites": suites or marks, "report": str(report)}
-    answer(facts, "\n".join(lines), as_json=as_json)
+    lines += closing_lines(substituted := stored_substitutions(settings.artifacts))
+    answer({**facts, "substitutions": substituted}, "\n".join(lines), as_json=as_json)
     click.get_current_context().exit(0 if passed else FAILED)
 
 

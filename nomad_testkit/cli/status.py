@@ -61,11 +61,13 @@ def status(ctx: click.Context, name: str | None, watch: bool, as_json: bool) -> 
 
 def describe_run(run: Run) -> dict[str, Any]:
     """Describe the present state of a run in JSON's types."""
+    from nomad_testkit.runs.substituted import stored_substitutions
+
     try:
         description = run.description()
     except TestkitError as error:  # a later release may have written it; the other runs are shown all the same
         return _found(run, {}, UNREADABLE) | {"meaning": str(error), "down": [str(error)]}
-    facts = _found(run, description, _state(run, description))
+    facts = _found(run, description, _state(run, description)) | {"substitutions": stored_substitutions(run.folder)}
     if facts["target"] == "embedded":
         from nomad_testkit.provision.terraform.stand_in import recorded_in
 
@@ -110,6 +112,7 @@ def _found(run: Run, description: Mapping[str, Any], state: str) -> dict[str, An
         "faults": [],
         "left_jobs": [],
         "only_recorded": [],
+        "substitutions": [],
         "down": [],
     }
 
@@ -154,6 +157,7 @@ def _text(run: dict[str, Any]) -> str:
         return head
     from nomad_testkit.faults.recovery import FoundFault
     from nomad_testkit.provision.terraform.stand_in import summary
+    from nomad_testkit.substitutions import closing_lines
 
     rows = [["HOST", "STATE", "AGENTS", "ADDRESS", "PRIVATE IP", "INSTANCE", "ZONE"]]
     for host in run["hosts"]:
@@ -163,6 +167,8 @@ def _text(run: dict[str, Any]) -> str:
     lines = [head, fit_columns(rows, indent="  ")]
     lines += [f"  {FoundFault(**fault)}" for fault in run["faults"]]
     lines += [f"  {job}" for job in run["left_jobs"]]
-    lines += [f"  {summary(run['only_recorded'])}"] if run["only_recorded"] else []
+    # A later apply may have changed what is only recorded, and earlier releases stored no substitutions.
+    recorded = [summary(run["only_recorded"])] if run["only_recorded"] else []
+    lines += [f"  {line}" for line in closing_lines(list(dict.fromkeys([*run["substitutions"], *recorded])))]
     lines += [click.style(f"  DOWN  {line}", fg="red") for line in run["down"]]
     return "\n".join(lines)

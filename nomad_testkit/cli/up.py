@@ -15,6 +15,7 @@ from nomad_testkit.cli.options import settings_of, settings_options
 from nomad_testkit.errors import TestkitError, UsageError, full_message
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import DEPLOYING
+from nomad_testkit.substitutions import closing_lines
 
 NEW_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,39}")
 
@@ -103,6 +104,8 @@ def left_up() -> Iterator[Callable[[str], Run]]:
 
 
 def _how_to_use(run: Run) -> str:
+    from nomad_testkit.runs.substituted import stored_substitutions
+
     called = run.name or run.run_id
     description = run.description()
     roles = description["roles"]
@@ -119,5 +122,6 @@ def _how_to_use(run: Run) -> str:
             f"  nomad-testkit check{name}",
             f"  pytest --nomad-attach {called}",
             f"  nomad-testkit down {called}",
+            *closing_lines(stored_substitutions(run.folder)),
         ]
     )

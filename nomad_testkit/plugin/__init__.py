@@ -40,6 +40,7 @@ PARTS = (
     "nomad_testkit.plugin.pausing",
     "nomad_testkit.plugin.progress_hooks",
     "nomad_testkit.plugin.report_hooks",
+    "nomad_testkit.plugin.substitution_hooks",
     "nomad_testkit.plugin.suites",
     "nomad_testkit.plugin.xdist_hooks",
 )

@@ -120,6 +120,8 @@ def attached_cluster(settings: Settings, target: Source) -> Iterator[Cluster]:
     from nomad_testkit.faults.recovery import require_recovered
     from nomad_testkit.provision.existing.left_jobs import left_jobs
     from nomad_testkit.provision.terraform.changes.regrouping import regroup_after_kill
+    from nomad_testkit.runs.substituted import stored_substitutions
+    from nomad_testkit.substitutions import record
 
     example = None if finds_connected(settings) else attached_example(settings)
     run = attached_run(settings)
@@ -137,6 +139,7 @@ def attached_cluster(settings: Settings, target: Source) -> Iterator[Cluster]:
         cluster.refresh()
         for job in left_jobs(cluster):
             logger.warning("%s: %s", cluster.run_id, job)
+        record(stored_substitutions(run.folder))
         with attachment_events(cluster):
             yield cluster
     finally:

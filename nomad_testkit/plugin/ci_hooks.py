@@ -12,6 +12,7 @@ import pytest
 
 from nomad_testkit.plugin.failures import NOTES, refers_to_another
 from nomad_testkit.plugin.session import redacted
+from nomad_testkit.substitutions import HEADING
 
 _ATTRIBUTE = "nomad_testkit"
 """The attribute that marks the test reports of a session with clusters."""
@@ -45,11 +46,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
             if not report.failed and entry["status"] not in ("waived", "not checked"):
                 terminalreporter.write_line(warning(entry))
     if place := os.environ.get("GITHUB_STEP_SUMMARY"):
+        from nomad_testkit.plugin.substitution_hooks import substitutions_of  # after pytest has loaded it as a plugin
+
         counts = {kind: len(stats.get(kind, ())) for kind in ("passed", "failed", "error", "skipped")}
         try:
             with Path(place).open("a") as file:
                 file.write(summary(counts, [failure for failure in failures if failure.nodeid not in audited]))
                 file.write(audit_summary([entry for report in audited.values() for entry in _findings(report)]))
+                file.write(substitution_summary(substitutions_of(terminalreporter.config)))
         except OSError as error:
             terminalreporter.write_line(f"nomad_testkit: cannot write the summary: {error}")
 
@@ -118,6 +122,12 @@ def audit_summary(entries: Sequence[Mapping[str, Any]]) -> str:
         cells = (entry["status"], entry["rule"], ", ".join(entry["hosts"]), entry["found"], entry["remedy"])
         lines.append(f"| {' | '.join(map(_cell, cells))} |")
     return "\n".join([*lines, ""])
+
+
+def substitution_summary(lines: Sequence[str]) -> str:
+    """Return what was not tested in Markdown."""
+    items = [f"- {_cell(line)}" for line in lines]
+    return "\n".join(["", f"#### {HEADING.capitalize()}", "", *items, ""]) if lines else ""
 
 
 def _data(text: str) -> str:

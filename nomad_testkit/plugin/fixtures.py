@@ -60,7 +60,9 @@ def nomad_example(nomad_settings: Settings, nomad_topology: str) -> Example:
 def nomad_target(nomad_settings: Settings, pytestconfig: pytest.Config) -> Iterator[Source]:
     """The EC2 that clusters are deployed to, a `Target`, opened at first use."""
     from nomad_testkit.plugin import xdist_cluster
+    from nomad_testkit.targets.embedded.built_with import record_builds
 
+    record_builds(nomad_settings.ami)
     ask_for_roles(pytestconfig)
     with (
         _refused_without_traceback(),

@@ -24,6 +24,7 @@ from nomad_testkit.plugin.failures import NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
 from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_files_of, redacted
 from nomad_testkit.settings import Settings
+from nomad_testkit.substitutions import closing_lines
 
 if TYPE_CHECKING:
     from nomad_testkit.report.collector import Collector, EventLog, Facts, PhaseFacts
@@ -165,7 +166,9 @@ class Reporter:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Generator[None, object, object]:
-        """End with the causes and the page's path. This hook is outermost: after warnings and pytest's summary."""
+        """End with the causes, the substitutions and the page's path. Outermost, so after pytest's summary."""
+        from nomad_testkit.plugin.substitution_hooks import substitutions_of  # after pytest has loaded it as a plugin
+
         result = yield
         used = self._collector is not None
         unseen = self._collector.unseen() if self._collector is not None else []
@@ -173,7 +176,8 @@ class Reporter:
             terminalreporter.write_line(f"nomad_testkit: {line}")
         if self._causes:
             terminalreporter.write_sep("=", "what failed", red=True, bold=True)
-        for line in (*self._causes, *(f"nomad_testkit: {line}" for line in self._said)):
+        substituted = closing_lines(substitutions_of(self._config))
+        for line in (*self._causes, *substituted, *(f"nomad_testkit: {line}" for line in self._said)):
             terminalreporter.write_line(line)
         return result
 
@@ -206,13 +210,16 @@ class Reporter:
 
     def _write(self, report: RunReport) -> None:
         if self.page is not None:
+            from nomad_testkit.plugin.substitution_hooks import substitutions_of
             from nomad_testkit.report import page
             from nomad_testkit.report.history import compare_with_history
             from nomad_testkit.report.origin import origin
 
             option = self._config.option
             package = option.file_or_dir[0] if option.pyargs and len(option.file_or_dir) == 1 else ""
-            report = replace(report, package=package.partition("::")[0])
+            report = replace(
+                report, package=package.partition("::")[0], substitutions=tuple(substitutions_of(self._config))
+            )
             whole = replace(
                 report, origin=origin(os.environ, self._config.rootpath), since_last=compare_with_history(report)
             )

@@ -19,7 +19,7 @@ _VERDICT = "verdict: "
 """The beginning of an evidence section that repeats the error."""
 _EVIDENCE = re.compile(r"^evidence: .+$", re.MULTILINE)
 """The path of the evidence, which the page links."""
-_ONCE = ("--nomad-report", "--junitxml", "--junit-xml", "-n", "--numprocesses", "--dist")
+_ONCE = ("--nomad-report", "--nomad-substitutions", "--junitxml", "--junit-xml", "-n", "--numprocesses", "--dist")
 """Options with a value that a repeated test does not need, or that would overwrite the run's files."""
 _MOST_CAUSES, _WIDTH = 10, 500
 

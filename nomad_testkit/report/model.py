@@ -169,6 +169,8 @@ class RunReport:
     since_last: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """By run id, how a cluster differs from the last comparable one."""
     jobs: tuple[JobEvent, ...] = ()
+    substitutions: tuple[str, ...] = ()
+    """What was substituted or only simulated, and so not tested."""
 
     def count(self, *outcomes: Outcome) -> int:
         """Return the number of tests with these outcomes."""

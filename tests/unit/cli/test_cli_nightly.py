@@ -17,6 +17,7 @@ from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.cli import nightly
 from nomad_testkit.runs.run import Run
+from nomad_testkit.substitutions import record
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.aws import patience
 
@@ -30,6 +31,7 @@ class Nights:
         self.others = self.amis()
         self.verdict: bool | BaseException = True
         self.options: Sequence[str] = ()
+        self.substituted: list[str] = []
 
     def amis(self) -> set[str]:
         return {image["ImageId"] for image in self.ec2.describe_images(Owners=["self"])["Images"]}
@@ -39,6 +41,7 @@ class Nights:
         run = Run.new("")
         run.note({"target": {"name": "aws"}})
         ami = self.ec2.create_image(InstanceId=self.instance, Name=run.run_id)["ImageId"]
+        record(self.substituted)
         yield BuiltAmi(ami, run.run_id)
         keep_image(self.ec2, ami, run.run_id)
 
@@ -117,6 +120,20 @@ def test_a_sweep_deletes_the_snapshot_that_a_night_could_not(nights: Nights, mon
     regions = {"us-east-1": nights.client}
     (lost,) = find_lost(regions, older_than=timedelta(0))
     assert destroy_lost(lost, regions) == [f"snapshot {old}"]
+
+
+def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
+    nights.substituted = ["consul 1.16.3 stands in for 1.9.6"]
+    assert call("nightly", "--target", "aws").stdout.endswith("not tested:\n  - consul 1.16.3 stands in for 1.9.6\n")
+    assert "--nomad-substitutions=nomad-artifacts" in nights.options
+    nights.substituted = []
+    assert nights.night(True)["substitutions"] == []
+
+
+def test_a_wrong_waiver_is_refused_before_the_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("pytest.ini").write_text("[pytest]\nnomad_audit_waivers =\n    ami-machine-idd: accepted\n")
+    monkeypatch.setattr(Recipe, "built", None)
+    assert "did you mean ami-machine-id" in call("nightly", "--target", "aws").stderr
 
 
 def test_amis_that_others_need_stay(nights: Nights) -> None:

@@ -30,7 +30,7 @@ def test_status_tells_scripts_of_runs_and_hosts() -> None:
     left_up("dev")
     (found,) = json_answer("status", exits=1)["runs"]
     facts = "run_id name state meaning target endpoint_url expires faults left_jobs down example leaders hosts"
-    assert found.keys() == {*facts.split(), "only_recorded"}
+    assert found.keys() == {*facts.split(), "only_recorded", "substitutions"}
     of_hosts = "name instance_id group state private_ip address availability_zone roles leads does ended"
     assert {frozenset(host) for host in found["hosts"]} == {frozenset(of_hosts.split())}
     assert (found["leaders"]["nomad"], found["down"]) == (None, ["Consul has no leader", "Nomad has no leader"])

@@ -1,0 +1,51 @@
+"""The substitutions of a deployment or a build, stored in the folder of its run or AMI for later verdicts."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from nomad_testkit.errors import TestkitError
+from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.private import replace_private
+from nomad_testkit.redaction import redact
+
+FILE = "substitutions.json"
+
+
+def store_substitutions(folder: Path, lines: Sequence[str]) -> None:
+    """Add lines to those of a folder. Raise TestkitError if they cannot be written."""
+    if lines:
+        every = dict.fromkeys([*stored_substitutions(folder), *map(redact, lines)])
+        with _writing(folder / FILE):
+            folder.mkdir(parents=True, exist_ok=True)
+            replace_private(folder / FILE, json.dumps(numbered({"substitutions": list(every)}), indent=1))
+
+
+def forget_substitutions(folder: Path) -> None:
+    """Delete the lines of a folder. Raises as `store_substitutions`."""
+    with _writing(folder / FILE):
+        (folder / FILE).unlink(missing_ok=True)
+
+
+@contextmanager
+def _writing(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise TestkitError(f"{path} cannot be written: {error.strerror}") from error
+
+
+def stored_substitutions(folder: Path) -> list[str]:
+    """Return the lines of a folder. If they cannot be read, one line says so: silence would mean "none"."""
+    path = folder / FILE
+    try:
+        facts = json.loads(path.read_text())
+        require_format(path, facts)
+        return [str(line) for line in facts["substitutions"]]
+    except FileNotFoundError:
+        return []
+    except (OSError, ValueError, TypeError, KeyError, AttributeError, TestkitError) as error:
+        return [f"more may have been substituted: {path} cannot be read ({error})"]
