@@ -134,6 +134,13 @@ SERVICES = {
     ),
     "ecr": AwsService("ECR", records="repositories and their policies; there is no registry to push to or pull from"),
     "lambda": AwsService("Lambda", records="functions, permissions, event sources; no function runs"),
+    "elasticache": AwsService(
+        "ElastiCache",
+        records="clusters, replication groups, subnet and parameter groups; no cache runs",
+        modules=("elasticache",),
+    ),
+    "glue": AwsService("Glue", records="databases and tables of the catalog"),
+    "athena": AwsService("Athena", records="work groups, named queries; no query runs", modules=("athena",)),
     "tagging": AwsService(
         "Resource Groups Tagging API", "GetResources, which as on AWS omits auto scaling groups, IAM roles and users"
     ),

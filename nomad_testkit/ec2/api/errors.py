@@ -57,7 +57,7 @@ class ApiError(Exception):
 
 def not_subscribed(service: str, environ: WSGIEnvironment) -> ApiError:
     """Return the error of a service that the account has not enabled, in the format of the service's protocol."""
-    message = f"The AWS Access Key Id needs a subscription for the service: {service}"
+    message = f"The embedded EC2 does not offer the service {service}; leave its resources out of tests, or test on AWS"
     code = "OptInRequired" if speaks_xml(service, environ) else "SubscriptionRequiredException"
     return ApiError(service, HTTPStatus.FORBIDDEN, code, message)
 

@@ -38,6 +38,7 @@ from nomad_testkit.ec2.api.autoscaling import CloudAutoScalingBackend
 from nomad_testkit.ec2.api.fleets import CloudFleet, CloudSpotRequest
 from nomad_testkit.ec2.api.hardware import Hardware
 from nomad_testkit.ec2.api.iam import CloudIamBackend, CloudUser
+from nomad_testkit.ec2.api.later_services import call_action
 from nomad_testkit.ec2.api.parts import ec2_backend
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance, CloudInterface
 from nomad_testkit.ec2.api.s3 import put_bucket_with_tags
@@ -84,6 +85,7 @@ def install(hardware: Hardware) -> Iterator[None]:
         (autoscaling_models, "FakeAutoScalingGroup", CloudAutoScalingGroup),
         (autoscaling_models, "InstanceState", GroupMember),
         (core_responses, "XFormedAttributePicker", CachedAttributePicker),
+        (core_responses.BaseResponse, "call_action", call_action),
         (iam_models, "random_alphanumeric", new_secret_key),  # moto's secrets are predictable
         (ActionAuthenticatorMixin, "_authenticate_and_authorize_normal_action", authorize_action),
         (ActionAuthenticatorMixin, "_authenticate_and_authorize_s3_action", authorize_s3),

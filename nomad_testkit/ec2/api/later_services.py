@@ -12,13 +12,21 @@ from wsgiref.types import WSGIEnvironment
 import requests
 from moto.backends import get_backend, get_service_from_url
 from moto.core import DEFAULT_ACCOUNT_ID
+from moto.core.exceptions import ServiceException
+from moto.core.responses import BaseResponse
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
+from werkzeug.exceptions import HTTPException
 
+from nomad_testkit.ec2.api.authorization import SERVICE
+from nomad_testkit.ec2.api.errors import ApiError
 from nomad_testkit.ec2.aws_services import REFUSED, SERVICES
 from nomad_testkit.ec2.vpc.names import API_SERVICES
 
 log = logging.getLogger(__name__)
 
+_PACKAGES = {"antlr4": "antlr4-python3-runtime", "cfnlint": "cfn-lint", "graphql": "graphql-core"}
+"""Those of moto's optional packages whose module has another name."""
+_call_action = BaseResponse.call_action
 _DISPATCHER = DomainDispatcherApplication(create_backend_app)
 
 
@@ -38,16 +46,51 @@ def moto_service(service: str, region: str, environ: WSGIEnvironment) -> str | N
 
 
 def load(service: str, name: str) -> bool:
-    """Import moto's service `name` with our extensions; return False if it needs a package that is not installed."""
+    """Import moto's service `name` with our extensions; return whether moto has it.
+
+    Raise NotImplementedError if it needs a package that is not installed.
+    """
     try:
         get_backend(name)
     except ModuleNotFoundError as error:
-        log.info("%s needs the Python package %s", service, error.name)
-        return False
+        if str(error.name).startswith("moto."):
+            return False
+        raise _needs_package(service, error) from error
     for module in SERVICES[service].modules if service in SERVICES else ():
         importlib.import_module(f"{__package__}.{module}")
     _confine()
     return True
+
+
+def call_action(response: Any) -> Any:
+    """Answer a request as moto does, but report its crash in a service that only records as NotImplemented.
+
+    An SDK retries HTTP 500, and Terraform does so for an hour.
+    """
+    try:
+        return _call_action(response)
+    except (HTTPException, ServiceException, NotImplementedError, ApiError):
+        raise
+    except ModuleNotFoundError as error:
+        raise _needs_package(response.service_name, error) from error
+    except Exception as error:
+        service = response.normalized_request.environ.get(SERVICE)
+        if service in API_SERVICES or (service in SERVICES and SERVICES[service].acts):
+            raise
+        log.warning("moto's %s has failed", service, exc_info=True)
+        reason = f"{type(error).__name__}: {error}"
+        raise NotImplementedError(
+            f"the embedded EC2 cannot answer this request: its {service} fails with {reason}"
+        ) from error
+
+
+def _needs_package(service: str, error: ModuleNotFoundError) -> NotImplementedError:
+    module = str(error.name).partition(".")[0]
+    package = _PACKAGES.get(module, module.replace("_", "-"))
+    return NotImplementedError(
+        f"the embedded EC2 needs the Python package {package} for {service}; install it beside nomad-testkit "
+        f"(pip install {package}), and start again"
+    )
 
 
 def is_global(name: str) -> bool:
