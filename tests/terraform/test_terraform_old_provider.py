@@ -166,7 +166,7 @@ def test_apply_and_destroy_reach_only_the_embedded_ec2(lab: Lab, proxy: UserProx
     target.client("ec2")  # with the least policy in force, the first client creates a user
     before = created()
     said: list[str] = []
-    context = Context(run, PUBLIC_KEY, target, {}, Settings(terraform=tofu), said.append)
+    context = Context(run, PUBLIC_KEY, target, {}, Settings(source_mirror="off", terraform=tofu), said.append)
     applied = apply_terraform(example, context, deadline=Deadline.after(300), progress=log.info)
     assert applied.outputs["images"] == [AMI] * 3
     assert sum(f"{AMI}, stands in for the lookup" in line for line in said) == 3

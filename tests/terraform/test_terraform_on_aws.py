@@ -21,7 +21,7 @@ from nomad_testkit.cli import main
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.deploy import apply_terraform
+from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import expiry_tags
@@ -124,3 +124,28 @@ def test_another_machine_destroys_from_the_kept_state(account, tofu, tmp_path, m
     assert client("iam").list_groups()["Groups"] == client("ec2").describe_volumes(Filters=small)["Volumes"] == []
     assert find_instances(client("ec2"), {"instance-state-name": ["running"]}) == {}
     assert client("s3").list_buckets()["Buckets"] == Run.every() == []
+
+
+STAGED = """
+variable "ami" {}
+resource "aws_iam_group" "first" { name = "first" }
+data "aws_iam_group" "first" { group_name = "first" }
+resource "aws_sqs_queue" "drain" { name = "prod-drain" }
+"""
+
+
+@pytest.mark.extensive
+def test_each_stage_is_judged_before_it_is_applied(account, tmp_path):
+    client, folder = account.target.client, write(tmp_path / "mine", main=STAGED)
+    client("sqs").create_queue(QueueName="prod-drain")
+    both = replace(account.settings, apply_first=("aws_iam_group.first", "aws_sqs_queue.drain"))
+    with pytest.raises(ExampleError, match=r"(?s)aws_sqs_queue.drain: one with.*Nothing has been applied"):
+        applied(folder, replace(account, run=Run.new(), settings=both))
+    assert client("iam").list_groups()["Groups"] == []
+
+    first = replace(account.settings, apply_first=("aws_iam_group.first",))
+    with pytest.raises(ExampleError, match=r"(?s)aws_sqs_queue.drain: one with.*Only the first stage has been applied"):
+        applied(folder, replace(account, settings=first))
+    assert [group["GroupName"] for group in client("iam").list_groups()["Groups"]] == ["first"]
+    destroy_terraform(account.run, target=account.target, progress=log.info)
+    assert (client("iam").list_groups()["Groups"], len(client("sqs").list_queues()["QueueUrls"])) == ([], 1)

@@ -17,16 +17,17 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from nomad_testkit import substitutions
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import DeployError, SettingsError, TerraformError, TestkitError, near_miss
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.files.private import write_private
+from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.terraform.account.first_stage import refuse_unplanned
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
-from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module
+from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module, source_files
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import guard_account
@@ -326,14 +327,18 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
         choices=choices_of(example, settings),
     )
     _choose_versions(workspace.directory, values)
+    for name, version in settings.provider_version.items():
+        line = f"version {version} of the provider {name} stands in for what {example.folder.name} requires"
+        substitutions.state(line, context.progress)
     init(workspace)
     values = replace(values, root=Module.read(workspace.directory, installed=True))
     refuse(values, target.region)
     for notice in notices(values, target.region):
         context.progress(notice)
     key_pairs = values.key_pairs(run_id, target)
+    image = f"the image under test, {values.chosen_image or target.own_image},"
     chosen = {
-        f"the image under test, {values.chosen_image or target.own_image},": values.images(target),
+        image: values.images(target),
         f"the target's region, {target.region},": values.regions(target.region),
         "the run's key pair": key_pairs,
         "the target's network": values.network(target),
@@ -342,6 +347,9 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
         given |= variables
         if told := [name + (" (instead of your value)" if name in example.assigned else "") for name in variables]:
             context.progress(f"{what} goes into the variable{'s' if len(told) > 1 else ''} {', '.join(told)}")
+        if what != image and (replaced := [name for name in variables if example.variables.get(name)]):
+            substitutions.record([f"{what} stands in for the value of {', '.join(replaced)} in {example.folder.name}"])
+    _replace_network(workspace, values, context)
     workspace.give({name: value for name, value in given.items() if name in declared})
     _override_images(workspace, values, context)
     is_own = "ssh_key_name" in inputs.variables_of(inputs.uses(values.root, inputs.OWN_KEY_PAIR))
@@ -366,6 +374,23 @@ def _choose_versions(directory: Path, values: Values) -> None:
     if required:
         _write_override(directory, "versions", {"terraform": {"required_providers": required}})
         (directory / ".terraform.lock.hcl").unlink(missing_ok=True)  # it would insist on other versions
+
+
+def _replace_network(workspace: Workspace, values: Values, context: Context) -> None:
+    """Replace the VPC and subnet ids that are written into the copy; no override file reaches a part of a value."""
+    if not (ids := values.literal_network(context.target)):
+        return
+    quoted = re.compile(f'(?<=")({"|".join(map(re.escape, ids))})(?=")')
+    for folder in {module.folder.resolve() for module in values.root.walk()}:
+        # A module with an absolute source is a link to the user's own folder.
+        for file in source_files(folder) if folder.is_relative_to(workspace.folder.resolve()) else ():
+            text, count = quoted.subn(lambda match: ids[match[1]], file.read_text(encoding="utf-8", errors="replace"))
+            if count:
+                replace_private(file, text)
+    pairs = ", ".join(f"{new} for {old}" for old, new in ids.items())
+    substitutions.state(
+        f"the target's network stands in for ids in {values.example.folder.name}: {pairs}", context.progress
+    )
 
 
 def _override_images(workspace: Workspace, values: Values, context: Context) -> None:

@@ -12,6 +12,7 @@ import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import moto
 import pytest
@@ -19,7 +20,9 @@ from api_lab import AMI, Lab, refused
 from botocore.config import Config
 from botocore.model import ServiceModel
 from botocore.serialize import create_serializer
+from moto.backends import get_backend
 
+from nomad_testkit.ec2.api import later_services
 from nomad_testkit.ec2.aws_services import SERVICES
 from nomad_testkit.ec2.stand_in import StandIn
 
@@ -40,13 +43,16 @@ LISTINGS = {
     "elasticfilesystem": ("efs", "describe_file_systems"),
     "ecr": ("ecr", "describe_repositories"),
     "lambda": ("lambda", "list_functions"),
+    "elasticache": ("elasticache", "describe_cache_clusters"),
+    "glue": ("glue", "get_databases"),
     "tagging": ("resourcegroupstaggingapi", "get_resources"),
     "servicediscovery": ("servicediscovery", "list_services"),  # not in the table
 }
 
 
 def test_every_service_answers_and_checks_signature_region_and_permission(lab: Lab) -> None:
-    assert set(SERVICES) - set(LISTINGS) == {"ec2", "autoscaling", "iam", "sts", "s3", "ec2-instance-connect"}
+    tested_elsewhere = {"ec2", "autoscaling", "iam", "sts", "s3", "ec2-instance-connect", "athena"}
+    assert set(SERVICES) - set(LISTINGS) == tested_elsewhere
     nobody = lab.user()
     for name, call in LISTINGS.values():
         assert getattr(lab.client(name), call)()["ResponseMetadata"]["HTTPStatusCode"] == 200
@@ -225,3 +231,53 @@ def test_an_operation_that_moto_lacks_is_not_taken_for_a_missing_resource(lab: L
     efs = lab.client("efs")
     assert "/2015-02-01/account-preferences" in refused("NotImplemented", efs.describe_account_preferences)
     refused("FileSystemNotFound", efs.describe_file_systems, FileSystemId="fs-00000000")
+
+
+def test_caches_are_described_as_terraform_needs_and_are_gone_once_deleted(lab: Lab) -> None:
+    caches = lab.client("elasticache")
+    subnets, parameters = {"CacheSubnetGroupName": "a"}, {"CacheParameterGroupName": "a"}
+    caches.create_cache_subnet_group(**subnets, CacheSubnetGroupDescription="", SubnetIds=lab.three)
+    caches.create_cache_parameter_group(**parameters, CacheParameterGroupFamily="redis7", Description="")
+    value = {"ParameterName": "timeout", "ParameterValue": "5"}
+    caches.modify_cache_parameter_group(**parameters, ParameterNameValues=[value])
+    assert caches.describe_cache_parameters(**parameters)["Parameters"] == [{**value, "Source": "user"}]
+    caches.create_replication_group(
+        ReplicationGroupId="a", ReplicationGroupDescription="a", EngineVersion="7.0", **subnets
+    )
+    (member,) = caches.describe_cache_clusters(CacheClusterId="a-001")["CacheClusters"]
+    assert (member["EngineVersion"], member["CacheSubnetGroupName"]) == ("7.0.0", "a")
+    caches.create_cache_cluster(CacheClusterId="b", CacheNodeType="cache.t3.micro")
+
+    caches.delete_cache_cluster(CacheClusterId="b")
+    caches.delete_replication_group(ReplicationGroupId="a")
+    caches.delete_cache_subnet_group(**subnets)
+    caches.delete_cache_parameter_group(**parameters)
+    refused("CacheClusterNotFound", caches.describe_cache_clusters, CacheClusterId="b")
+    assert caches.describe_replication_groups()["ReplicationGroups"] == []
+    assert caches.describe_cache_subnet_groups()["CacheSubnetGroups"] == []
+    refused("CacheParameterGroupNotFound", caches.describe_cache_parameter_groups, **parameters)
+
+
+def test_a_work_group_without_tags_exists(lab: Lab) -> None:
+    # Not by boto3, which may speak another protocol with Athena than moto and the AWS provider do.
+    assert later_services.load("athena", "athena")
+    athena = get_backend("athena")["123456789012"][lab.region]
+    arn = athena.create_work_group("logs", {}, "", []).arn
+    assert (athena.list_tags_for_resource(arn), athena.list_tags_for_resource(f"{arn}2")) == ({"Tags": []}, None)
+
+
+def test_a_missing_package_is_named(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "joserfc", None)
+    assert "pip install joserfc" in refused("NotImplemented", lab.client("cognito-idp").list_user_pools, MaxResults=1)
+
+
+@pytest.mark.parametrize(
+    ("service", "code"), [("glue", "NotImplemented"), ("secretsmanager", "InternalError")], ids=["records", "acts"]
+)
+def test_a_crash_of_moto_is_not_retried_if_the_service_only_records(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, service: str, code: str
+) -> None:
+    call = LISTINGS[service][1]
+    getattr(lab.client(service), call)()
+    monkeypatch.setattr(get_backend(service).backend, call, Mock(side_effect=IndexError("planted")))
+    assert "IndexError: planted" in refused(code, getattr(lab.client(service), call))

@@ -20,7 +20,7 @@ from nomad_testkit.provision.terraform.account.first_stage import covers
 from nomad_testkit.provision.terraform.account.resources import KINDS, TO_FILL_IN, Wanted, Writer
 from nomad_testkit.provision.terraform.config.evaluation import ComputedError, Inputs, Instance, Scope, UnknownError
 from nomad_testkit.provision.terraform.config.module_tree import Module
-from nomad_testkit.provision.terraform.config.origins import origins
+from nomad_testkit.provision.terraform.config.origins import ANY, Origin, origins
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.planned import without_indices
 from nomad_testkit.provision.terraform.process import Runner
@@ -67,6 +67,11 @@ _NAMES = (
     ("aws_iam_role_policy_attachment", "policy_arn", "aws_iam_policy"),
     (r"aws_s3_(object|bucket_\w+)", "bucket", "aws_s3_bucket"),
     ("aws_route53_record", "zone_id", "aws_route53_zone"),
+    ("aws_a?lb_listener(_certificate)?", "certificate_arn", "aws_acm_certificate"),
+    (f"{_HOSTS}|aws_[ae]?lb", "vpc_security_group_ids", "aws_security_group"),
+    (f"{_HOSTS}|aws_[ae]?lb", "security_groups", "aws_security_group"),
+    ("aws_security_group_rule", "security_group_id", "aws_security_group"),
+    ("aws_security_group_rule", "source_security_group_id", "aws_security_group"),
 )
 """The arguments of resources that name an existing one: the types that have it, the argument, and what it names."""
 _UNIQUE = {"nomad_testkit_run", "cluster_name", "nomad_cluster_name", "consul_cluster_name", "cluster_tag_value"}
@@ -228,7 +233,11 @@ class _Search:
                 _add(arguments, name, TO_FILL_IN)
         if type_ == "aws_s3_object" and "bucket" in arguments:
             parent = Wanted("aws_s3_bucket", {"bucket": arguments["bucket"]}, label)
-        wanted = self._by_name(Wanted(type_, arguments, label, parent), instance, instance.block.body)
+        body = instance.block.body
+        given = next((body[name] for name in (*_IDS, "secret_id") if name in body), None)
+        wanted = self._by_name(
+            Wanted(type_, arguments, label, parent), origins(instance.scope.module, given, owner=body)
+        )
         if wanted is not None and (failed or not _exists_anyway(wanted)):
             has_zone = "availability_zone" in arguments or "cidr_block" in arguments
             zones = "abc" if type_ == "aws_subnet" and source in _PLURALS and not has_zone else ""
@@ -246,14 +255,17 @@ class _Search:
             variables = {origin.variable for origin in origins(instance.scope.module, value)}
             if argument == "key_name" and variables - {"", *self.values.example.given}:  # it gets the run's key pair
                 continue
-            with suppress(UnknownError):
-                if "data." not in str(value) and (name := instance.scope.value(value)) and isinstance(name, str):
-                    key = argument if argument in _IDS else "arn" if name.startswith("arn:") else KINDS[type_].name
-                    wanted = self._by_name(Wanted(type_, {key: name}, instance.block.labels[1]), instance, {key: value})
-                    yield from [wanted] if wanted and not _exists_anyway(wanted) else []
+            for name, found in _texts(instance, value):
+                is_id = argument == "zone_id" or name.startswith("sg-")
+                key = "id" if is_id else "arn" if name.startswith("arn:") else KINDS[type_].name
+                wanted = self._by_name(Wanted(type_, {key: name}, instance.block.labels[1]), found)
+                yield from [wanted] if wanted and not _exists_anyway(wanted) else []
 
-    def _by_name(self, wanted: Wanted, instance: Instance, body: Mapping[str, Any]) -> Wanted | None:
-        """Replace an ARN by the name in it, and an id by an output for its variable; None if the run supplies it."""
+    def _by_name(self, wanted: Wanted, found: Sequence[Origin]) -> Wanted | None:
+        """Replace an ARN by the name in it, and an id by an output for its variable; None if the run supplies it.
+
+        `found` are the origins of that ARN or id.
+        """
         arguments, type_ = dict(wanted.arguments), wanted.type
         key = next((name for name in _IDS if name in arguments), "")
         text = str(arguments.get(key, wanted.name))
@@ -265,15 +277,28 @@ class _Search:
             return replace(wanted, arguments={"name": text.rpartition("/")[2]})
         if not key and not text.startswith("arn:"):
             return wanted
-        found = origins(instance.scope.module, body.get(key or "secret_id"), owner=instance.block.body)
-        if type_ in ("aws_vpc", "aws_subnet") and any(origin.variable for origin in found):
+        if type_ in ("aws_vpc", "aws_subnet"):
             return None
-        if len(found) != 1 or not found[0].variable or found[0].path:
+        variables = [origin for origin in found if origin.variable]
+        if len(variables) != 1 or variables[0].path not in ((), (ANY,)) or Origin(literal=text) in found:
             return replace(wanted, arguments={key or "arn": text})
-        name = KINDS[type_].name if type_ in KINDS else ""
-        made_up = wanted.label.replace("_", "-") + ".example" * (type_ in ("aws_route53_zone", "aws_acm_certificate"))
-        output = found[0].variable, "arn" if key == "arn" or text.startswith("arn:") else "id"
-        return replace(wanted, arguments={name: made_up} if name else {}, output=output)
+        name, variable = KINDS[type_].name if type_ in KINDS else "", variables[0].variable
+        made_up = variable.replace("_", "-") + ".example" * (type_ in ("aws_route53_zone", "aws_acm_certificate"))
+        value = "{}.arn" if key == "arn" or text.startswith("arn:") else "{}.id"
+        output = variable, f"[{value}]" if variables[0].path else value
+        return replace(wanted, arguments={name: made_up} if name else {}, label=variable, output=output)
+
+
+def _texts(instance: Instance, value: Any) -> Iterator[tuple[str, list[Origin]]]:
+    """Yield the texts in an argument that are known, each with its origins; not those that a lookup returns."""
+    module, owner = instance.scope.module, instance.block.body
+    for part in value if isinstance(value, list) else [value]:
+        with suppress(UnknownError):
+            known = None if "data." in str(part) else instance.scope.value(part)
+            found = origins(module, part, (ANY,) * isinstance(known, list), owner=owner)
+            for text in known if isinstance(known, list) else [known]:
+                # A variable without a value gets its own error.
+                yield from [(text, found)] if isinstance(text, str) and text and TO_FILL_IN not in text else []
 
 
 def _inputs(example: TerraformExample, variables: Mapping[str, Any], region: str) -> Inputs:

@@ -134,7 +134,7 @@ class Wanted:
     parent: Wanted | None = None
     """Its VPC or bucket, if that is looked up too."""
     output: tuple[str, str] | None = None
-    """The example's variable that has to get an attribute which the cloud chooses, and that attribute."""
+    """The example's variable that has to get an attribute which the cloud chooses, and its value's pattern."""
 
     @property
     def name(self) -> str:
@@ -179,9 +179,10 @@ class Writer:
             _block(f'resource "{wanted.type}" "{label}"', *lines, Template("\n".join(body)).substitute(names))
         )
         blocks.append(Template(kind.beside).substitute(names))
+        address = f"{wanted.type}.{label}"
         if wanted.output:
-            blocks.append(_block(f'output "{wanted.output[0]}"', f"value = {wanted.type}.{label}.{wanted.output[1]}"))
-        self._written.append((wanted, f"{wanted.type}.{label}"))
+            blocks.append(_block(f'output "{wanted.output[0]}"', f"value = {wanted.output[1].format(address)}"))
+        self._written.append((wanted, address))
         self._taken |= {f"{type_}.{label}" for type_ in _types(wanted)}
         return "\n\n".join(filter(None, blocks))
 

@@ -295,6 +295,7 @@ _FUNCTIONS: Mapping[str, Callable[..., Any]] = {
     "merge": lambda *maps: {key: item for items in maps for key, item in (items or {}).items()},
     "replace": _replace,
     "split": lambda between, text: text.split(between),
+    "substr": lambda text, start, length: text[start:] if length < 0 else text[start:][:length],
     "tostring": _text,
     "trimprefix": str.removeprefix,
     "trimspace": str.strip,

@@ -15,6 +15,7 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.files.hcl import unquoted
 from nomad_testkit.provision.terraform.account.first_stage import refuse_undeclared
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
+from nomad_testkit.provision.terraform.config.configuration import Declared
 from nomad_testkit.provision.terraform.config.module_tree import Block, Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.regions import wishes
@@ -95,14 +96,19 @@ def notices(values: Values, region: str) -> Iterator[str]:
         yield f"{'' if allowed else 'warning: '}{_listed(name, places)} can act outside the target{remedy}"
 
 
-def _missing(values: Values, *, is_setup: bool) -> str:
+def missing_variables(values: Values) -> list[Declared]:
+    """List the required variables that neither the user, nor the run, nor the set-up configuration sets."""
     example, supplied = values.example, values.supplied()
     if values.embedded and (setup := read_setup(example, values.settings)):
         supplied |= set(setup.example.configuration.outputs)
     declared = example.configuration.variables
     have = {*supplied, *example.given, *in_environment(os.environ), *example.configuration.mentioned()}
-    missing = [one for one in declared.values() if one.required and one.parsed and one.name not in have]
-    if not missing:
+    return [one for one in declared.values() if one.required and one.parsed and one.name not in have]
+
+
+def _missing(values: Values, *, is_setup: bool) -> str:
+    example, declared = values.example, values.example.configuration.variables
+    if not (missing := missing_variables(values)):
         return ""
     lines = []
     for variable in missing:

@@ -32,6 +32,8 @@ KEY_PAIR = Kind(_HOSTS, "key_name", r"(\w+_)?key_(pair_)?name")
 OWN_KEY_PAIR = Kind("aws_key_pair", "key_name")
 VPC = Kind(r"aws_\w+", "vpc_id", "vpc_id")
 SUBNET = Kind(r"aws_\w+", "subnet_id", "subnet_id", "vpc_zone_identifier|subnets|subnet_ids")
+VPCS, SUBNETS = (VPC, Kind("aws_vpc", "id")), (SUBNET, Kind("aws_subnet", "id"))
+"""With the lookups by id."""
 ZONE = Kind(r"aws_\w+", "availability_zone", "availability_zone", "availability_zones|azs")
 _SIZE = Kind("aws_(instance|autoscaling_group)", "count|desired_capacity")
 _ROLE_WORDS = {"servers": {"server", "servers"}, "clients": {"client", "clients", "worker", "workers"}}

@@ -151,6 +151,29 @@ class Values:
         vpcs, subnets = self._network_variables
         if not (vpcs or subnets):
             return {}
+        network, instead = target.network(), self._network_substitute(target)
+        ids = [subnet.subnet_id for subnet in network.subnets]
+        values = self._changed({**vpcs, **subnets}, lambda _, old: instead(old) if isinstance(old, str) else old)
+        for name in self._open_network:
+            values[name] = network.vpc_id if name in vpcs else ids[0] if () in subnets[name] else ids
+        return values
+
+    def literal_network(self, target: Target) -> dict[str, str]:
+        """Return the target's VPC or subnet for each id that is written into the configuration, and only AWS has."""
+        found = (
+            origin.literal
+            for kind in (*inputs.VPCS, *inputs.SUBNETS)
+            for use in inputs.uses(self.root, kind)
+            for origin in use.origins
+        )
+        ids = [text for text in dict.fromkeys(found) if text and text.startswith(("vpc-", "subnet-"))]
+        if not (ids and self.embedded):
+            return {}
+        instead = self._network_substitute(target)
+        return {old: instead(old) for old in ids if instead(old) != old}
+
+    def _network_substitute(self, target: Target) -> Callable[[str], str]:
+        """Return a function that replaces an id which only AWS has; different subnets get different zones."""
         network = target.network()
         ids = [subnet.subnet_id for subnet in network.subnets]
         turns = itertools.cycle(ids)
@@ -162,10 +185,7 @@ class Values:
                 return old
             return network.vpc_id if kind == "vpc" else next(turns)
 
-        values = self._changed({**vpcs, **subnets}, lambda _, old: instead(old) if isinstance(old, str) else old)
-        for name in self._open_network:
-            values[name] = network.vpc_id if name in vpcs else ids[0] if () in subnets[name] else ids
-        return values
+        return instead
 
     @functools.cached_property
     def _region_variables(self) -> Variables:
@@ -173,7 +193,10 @@ class Values:
 
     @functools.cached_property
     def _network_variables(self) -> tuple[Variables, Variables]:
-        vpcs, subnets = (inputs.variables_of(inputs.uses(self.root, kind)) for kind in (inputs.VPC, inputs.SUBNET))
+        vpcs, subnets = (
+            inputs.variables_of([use for kind in kinds for use in inputs.uses(self.root, kind)])
+            for kinds in (inputs.VPCS, inputs.SUBNETS)
+        )
         return vpcs, subnets
 
     @property

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from configurations import OUTPUTS, write
 
-from nomad_testkit import Example
+from nomad_testkit import Example, substitutions
 from nomad_testkit.cli import main
 from nomad_testkit.errors import ExampleError, SettingsError
 from nomad_testkit.examples.settings import chosen_example
@@ -304,3 +304,19 @@ def test_written_files_stay_in_the_run_and_environments_are_not_copied(given: Pr
     ]
     (directory / "terraform.tfstate").write_text(json.dumps({"resources": resources}))
     assert given.workspace.elsewhere() == ["local_file.away"]
+
+
+@pytest.mark.parametrize("target", ["embedded", "aws"])
+def test_literal_networks_are_replaced_in_the_copy_and_substitutions_are_stated(given: Preparing, target: str) -> None:
+    main = host("a", 'subnet_id = "subnet-77"') + host("b", 'subnet_id = "subnet-there"') + variable("vpc")
+    main += 'data "aws_vpc" "main" { id = var.vpc }\n'
+    with substitutions.collected() as lines:
+        given(main, 'vpc = "vpc-77"', target=target, provider_version="aws=4.67.0")
+    embedded = target == "embedded"
+    assert (given.workspace.directory / "main.tf").read_text() == main.replace("-77", "-a" if embedded else "-77")
+    assert (given.workspace.origin / "main.tf").read_text() == main
+    assert lines == [
+        "version 4.67.0 of the provider aws stands in for what mine requires",
+        *["the target's network stands in for the value of vpc in mine"] * embedded,
+        *["the target's network stands in for ids in mine: subnet-a for subnet-77"] * embedded,
+    ]

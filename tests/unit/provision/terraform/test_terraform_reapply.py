@@ -58,8 +58,9 @@ here=$(dirname "$0")
 case $1 in
   version) echo "OpenTofu v1.10.10" ;;
   init) mkdir -p .terraform; echo '{"backend": {"type": "local", "config": {}}}' > .terraform/terraform.tfstate ;;
-  plan) [ -e "$here/plan.json" ] && exit 2 ;;
-  show) cat "$here/plan.json" ;;
+  plan) case "$*" in *-target=*) [ -e "$here/first.json" ] && touch is-first && exit 2; exit 0 ;; esac
+    [ -e "$here/plan.json" ] && exit 2 ;;
+  show) if rm is-first 2>/dev/null; then cat "$here/first.json"; else cat "$here/plan.json"; fi ;;
   apply) cp "$here/state.json" terraform.tfstate; echo once >> written; [ -e "$here/fails" ] && exit 1 ;;
   destroy) cp written "$here/destroyed"; echo '{"resources": []}' > terraform.tfstate ;;
 esac
@@ -221,6 +222,23 @@ def test_a_refusal_changes_nothing(
         deployed.again(**how)
     assert (deployed.workspace, deployed.run.description()) == (before, record)
     assert not list(before.folder.glob("apply-*"))
+
+
+def test_each_stage_of_a_later_apply_is_guarded(deployed: Deployed) -> None:
+    note = deployed.workspace.folder / "workspace.json"
+    note.write_text(
+        note.read_text().replace('"apply_first": []', '"apply_first": ["aws_instance.server", "a.dropped"]')
+    )
+    deployed.plans(0, 2)
+    (deployed.folder / "plan.json").rename(deployed.folder / "first.json")
+    with pytest.raises(QuorumAtRisk, match="Nothing has been applied"):
+        deployed.again()
+    deployed.plans(0)
+    (deployed.folder / "plan.json").rename(deployed.folder / "first.json")
+    deployed.plans(0, 2)
+    with pytest.raises(QuorumAtRisk, match=r"Only the first stage has been applied: aws_instance.server\. To"):
+        deployed.again()
+    assert (deployed.workspace.directory / "written").read_text() == "once\n" * 2
 
 
 def test_a_risk_is_only_a_warning_if_it_is_allowed(deployed: Deployed) -> None:

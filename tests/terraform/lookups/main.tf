@@ -81,3 +81,24 @@ data "terraform_remote_state" "network" {
 output "found" {
   value = [data.aws_subnets.private.ids[2], data.terraform_remote_state.network.outputs.domain]
 }
+
+# Names that only the apply rejects, and an id in a variable.
+variable "ami" {}
+variable "security_groups" { default = ["sg-0123456789abcdef0"] }
+
+resource "aws_instance" "server" {
+  ami                    = var.ami
+  instance_type          = "t3.micro"
+  subnet_id              = "subnet-0000000000000000a"
+  key_name               = "on-call"
+  iam_instance_profile   = "nomad-servers"
+  vpc_security_group_ids = var.security_groups
+}
+
+# What the configuration creates itself, in a first stage.
+resource "aws_ssm_parameter" "own" {
+  name  = "/own"
+  type  = "String"
+  value = "own"
+}
+data "aws_ssm_parameter" "own" { name = "/own" }
