@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,9 +15,10 @@ from typing import Any
 from nomad_testkit import substitutions
 from nomad_testkit.amis.packer import program as packer
 from nomad_testkit.amis.packer.guard import AS_IT_IS
-from nomad_testkit.amis.packer.inputs import INSTANCE_TYPES
+from nomad_testkit.amis.packer.inputs import BUILD, INSTANCE_TYPES
 from nomad_testkit.amis.packer.prepared import Prepared
 from nomad_testkit.amis.packer.program import Binary, Made, Template
+from nomad_testkit.amis.sources import SourceImages
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.readiness import Readiness
@@ -105,11 +107,15 @@ def built(
     given = Template(path, variables or {}, only or "", var_files)
     prepared = Prepared.of(given, settings, target, environment, progress, choose_build=only is None)
     binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
+    is_bundled = path.resolve() == default_template().resolve()
+    on_base_image = is_bundled and fnmatchcase(BUILD.replace("*", "amazon-ebs"), inputs.template.only)
+    sources = SourceImages(target, settings, progress, bundled=on_base_image, login=prepared.login)
+    environment |= sources.environment
     for line in prepared.substitutions():
         substitutions.state(line, progress)
     # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
     with target.in_place_of_aws() as more, prepared.changes.copy(prepared.unnamed) as recipe:
-        packer.validate(binary, recipe, {**environment, **more})
+        sources.supplied(partial(packer.validate, binary, recipe, {**environment, **more}))
     for source in inputs.ignored(settings):
         progress(f"{source} has no effect on the AMI: {path} declares no variable for it")
     if template and checked and checked.withheld:
@@ -124,14 +130,14 @@ def built(
         note_regions(run, checked.regions if checked else (), target)
         upload = run.folder / "upload"
         filled = inputs.filled(run.run_id, upload, settings, target, prepared.agents)
-        inputs.report(filled, settings, progress, bundled=path == default_template())
+        inputs.report(filled, settings, progress, bundled=is_bundled)
         with (
             _staged(upload, prepared.agents),
             target.in_place_of_aws() as more,
             prepared.changes.copy(filled, tags) as recipe,
             _claimed(run, tags, target, progress) as made,
         ):
-            ami = _build(binary, recipe, {**environment, **more}, target, progress, made)
+            ami = sources.supplied(partial(_build, binary, recipe, {**environment, **more}, target, progress, made))
         run.journal.created(IMAGE, name, ami)
         if template is None and target.time_limit is not None:
             _support_tokens(target.client("ec2"), ami, progress)

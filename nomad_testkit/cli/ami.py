@@ -81,7 +81,11 @@ def build(
     settings = settings_of(given, ini=(ini := repository_files()))
     if settings.target == EmbeddedTarget.name:  # NOMAD_TESTKIT_AMI could select the cloud of an earlier release
         settings = replace(settings, ami=None)
-    recipe = Recipe(template) if template else Recipe.of(ini)
+    named, file = ini.get("nomad_template")
+    is_own = template is None or any((file.parent / one).resolve() == template.resolve() for one in named)
+    if named and not is_own:
+        say(f"--template is not the nomad_template of {file.name}, so its nomad_template_* settings do not apply")
+    recipe = Recipe.of(ini) if is_own else Recipe(template)
     var_files = (*recipe.var_files, *(file.absolute() for file in var_files))
     recipe = replace(recipe, only=only or recipe.only, var_files=var_files, variables=variables)
     with (

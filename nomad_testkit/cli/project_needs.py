@@ -8,14 +8,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit import programs
+from nomad_testkit.downloads import source_images
 from nomad_testkit.errors import Requirement
 from nomad_testkit.events import Progress
-from nomad_testkit.settings import ENV_PREFIX, Settings
+from nomad_testkit.settings import ENV_PREFIX, NO_DOWNLOADS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
 
 _LOAD_BALANCER = re.compile(r'"aws_(a?lb|elb)"|terraform-aws-modules/(alb|elb)/')
 _CONTAINERS = re.compile(r'"?driver"?\s*[=:]\s*"(docker|podman)"', re.IGNORECASE)
-_DISK_TOOLS = ("bsdtar", "sfdisk", "qemu-img")
 
 
 def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list[Requirement]:
@@ -34,7 +34,9 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
     ]
     if settings.target == "embedded":
         needs.append(_program("slirp4netns", "egress", optional=not settings.egress))
-        needs += [_program(name, "source images", optional=template is None) for name in _DISK_TOOLS]
+        disk_tools = [name for name in source_images.PROGRAMS if name not in programs.NEEDED]
+        downloads = template is not None and settings.source_mirror != NO_DOWNLOADS
+        needs += [_program(name, "source images", optional=not downloads) for name in disk_tools]
     return needs
 
 

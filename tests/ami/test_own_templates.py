@@ -9,6 +9,7 @@ import pytest
 from command_line import call, json_answer
 from deploying import everything
 
+from nomad_testkit import substitutions
 from nomad_testkit.amis.build import built, launched
 from nomad_testkit.downloads.base_image import base_image
 from nomad_testkit.downloads.cache import Cache
@@ -22,11 +23,18 @@ from nomad_testkit.targets.embedded.target import EmbeddedTarget
 log = logging.getLogger(__name__)
 
 TEMPLATE = """
+packer {
+  required_plugins {
+    amazon = { source = "github.com/hashicorp/amazon", version = "~> 1.2" }
+  }
+}
+
 variable "script" { type = string }
 variable "licence" { default = "" }
 
 source "amazon-ebs" "node" {
-  region        = "us-east-1"
+  region        = "eu-west-3"
+  subnet_id     = "subnet-0123456789abcdef0"
   instance_type = "t3.micro"
   ami_name      = "node"
   ssh_username  = "ops"
@@ -46,6 +54,9 @@ build {
   sources = ["source.amazon-ebs.node"]
   provisioner "shell" {
     inline = ["echo ${var.licence} | sudo tee /etc/licence /volumes/sdf/licence", var.script]
+  }
+  post-processor "manifest" {
+    output = "${path.root}/manifest.json"
   }
 }
 """
@@ -77,7 +88,10 @@ def test_a_running_cloud_gets_what_is_imported_and_built(
     with open_target(settings, progress=log.info) as target:
         golden = import_golden(tmp_path / "root")
         options = ("--template", str(template), "--var", f"licence={LICENCE}", "--var-file", str(values))
-        ami = json_answer("ami", "build", *options)["ami"]
+        with substitutions.collected() as stated:
+            ami = json_answer("ami", "build", *options)["ami"]
+        assert any(line.endswith("the template's subnet_id subnet-0123456789abcdef0") for line in stated)
+        assert (ami in (tmp_path / "manifest.json").read_text(), template.read_text()) == (True, TEMPLATE)
         before = everything(target)
         assert {golden, ami} <= set(before["AMI"])
 

@@ -8,6 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from fake_releases import program as executable
+from fake_releases import publish
+from file_site import file_site
+from release_keys import SigningKeys
 
 from nomad_testkit import errors, programs, setup
 from nomad_testkit.downloads import retries as downloads
@@ -179,6 +183,22 @@ def test_what_only_some_tests_need_is_installed_by_them(
     assert commands[-1][-1] == "chromium"
     assert setup.main(["--install", "pcker"]) == 1
     assert "--install: found pcker, did you mean packer?" in capsys.readouterr().err
+
+
+def test_packer_is_installed_without_a_debian_package(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, release_keys: SigningKeys
+) -> None:
+    (tmp_path / "key.asc").write_bytes(release_keys.public("ours"))
+    monkeypatch.setattr(setup, "_PACKER", tmp_path / "packer")
+    monkeypatch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setenv("NOMAD_TESTKIT_RELEASES_KEY", str(tmp_path / "key.asc"))
+    monkeypatch.setenv("NO_PROXY", "127.0.0.1")
+    with file_site() as site:
+        monkeypatch.setenv("NOMAD_TESTKIT_RELEASES_URL", site.url)
+        site.sign = lambda content: release_keys.sign(content, "ours")
+        publish(site, "packer", "1.9.5", executable("Packer v1.9.5"))
+        assert setup.main(["--install", "packer"]) == 0
+    assert programs.run(tmp_path / "packer", "version") == "Packer v1.9.5"
 
 
 def test_of_two_at_the_same_time_one_waits(commands: list[list[str]], tmp_path: Path) -> None:

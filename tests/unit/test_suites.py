@@ -32,7 +32,7 @@ def suites_of(folder: str) -> set[str]:
 
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_every_test_is_in_a_tier(folder: str) -> None:
-    suites = suites_of(folder)
+    suites = suites_of(folder) - {"vendor-images"}  # it needs the internet, and has a workflow of its own
     assert suites
     assert suites <= {*PARTS, *LABELS["quick"], *LABELS["integration"], *LABELS["extensive"]}
     text = "".join(path.read_text() for path in (ROOT / "tests" / folder).rglob("*.py"))

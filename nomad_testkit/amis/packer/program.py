@@ -34,12 +34,11 @@ _LAST_LINES = 20
 _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Waiting for AMI|Terminating).*)")
 """The output lines that users see as progress."""
 _COPYING = re.compile(r": Copying to: ([a-z]+(?:-[a-z]+)+-[0-9]+)$")
-_SOURCE_REMEDY = "An embedded EC2 has Debian 12 and the AMIs of `nomad-testkit ami list`; `ami import` adds others."
 _PLUGIN_REMEDY = "List its plugin in required_plugins, or install it with `packer plugins install SOURCE`."
 _VARIABLE_REMEDY = (
     "Put the values into a file that nomad_template_var_file lists, or give `ami build` --var NAME=VALUE."
 )
-_PATH_REMEDY = "Packer resolves relative paths against its working directory, which nomad_template_cwd sets."
+_PATH_REMEDY = "Create the file, or set nomad_template_cwd to the directory that its path is relative to."
 _BUNDLED = re.compile(r"\s*Warning: Bundled plugins used(?!.*^Error: )", re.DOTALL | re.MULTILINE)
 """Advice to add the `required_plugins` that the build may have had to leave out."""
 _NOT_INSTALLED = re.compile(r'Failed getting the "([^"]+)" plugin')
@@ -55,8 +54,6 @@ _REMEDIES = {
     "Bad script": _PATH_REMEDY,
     "Bad source": _PATH_REMEDY,
     "The region of this cloud is": "Pass the template's region with --nomad-region.",
-    "No AMI was found matching": _SOURCE_REMEDY,
-    "InvalidAMIID": _SOURCE_REMEDY,
 }
 """What to do about an error, by a part of Packer's output."""
 HCL = (".pkr.hcl", ".pkr.json")
