@@ -10,8 +10,11 @@ from typing import Any
 
 from nomad_testkit.amis import build
 from nomad_testkit.events import Progress
+from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
+from nomad_testkit.substitutions import collected
 from nomad_testkit.targets import Target
 
 
@@ -39,6 +42,8 @@ class Recipe:
         inputs = {name: getattr(self, name) for name in ("template", "only", "variables", "var_files")}
         building = build.built(replace(settings, **paths), target=target, progress=progress, **inputs)
         with ExitStack() as stack:
-            with chdir(self.cwd or Path.cwd()):
+            with chdir(self.cwd or Path.cwd()), collected() as substituted:
                 made = stack.enter_context(building)
+            if substituted:
+                store_substitutions(Run.find(made.run_id).folder, substituted)
             yield made

@@ -45,7 +45,7 @@ def root(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_a_command_reads_the_file(
     command: str, name: str, text: str, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def stop(settings: Settings, **_: object) -> None:
+    def stop(settings: Settings, *_: object, **__: object) -> None:
         raise Ec2Error(f"{settings.source('egress')}, {settings.keep}")
 
     for owner, function in ((targets, "open_target"), (EmbeddedTarget, "open"), (doctor, "findings")):
