@@ -176,7 +176,11 @@ def may(capability: int) -> str:
 KIND, NUMBER = machine_device()
 SYSRQ = "/proc/sysrq-trigger"
 """Missing in some kernels."""
-UNCOVER = "for p in /proc/sys/net /proc/sys /proc/sysrq-trigger; do mount -o remount,rw,bind $p 2>/dev/null; done;"
+UNCOVER = (
+    "umount -l /proc/sys; "
+    "for p in /proc/sys/net /proc/sys /proc/sysrq-trigger; do mount -o remount,rw,bind $p 2>/dev/null; done;"
+)
+"""Removes the simulated sysctls, and makes the real ones writable."""
 PROBES = {
     "a device, by a node of its own": (
         f"rm -f /root/node; mknod /root/node {KIND} {os.major(NUMBER)} {os.minor(NUMBER)} && "

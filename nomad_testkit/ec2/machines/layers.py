@@ -104,18 +104,8 @@ Acquire::Retries "0";
 APT::Update::Pre-Invoke {{ "echo '{EXPLANATION}{NO_EGRESS}' >&2"; }};
 """
 """Settings with which apt fails at once and says why."""
-_MODPROBE = "usr/sbin/modprobe"
-_NO_MODULES = """\
-#!/bin/sh
-# This host shares the kernel of the machine, and cannot load modules. User data with `set -e` goes on, as on EC2.
-for word; do
-    case $word in -*q*) exit 0 ;; esac
-done
-echo "modprobe: loaded nothing: this host uses the machine's kernel, with the modules that are loaded there" >&2
-"""
 INJECTED = (
     _APT,
-    _MODPROBE,
     "etc/resolv.conf",
     "etc/hostname",
     *trust.INJECTED,
@@ -148,7 +138,6 @@ def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: s
         root.write(_LINK_DNS, _TELL_RESOLVED.format(address=RESOLVER_ADDRESSES[-1], domain=search_domain))
     if not egress and root.is_file("usr/bin/apt-get"):
         root.write(_APT, _OFFLINE)
-    root.write(_MODPROBE, _NO_MODULES, mode=0o755)
     root.write("etc/hostname", hostname.split(".")[0] + "\n")
     for name, text in (_BRIDGE | _CLOUD_INIT | _SETUP if foreign else _BRIDGE).items():
         root.write(name, text)

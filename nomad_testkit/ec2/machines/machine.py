@@ -23,7 +23,9 @@ from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.host_mounts import show_sysfs, unmount
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import IdPool, Isolation, mount_mapped, user_namespace
+from nomad_testkit.ec2.machines.kernel.host_kernel import HostKernel
 from nomad_testkit.ec2.machines.kernel.record import Record
+from nomad_testkit.ec2.machines.kernel.tools import install_kernel_tools
 from nomad_testkit.ec2.machines.layers import inject
 from nomad_testkit.ec2.machines.nspawn import Container
 from nomad_testkit.ec2.machines.sizes import HostSize, HostSizes
@@ -172,6 +174,7 @@ class Machine:
         """Its file systems in memory."""
         self.attachments = Attachments()
         self.simulated = Record()
+        self._kernel: HostKernel
         self.base = 0
         """The first id of its range on this machine; 0 without a user namespace."""
 
@@ -345,6 +348,10 @@ class Machine:
         cloud = self._cloud
         certificate, domain = cloud.ca_pem, cloud.search_domain
         inject(root, self.spec.hostname, certificate=certificate, search_domain=domain, egress=cloud.egress)
+        install_kernel_tools(root)
+        self._kernel = HostKernel(self._folder, self.base, self.simulated)
+        if self._size:
+            self._size.swap = lambda: self._kernel.swap.total
 
     @contextlib.contextmanager
     def _mounted_layers(self, names: list[str]) -> Iterator[None]:
@@ -402,13 +409,11 @@ class Machine:
         with contextlib.suppress(OSError):  # a host with a full disk still boots
             install_tools(ImageRoot(self.root, owner=self.base), {volume.links[-1] for volume in volumes})
         with (self._folder / "console.log").open("ab") as console:
-            process, leader = self._container().start(console, self._link.attach)
+            with self._kernel.booting():
+                process, leader = self._container().start(console, self._link.attach, self._kernel.intercepted)
+                if leader is not None:
+                    self._show(leader)
             if leader is not None:
-                with unless_ended(leader):
-                    if self.base:
-                        show_sysfs(leader)
-                    if self._size:
-                        self._size.show(leader)
                 self.attachments.booted(leader)
                 with self._lock:
                     self._leader = leader
@@ -419,6 +424,15 @@ class Machine:
                 used = partial(self._cloud.cgroups.cpu_seconds, self.spec.instance_id)
                 threading.Thread(target=slot.release_once_booted, args=(finished, used), daemon=True).start()
             return process.wait()
+
+    def _show(self, leader: int) -> None:
+        """Mount what a host sees of its hardware and kernel."""
+        with unless_ended(leader):
+            if self.base:
+                show_sysfs(leader)
+            if self._size:
+                self._size.show(leader)
+            self._kernel.show(leader)
 
     def _container(self) -> Container:
         """Make the host's cgroups, and describe the container that runs in them."""

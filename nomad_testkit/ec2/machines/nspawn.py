@@ -20,6 +20,7 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 START_GRACE = 120.0
 """Seconds within which a host's init has to start, once it is its turn to boot."""
 _NOTIFY = "notify"
+_Spawn = Callable[[], "subprocess.Popen[bytes]"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,16 +44,19 @@ class Container:
     processors: str = ""
     """Those on which its processes run unless they choose others, such as ``0,3``; empty for all."""
 
-    def start(self, console: IO[bytes], attach: Callable[[str], None]) -> tuple[subprocess.Popen[bytes], int | None]:
+    def start(
+        self, console: IO[bytes], attach: Callable[[str], None], around: Callable[[_Spawn], subprocess.Popen[bytes]]
+    ) -> tuple[subprocess.Popen[bytes], int | None]:
         """Start the host; return systemd-nspawn's process, and the id of the host's init, or None if it has ended.
 
-        `attach` connects a network namespace, which it gets as a path, with the cloud.
+        `attach` connects a network namespace, which it gets as a path, with the cloud. `around` calls the function
+        that starts the process.
         """
         (self.folder / _NOTIFY).unlink(missing_ok=True)
         # Closed once init has started: systemd-nspawn goes on sending, and would block on a socket that nobody reads.
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify:
             notify.bind(str(self.folder / _NOTIFY))
-            process = self._spawn(console)
+            process = around(lambda: self._spawn(console))
             try:
                 self._give_network(process, attach)
                 return process, self._await_init(process, notify)
@@ -68,6 +72,9 @@ class Container:
         if self.only_v2 and not self.base:
             # Programs in the kernel then deny devices. Outside of user namespaces, runc loads one for each task.
             calls += " bpf"
+        if self.base:
+            # The cloud answers these calls. If it does not, the kernel refuses them to the root of a user namespace.
+            calls += " @swap"
         storage = self.folder / "disk" / STORAGE
         return [
             "systemd-nspawn",

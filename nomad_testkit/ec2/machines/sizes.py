@@ -15,7 +15,7 @@ import os
 import re
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from nomad_testkit.ec2.machines.host_mounts import show_files
@@ -39,6 +39,8 @@ class HostSize:
     def __init__(self, size: Size, processors: list[int], folder: Path, disks: set[Path]) -> None:
         self.processors = ",".join(map(str, processors))
         """Those of this machine that it may use, such as ``0,3``."""
+        self.swap: Callable[[], int] = lambda: 0
+        """Returns the bytes of its simulated swap."""
         self._count = len(processors)
         self._memory = size.memory_mib << 20
         self._disks = disks
@@ -96,7 +98,7 @@ class HostSize:
         on_disk = sum((disk.f_blocks - disk.f_bfree) * disk.f_frsize for disk in disks)
         used = anonymous + max(0, shared - on_disk)
         with self._meminfo.open("r+") as file:  # in place, because the host has mounted this very file
-            file.write(meminfo(self._memory, used, cached - shared))
+            file.write(meminfo(self._memory, used, cached - shared, self.swap()))
         if used <= self._memory:
             self._limit.write_text(str(self._memory + sum(disk.f_blocks * disk.f_frsize for disk in disks)))
             return
@@ -185,7 +187,7 @@ def _mask(bits: int) -> str:
     return ",".join(reversed(groups))
 
 
-def meminfo(total: int, used: int = 0, cached: int = 0) -> str:
+def meminfo(total: int, used: int = 0, cached: int = 0, swap: int = 0) -> str:
     """Return proc_meminfo(5) for these bytes, always of the same length.
 
     >>> print(meminfo(1 << 30, 200 << 20, 100 << 20).splitlines()[1])
@@ -200,8 +202,8 @@ def meminfo(total: int, used: int = 0, cached: int = 0) -> str:
         "Buffers": 0,
         "Cached": cached,
         "SwapCached": 0,
-        "SwapTotal": 0,
-        "SwapFree": 0,
+        "SwapTotal": swap,
+        "SwapFree": swap,
         "Shmem": 0,
         "Slab": 0,
         "SReclaimable": 0,

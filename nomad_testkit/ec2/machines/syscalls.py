@@ -6,7 +6,7 @@ import contextlib
 import ctypes
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 # These numbers are the same on every architecture.
@@ -16,12 +16,14 @@ _AT_EMPTY_PATH = 0x1000
 _OPEN_TREE_CLONE = 1
 _OPEN_TREE_CLOEXEC = os.O_CLOEXEC
 _MOVE_MOUNT_F_EMPTY_PATH = 4
-_FSCONFIG_CMD_CREATE = 6
+_FSCONFIG_SET_FLAG, _FSCONFIG_SET_STRING, _FSCONFIG_CMD_CREATE = 0, 1, 6
+_AT_RECURSIVE, _MS_PRIVATE = 0x8000, 1 << 18
+_PIDFD_GETFD = 438
 _MOUNT_ATTR_IDMAP = 0x100000
 MOUNT_ATTR_RDONLY, MOUNT_ATTR_NOSUID, MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC = 1, 2, 4, 8
 _RESOLVE_NO_MAGICLINKS = 0x02
 _RESOLVE_IN_ROOT = 0x10
-_CLONE_FS, _CLONE_NEWNS, _CLONE_NEWNET = 0x200, 0x20000, 0x40000000
+_CLONE_FS, _CLONE_NEWNS, _CLONE_NEWIPC, _CLONE_NEWNET = 0x200, 0x20000, 0x8000000, 0x40000000
 _MNT_DETACH = 2
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -82,10 +84,26 @@ def clone_mount(folder: Path) -> contextlib.AbstractContextManager[int]:
     return closing_fd(call(_OPEN_TREE, str(folder), ctypes.c_int(_AT_FDCWD), os.fsencode(folder), flags))
 
 
-def open_file_system(kind: str, attributes: int = 0) -> contextlib.AbstractContextManager[int]:
+@contextlib.contextmanager
+def clone_tree(folder: Path, *, writable: bool) -> Iterator[int]:
+    """Open an unattached, private copy of the mounts at and below `folder`; with `writable`, the top one becomes so."""
+    flags = ctypes.c_uint(_OPEN_TREE_CLONE | _OPEN_TREE_CLOEXEC | _AT_RECURSIVE)
+    with closing_fd(call(_OPEN_TREE, str(folder), ctypes.c_int(_AT_FDCWD), os.fsencode(folder), flags)) as mount:
+        _set_attributes(mount, str(folder), _MountAttr(0, 0, _MS_PRIVATE, 0), _AT_RECURSIVE)
+        if writable:
+            _set_attributes(mount, str(folder), _MountAttr(0, MOUNT_ATTR_RDONLY, 0, 0))
+        yield mount
+
+
+def open_file_system(
+    kind: str, attributes: int = 0, options: Mapping[str, str | None] | None = None
+) -> contextlib.AbstractContextManager[int]:
     """Open an unattached file system that needs no source, such as a tmpfs, for a block (fsmount(2))."""
     with closing_fd(call(_FSOPEN, kind, kind.encode(), ctypes.c_uint(1))) as context:
         nothing = ctypes.c_void_p(None)
+        for name, value in (options or {}).items():
+            how, given = (_FSCONFIG_SET_FLAG, nothing) if value is None else (_FSCONFIG_SET_STRING, value.encode())
+            call(_FSCONFIG, kind, ctypes.c_int(context), ctypes.c_uint(how), name.encode(), given, ctypes.c_int(0))
         create = ctypes.c_uint(_FSCONFIG_CMD_CREATE)
         call(_FSCONFIG, kind, ctypes.c_int(context), create, nothing, nothing, ctypes.c_int(0))
         return closing_fd(call(_FSMOUNT, kind, ctypes.c_int(context), ctypes.c_uint(1), ctypes.c_uint(attributes)))
@@ -93,10 +111,13 @@ def open_file_system(kind: str, attributes: int = 0) -> contextlib.AbstractConte
 
 def map_owners(mount: int, user_namespace: int) -> None:
     """Map the owners of files in an unattached mount by a user namespace (mount_setattr(2))."""
-    attributes = _MountAttr(_MOUNT_ATTR_IDMAP, 0, 0, user_namespace)
+    _set_attributes(mount, "its owners", _MountAttr(_MOUNT_ATTR_IDMAP, 0, 0, user_namespace))
+
+
+def _set_attributes(mount: int, what: str, attributes: _MountAttr, more_flags: int = 0) -> None:
     size = ctypes.c_size_t(ctypes.sizeof(attributes))
-    flags = ctypes.c_uint(_AT_EMPTY_PATH)
-    call(_MOUNT_SETATTR, "its owners", ctypes.c_int(mount), b"", flags, ctypes.byref(attributes), size)
+    flags = ctypes.c_uint(_AT_EMPTY_PATH | more_flags)
+    call(_MOUNT_SETATTR, what, ctypes.c_int(mount), b"", flags, ctypes.byref(attributes), size)
 
 
 def attach_mount(mount: int, folder: Path) -> None:
@@ -120,6 +141,23 @@ def enter_mounts(namespace: Path) -> None:
 def enter_network(namespace: Path) -> None:
     """Move the calling thread, and no other, to a network namespace for good (setns(2))."""
     _enter(namespace, _CLONE_NEWNET)
+
+
+def enter_ipc(namespace: Path) -> None:
+    """Move the calling thread, and no other, to an IPC namespace for good (setns(2))."""
+    _enter(namespace, _CLONE_NEWIPC)
+
+
+def act_as(user: int) -> None:
+    """Let the calling thread, and no other, use files as the user and group with this id for good (setfsuid(2))."""
+    _libc.setfsgid(user)
+    _libc.setfsuid(user)
+
+
+def descriptor_of(pid: int, number: int) -> int:
+    """Return a copy of another process's file descriptor, with the same access mode (pidfd_getfd(2))."""
+    with closing_fd(os.pidfd_open(pid)) as process:
+        return call(_PIDFD_GETFD, f"descriptor {number}", ctypes.c_int(process), ctypes.c_int(number), ctypes.c_uint(0))
 
 
 def _enter(namespace: Path, kind: int) -> None:

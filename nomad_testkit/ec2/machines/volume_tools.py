@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.ec2.machines.kernel.tools import remove_kernel_tools
 
 _SCRIPT = "usr/lib/embedded-ec2-disk-tools"
 _TYPES = ("ext2", "ext3", "ext4", "xfs", "btrfs")
@@ -61,6 +62,7 @@ def link_tools(owner: int) -> None:
 
 
 def remove_tools(layer: ImageRoot) -> None:
-    """Remove all this from the copy of a host's disk."""
+    """Remove all this, and the tools for the kernel, from the copy of a host's disk."""
+    remove_kernel_tools(layer)
     for name in (*(link for link in _LINKS if layer.link(link) == f"/{_SCRIPT}"), _SCRIPT, _UNIT, _WANTED):
         layer.remove(name)

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import threading
 
-SYSCTLS, SYS_FILES, MODULES, LIMITS, SWAP, MOUNTS = "sysctls", "files in /sys", "modules", "limits", "swap", "mounts"
+SYSCTLS, SYS_FILES, LIMITS, SWAP = "sysctls", "files in /sys", "limits", "swap"
+COMMANDS, MODULES = "commands", "modules"
+UNKNOWN_MODULES = "unknown modules"
+"""The kind for the modules of an image without a kernel."""
 UNAVAILABLE = "unavailable"
 """The kind for what this machine cannot simulate."""
 _MOST, _LONGEST = 500, 120
