@@ -13,6 +13,7 @@ from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.agents.inventory import facts_of
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.agent_logs import logged
+from nomad_testkit.cluster.container_units import excuse, is_container, needs_a_machine
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.errors import AgentApiError
@@ -49,7 +50,7 @@ def identity(host: Host, agent: AgentName) -> dict[str, Any]:
 
 
 def units(host: Host) -> dict[str, Unit]:
-    """Return a host's loaded services and timers. Raises HostError."""
+    """Return a host's loaded services and timers, without those that a container cannot run. Raises HostError."""
     found = {}
     for paragraph in host.run(_UNITS, sudo=True).stdout.strip().split("\n\n"):
         unit = dict(line.partition("=")[::2] for line in paragraph.splitlines())
@@ -58,6 +59,10 @@ def units(host: Host) -> dict[str, Unit]:
         )
         on_demand = unit.get("TriggeredBy") or unit.get("Transient") == "yes" or _ON_DEMAND.match(unit["Id"])
         found[unit["Id"]] = Unit(unit["ActiveState"], lasting and not on_demand)
+    # Such a unit may be active for a moment before it fails.
+    if (of_machines := set(filter(needs_a_machine, found))) and is_container(host):
+        excuse(name for name in of_machines if found[name].active == "failed")
+        return {name: unit for name, unit in found.items() if name not in of_machines}
     return found
 
 

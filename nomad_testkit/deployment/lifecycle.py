@@ -10,6 +10,7 @@ from functools import partial
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.delivery import deliver
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.simulated import Simulated
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.failed_create import explain_by_hosts
 from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_events
@@ -55,11 +56,13 @@ def deployed(
     kind = provisioner_for(example)
     deadline = Deadline.after(kind.seconds(settings))
     hosts: list[Host] = []
-    with new_run(settings, hosts, target=target, progress=progress, name=name) as run:
+    simulated = Simulated(target, progress)
+    with new_run(settings, hosts, target=target, progress=progress, name=name, simulated=simulated) as run:
         boot = Boot(f"{example.name} as {run.run_id}", deadline, say=progress, roles=example.roles)
         request = Request(settings, deadline, progress, partial(boot.waits, "its resources"), example)
         with deployment_events(run.run_id, example.name, target, boot.timeline), interrupts_kept():
             cluster = _deploy(kind(run, target), request, boot, hosts, target)
+        simulated.state(run.run_id)
         try:
             with ready_events(cluster):
                 yield cluster

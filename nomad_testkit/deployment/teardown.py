@@ -12,6 +12,7 @@ from nomad_testkit import targets
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import LOGIN
 from nomad_testkit.cluster.shell_environment import shell_environment
+from nomad_testkit.cluster.simulated import Simulated
 from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.evidence import evidence_note, note_api_failures
 from nomad_testkit.ec2.cut_off import living_warden
@@ -28,11 +29,18 @@ logger = logging.getLogger(__name__)
 
 @contextmanager
 def new_run(
-    settings: Settings, hosts: Sequence[Host], *, target: Target, progress: Progress, name: str = ""
+    settings: Settings,
+    hosts: Sequence[Host],
+    *,
+    target: Target,
+    progress: Progress,
+    name: str = "",
+    simulated: Simulated | None = None,
 ) -> Iterator[Run]:
     """Yield a new run and destroy what it created on every exit, unless it is left up.
 
-    Evidence of a failure comes from `hosts`, which the caller fills. Raise as `deployed`.
+    Evidence of a failure comes from `hosts`, which the caller fills. At the end, `simulated` states what the
+    hosts have only simulated. Raise as `deployed`.
     """
     first: BaseException | None = None
     expired = threading.Event()
@@ -61,6 +69,7 @@ def new_run(
                 for host in hosts:
                     host.close()
                 try:
+                    (simulated or Simulated(target, progress)).state(run.run_id)
                     keep = None if expired.is_set() else settings.keep
                     _finish(run, first, target=target, keep=keep, progress=progress)
                 except Exception as error:

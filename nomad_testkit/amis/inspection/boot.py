@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.configuration import without_values
 from nomad_testkit.amis.inspection.configuration import is_incomplete
+from nomad_testkit.cluster.container_units import excused_on
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.cluster.host_watch import last_failure
 from nomad_testkit.errors import HostError
@@ -32,7 +33,7 @@ class Booted:
     """A description of each unit that has failed or keeps restarting, by name.
 
     An agent that starts at boot may fail until user data has completed its configuration, or time out while it waits
-    for its cluster. Neither counts.
+    for its cluster. Neither counts, nor does a unit that fails only because the host is a container.
     """
 
 
@@ -92,6 +93,8 @@ def _settled(host: Host, unit: str, deadline: Deadline) -> UnitState:
 def _failures(host: Host, agents: dict[str, UnitState]) -> dict[str, str]:
     listed = host.run("systemctl list-units --state=failed,auto-restart --plain --no-legend", sudo=True).stdout
     others = [unit for line in listed.splitlines() if (unit := line.split()[0]) not in agents]
+    excused = excused_on(host, others)
+    others = [unit for unit in others if unit not in excused]
     failures = {}
     for state in [*(one for one in agents.values() if one.result != "success"), *map(host.unit_state, others)]:
         journal = last_failure(host.journal(state.unit, 1000))

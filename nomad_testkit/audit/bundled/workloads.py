@@ -14,17 +14,12 @@ from nomad_testkit.audit.firewall import blocking_rule
 from nomad_testkit.audit.observe import AWS_NAME, CONSUL_NAME
 from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
+from nomad_testkit.cluster.container_units import excuse
 from nomad_testkit.downloads.agents.versions import upgrade_steps
 
 rule = partial(any_rule, topic="Runs workloads")
 
 _RUNTIME = re.compile(r"(docker|containerd|podman)\.(service|socket)")
-_NEEDS_A_KERNEL = re.compile(
-    r"(sys|proc|dev)-.*\.(auto)?mount|snap.*|systemd-(modules-load|udev.*|sysctl|remount-fs|binfmt|journald-audit|oomd"
-    r"|networkd-wait-online|timesyncd|pstore|growfs.*)\.\w+|(audit.*|apparmor|chrony.*|ntp.*|multipathd|iscsi.*|kmod.*"
-    r"|irqbalance|lvm2.*|rngd|acpid|grub.*|hibinit.*|kdump.*|(serial-|console-)?getty.*|ec2-instance-connect)\.\w+"
-)
-"""Units that fail on an embedded EC2, whose hosts have no kernel, clock or devices of their own."""
 _DEFAULT_CNI_PATHS = ("", "/opt/cni/bin", "/opt/cni/bin:/usr/libexec/cni")
 _FAILED_PROBES = 3
 _MHZ = (1000, 6500)
@@ -33,7 +28,8 @@ _MHZ = (1000, 6500)
 
 def _failed(host: HostFacts) -> list[str]:
     units = [line.split()[0] for line in host.section("failed").splitlines() if line.strip()]
-    return [unit for unit in units if not (host.is_embedded and _NEEDS_A_KERNEL.fullmatch(unit))]
+    excused = excuse(units) if host.is_embedded else ()
+    return [unit for unit in units if unit not in excused]
 
 
 @rule(
