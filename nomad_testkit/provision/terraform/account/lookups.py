@@ -117,7 +117,7 @@ def advice(lookups: Sequence[MissingLookup], settings: Settings) -> str:
             parts.append(f"Put this into {place}. It is applied first, and never on AWS:\n")
             parts.append(textwrap.indent(text, "    ") + "\n")
         else:
-            parts.append(f"Create them in {place}.")
+            parts.append(f"What can be created first goes into {place}.")
     if own := [one for one in lookups if one.apply_first]:
         addresses = dict.fromkeys([*settings.apply_first, *(one.apply_first for one in own)])
         parts.append(f"The configuration looks these up before it has created them:{_listed(own)}")

@@ -107,7 +107,7 @@ def _apply(setup: Values, context: Context, deadline: Deadline, step: Progress) 
     if earlier is None:
         shutil.rmtree(home / FOLDER, ignore_errors=True)
     if not (private_folder(home) / _ID).exists():
-        replace_private(home / _ID, f"{context.run.run_id}-setup")
+        replace_private(home / _ID, f"set-{context.run.run_id.removeprefix('nt-')}")
     owner = _owner(context.run)
     folder = Path(tempfile.mkdtemp(prefix="apply-", dir=home / FOLDER)) if earlier else home
     try:
