@@ -27,6 +27,10 @@ class FileSite:
     requests: list[str] = field(default_factory=list)
     sign: Callable[[bytes], bytes] | None = None
     """Signs the files without a signature in `files`, for paths that end with `.sig` or a key's id and `.sig`."""
+    resumes: bool = True
+    """Whether it heeds the header Range."""
+    starts: list[int] = field(default_factory=list)
+    """The offset at which each response began."""
 
     def content(self, path: str) -> bytes | None:
         """Return the content of a path."""
@@ -53,7 +57,13 @@ def file_site(tls: ssl.SSLContext | None = None) -> Iterator[FileSite]:
             if content is None or failure not in (0, BREAKS_OFF, STALLS):
                 self.send_error(failure or 404)
                 return
-            self.send_response(200)
+            start = int(self.headers.get("Range", "0").removeprefix("bytes=").rstrip("-")) * site.resumes
+            if start and start >= len(content):
+                self.send_error(416)
+                return
+            site.starts.append(start)
+            content = content[start:]
+            self.send_response(206 if start else 200)
             self.send_header("Content-Length", str(len(content)))
             self.end_headers()
             self.wfile.write(content[: len(content) // 2] if failure else content)

@@ -1,5 +1,6 @@
 """The image under test stands in for AMIs that only AWS has, for the requests of its run and for no others."""
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -79,3 +80,21 @@ def test_the_same_foreign_id_boots_the_image_of_each_run(lab: Lab, way: str) -> 
     assert [spec.image_id for spec in lab.machines.specs.values()] == [AMI, OTHER]
     assert {lab.instance(instance_id)["ImageId"] for instance_id in lab.machines.specs} == {FOREIGN}
     refused("InvalidAMIID.NotFound", lab.run, ImageId=FOREIGN)
+
+
+@pytest.mark.parametrize(
+    ("lookup", "name", "owner"),
+    [
+        (UBUNTU, r"ubuntu/images/.*-server-0+", "099720109477"),
+        ({"Owners": ["amazon"], "Filters": [{"Name": "name", "Values": ["amzn2-*"]}]}, "amzn2-0", "137112412989"),
+        ({"Owners": ["self"], "ExecutableUsers": [NAME_REGEX + r"^base-\d{4}$"]}, "base-0000", "123456789012"),
+        ({"Owners": ["111122223333"]}, "nomad-1", "111122223333"),
+    ],
+)
+def test_a_stand_in_has_the_name_and_owner_of_the_lookup(
+    lab: Lab, lookup: dict[str, Any], name: str, owner: str
+) -> None:
+    (image,) = of_run(lab, OTHER).describe_images(**lookup)["Images"]
+    assert re.fullmatch(name, image["Name"])
+    assert (image["ImageId"], image["OwnerId"]) == (OTHER, owner)
+    assert lab.ec2.describe_images(ImageIds=[OTHER])["Images"][0]["Name"] == "nomad-1"
