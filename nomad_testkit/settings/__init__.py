@@ -312,8 +312,8 @@ class Settings:
     source_mirror: str | None = setting_field(
         None,
         read.matching(
-            rf"(https?://|file:///)\S+|{NO_DOWNLOADS}",
-            f"the URL of a mirror, such as https://mirror.example.com/images, or {NO_DOWNLOADS}",
+            rf"https?://[^\s/@]+(/\S*)?|file:///\S*|{NO_DOWNLOADS}",
+            f"the URL of a mirror, such as https://example.com/images (no password: use ~/.netrc), or {NO_DOWNLOADS}",
         ),
         "URL",
         f"mirror of the sites from which the embedded EC2 downloads source AMIs; {NO_DOWNLOADS} for no downloads",

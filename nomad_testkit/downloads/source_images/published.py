@@ -15,7 +15,7 @@ from pathlib import Path
 
 from nomad_testkit.downloads.source_images.catalogue import Release, Vendor
 from nomad_testkit.downloads.source_images.lookup import ANY_DIGIT
-from nomad_testkit.downloads.source_images.transfer import NoSuchFile, Site, SourceUnavailable, mirrored, shown
+from nomad_testkit.downloads.source_images.transfer import NoSuchFile, Site, SourceUnavailable, mirrored
 from nomad_testkit.errors import ImageError
 from nomad_testkit.events import Progress
 from nomad_testkit.modules.bundle import host_scripts
@@ -49,7 +49,7 @@ def published(release: Release, serial: str, mirror: str | None) -> Build:
     sums = site.read(url)
     listed = checksums(sums.decode(errors="replace"), vendor.algorithm)
     if not (files := sorted(fnmatch.filter(listed, pattern))):  # also the page of a proxy that blocks the site
-        raise SourceUnavailable(f"{shown(url)} lists no {pattern}")
+        raise SourceUnavailable(f"{url} lists no {pattern}")
     signed = _check_signature(site, url, sums, vendor)
     serial = serial or _serial(site, release, folder, files[0])
     return Build(release, serial, f"{folder}/{files[0]}", listed[files[0]], signed, site)
@@ -82,7 +82,7 @@ def _check_signature(site: Site, url: str, sums: bytes, vendor: Vendor) -> bool:
         signature = site.read(f"{url}.gpg")
     except NoSuchFile as error:
         if vendor.always_signs or own:
-            raise SourceRefused(f"{shown(url)} comes without its signature: {error}; {remedy}") from None
+            raise SourceRefused(f"{url} comes without its signature: {error}; {remedy}") from None
         return False
     check = next(path for path in host_scripts() if path.name == "host_signature.py")
     key = Path(own).expanduser().absolute() if own else vendor.key
@@ -93,7 +93,7 @@ def _check_signature(site: Site, url: str, sums: bytes, vendor: Vendor) -> bool:
             sys.executable, check, "--key", key, f"{folder}/sums", f"{folder}/sums.gpg", error=SourceRefused
         )
     if done.returncode:
-        raise SourceRefused(f"the signature of {shown(url)} is refused: {done.stderr.strip()}; {remedy}")
+        raise SourceRefused(f"the signature of {url} is refused: {done.stderr.strip()}; {remedy}")
     return True
 
 
@@ -117,7 +117,7 @@ def downloaded(build: Build, folder: Path, progress: Progress) -> Iterator[Path]
         file.unlink()
     else:
         raise SourceRefused(
-            f"{shown(build.url)} has the checksum {found}; expected {build.checksum} by its {vendor.sums}. Try again; "
+            f"{build.url} has the checksum {found}; expected {build.checksum} by its {vendor.sums}. Try again; "
             "if it is the same, do not trust that site"
         )
     progress(f"verified {build.release.title} by {'the signed' if build.signed else 'the unsigned'} {vendor.sums}")

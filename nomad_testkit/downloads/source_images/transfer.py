@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -59,11 +58,6 @@ def mirrored(url: str, mirror: str | None) -> str:
     return f"{mirror.rstrip('/')}/{url.partition('://')[2]}" if mirror else url
 
 
-def shown(url: str) -> str:
-    """Return a URL without its user and password."""
-    return re.sub(r"(?<=://)\S*@", "", url)
-
-
 class Site:
     """One site. If it cannot be connected to, it is given up at once, unless it has responded before."""
 
@@ -80,7 +74,7 @@ class Site:
                 for chunk in body.chunks:
                     content.extend(chunk)
                     if len(content) > _LARGEST_INDEX:
-                        raise SourceUnavailable(f"{shown(url)} is larger than {_mib(_LARGEST_INDEX)}")
+                        raise SourceUnavailable(f"{url} is larger than {_mib(_LARGEST_INDEX)}")
 
         _retried(url, attempt, lambda: 0)
         return bytes(content)
@@ -96,7 +90,7 @@ class Site:
                     needed = f"{title} needs {_mib(body.total - done)} in {file.parent}"
                     raise SourceUnavailable(f"{needed}, which has {_mib(free)} free")
                 size = f" of {_mib(body.total)}" if body.total else ""
-                progress(f"downloading {title} from {shown(url)}: {'resuming at ' * bool(done)}{_mib(done)}{size}")
+                progress(f"downloading {title} from {url}: {'resuming at ' * bool(done)}{_mib(done)}{size}")
                 reported = time.monotonic()
                 for chunk in body.chunks:
                     done += opened.write(chunk)
@@ -126,15 +120,15 @@ class Site:
                     raise _Interrupted(f"HTTP {status} {response.reason}")
                 if status not in (200, 206):
                     kind = NoSuchFile if status in _ABSENT else SourceUnavailable
-                    raise kind(f"{shown(url)}: HTTP {status} {response.reason}")
+                    raise kind(f"{url}: HTTP {status} {response.reason}")
                 start *= status == 206  # a site may ignore the range
                 length = response.headers.get("Content-Length", "")
                 yield _Body(start, start + int(length) if length.isdigit() else 0, response.iter_content(_CHUNK))
         except requests.RequestException as error:
-            why = shown(str(root_cause(error)))
+            why = root_cause(error)
             if self._reached or isinstance(error, requests.ReadTimeout):
                 raise _Interrupted(why) from None
-            raise SourceUnavailable(f"{shown(url)} cannot be reached ({why})") from None
+            raise SourceUnavailable(f"{url} cannot be reached ({why})") from None
 
 
 @contextmanager
@@ -159,7 +153,7 @@ def _retried(url: str, attempt: Callable[[], None], size: Callable[[], int]) -> 
             failures = 0 if size() > furthest else failures + 1
             furthest = max(furthest, size())
             if failures == ATTEMPTS:
-                raise SourceUnavailable(f"{shown(url)} failed in {ATTEMPTS} attempts in a row ({error})") from None
+                raise SourceUnavailable(f"{url} failed in {ATTEMPTS} attempts in a row ({error})") from None
         time.sleep(_RETRY_SECONDS * failures)
 
 

@@ -52,9 +52,12 @@ class StandIns(Ec2Part):
         super().__init__(region_name, account_id)
 
     def client(self) -> str:
-        """Return the build or run that the current request belongs to; empty for none."""
+        """Return the build or run that the current request belongs to; empty for none.
+
+        A run is named with its stand-in, so that its earlier answers do not hide a new image under test.
+        """
         stand_in = self.requested_stand_in()
-        return build_of(_user_agent()) or (stand_in.run_id if stand_in else "")
+        return build_of(_user_agent()) or (stand_in.product if stand_in else "")
 
     def take_lookups(self, client: str) -> list[tuple[dict[str, Any], str]]:
         """Return and forget the recorded lookups of a client, each with the id of the imitation that it matches."""
@@ -63,7 +66,8 @@ class StandIns(Ec2Part):
     def answer_lookup(self, client: str, lookup: Mapping[str, Any], image_id: str, name: str) -> None:
         """Set the answer to a lookup of a client."""
         self._answers[client, Lookup.from_fields(lookup)] = image_id, name
-        self.replaced[client].pop(str(Lookup.from_fields(lookup)), None)
+        if stand_in := StandIn.of(client):
+            self.replaced[stand_in.run_id].pop(str(Lookup.from_fields(lookup)), None)
 
     def answer(self, lookup: Lookup) -> Any:
         """Return the image that was chosen for a lookup of the current request's client, if any."""
@@ -83,8 +87,8 @@ class StandIns(Ec2Part):
         if build_of(_user_agent()):
             return None
         if imitation:
-            if client:
-                self.replaced[client][str(lookup)] = imitation
+            if stand_in := self.requested_stand_in():
+                self.replaced[stand_in.run_id][str(lookup)] = imitation
             return self.amis[imitation]
         image_id = self.stand_in_for(str(lookup))
         return _as_looked_up(self.amis[image_id], lookup) if image_id else None

@@ -41,7 +41,9 @@ from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.stand_in import (
     choose_stand_in,
+    fetch_looked_up_images,
     report_recorded,
+    report_unused_image,
     reporting_stand_in,
     stand_in_variables,
 )
@@ -111,6 +113,7 @@ def apply_terraform(
             raise
         state = workspace.state(runner)
     report_recorded(state, target, context.progress)
+    report_unused_image(state, context)
     outputs = state.public_outputs
     refuse_region(example, outputs, target)
     groups = find_groups(example, state)
@@ -145,6 +148,8 @@ def _apply_stages(
     run, target, first = context.run, context.target, context.settings.apply_first
     in_account = target.time_limit is not None  # which may hold what the configuration describes
     with nullcontext() if in_account else reporting_stand_in(workspace, target, run.run_id, context.progress):
+        if not in_account:
+            fetch_looked_up_images(workspace, runner, example, context, deadline)
         for number, targets in enumerate([first, ()] if first else [()]):
             if targets:
                 context.progress(f"applying {', '.join(targets)} first")

@@ -70,17 +70,18 @@ def fetch_looked_up_images(
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
     from nomad_testkit.targets.embedded.vendor_images import vendor_image
 
-    target, settings, run_id = context.target, context.settings, context.run.run_id
+    target, settings = context.target, context.settings
     if settings.ami or example.ami_id or settings.source_mirror == NO_DOWNLOADS or not stand_in_of(workspace):
         return
     if not (isinstance(target, EmbeddedTarget) and target.ec2.records_lookups and _may_look_up(workspace)):
         return
+    client = StandIn(stand_in_of(workspace), context.run.run_id).product
     plan, file = None, workspace.folder / "lookups.tfplan"
     with suppress(ExampleError, TerraformError):  # the apply reports it, and may get further in stages
         plan = saved_plan(workspace, runner, file, deadline)
     file.unlink(missing_ok=True)
     at_launch = [Lookup(parameter=name) for name in _RESOLVED.findall(json.dumps(plan))]
-    lookups = dict.fromkeys([*(lookup for lookup, _ in target.ec2.take_lookups(run_id)), *at_launch])
+    lookups = dict.fromkeys([*(lookup for lookup, _ in target.ec2.take_lookups(client)), *at_launch])
     for wanted in filter(None, map(catalogue.find, lookups)):
         try:
             found = vendor_image(wanted, settings.source_mirror, context.progress)
@@ -88,7 +89,7 @@ def fetch_looked_up_images(
             context.progress(f"{wanted.release.title} cannot be had for {wanted.lookup}: {error}")
             continue
         target.ec2.add_image(found.image.local())
-        target.ec2.answer_lookup(run_id, wanted.lookup, found.image.ami_id, found.name)
+        target.ec2.answer_lookup(client, wanted.lookup, found.image.ami_id, found.name)
         context.progress(f"{found.name} answers {wanted.lookup}")
         for line in found.substitutions:
             substitutions.state(line, context.progress)
@@ -131,6 +132,16 @@ def reporting_stand_in(workspace: Workspace, target: Target, run_id: str, progre
             substitutions.state(
                 f"{which}, {image_id}, stands in for {what}, which is not in the embedded EC2", progress
             )
+
+
+def report_unused_image(state: State, context: Context) -> None:
+    """Report an image under test that no resource uses, as when a lookup finds the imported image it was built from."""
+    ami, target = context.settings.ami, context.target
+    if not ami or not target.own_image or any(ami in str(resource.values) for resource in state.resources):
+        return
+    if all(image["ImageId"] != ami for image in _replaced(target, context.run.run_id) or ()):
+        line = f"the image under test, {ami}, is not tested: the configuration chose other AMIs for all its resources"
+        substitutions.state(line, context.progress)
 
 
 def _replaced(target: Target, run_id: str) -> list[dict[str, str]] | None:

@@ -15,7 +15,7 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images import PROGRAMS
 from nomad_testkit.downloads.source_images.catalogue import Release, Wanted
 from nomad_testkit.downloads.source_images.published import Build, downloaded, published
-from nomad_testkit.downloads.source_images.transfer import SourceUnavailable, shown
+from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
 from nomad_testkit.errors import PreflightError, TestkitError, UsageError
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.settings import NO_DOWNLOADS
@@ -90,7 +90,7 @@ def _current(wanted: Wanted, mirror: str | None, progress: Progress) -> Imported
                 imported.delete_image(old)
             return image
     except (OSError, UsageError, PreflightError) as error:
-        raise SourceUnavailable(f"{shown(build.url)} cannot be imported: {error}") from error
+        raise SourceUnavailable(f"{build.url} cannot be imported: {error}") from error
 
 
 def _import(build: Build, folder: Path, facts: dict[str, object], progress: Progress) -> ImportedImage:
@@ -102,7 +102,7 @@ def _import(build: Build, folder: Path, facts: dict[str, object], progress: Prog
     facts = {"release": release.latest, "serial": build.serial, "checksum": build.checksum, **facts}
     name, vendor = release.names_of(build.serial)[0], release.vendor
     with downloaded(build, folder, progress) as file:
-        image = ImportedImage("", name, vendor.owner, vendor.login, source=shown(build.url), build=facts)
+        image = ImportedImage("", name, vendor.owner, vendor.login, source=build.url, build=facts)
         return imported.unpack_and_store(file, image, progress)
 
 

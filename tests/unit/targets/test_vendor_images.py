@@ -168,7 +168,7 @@ def test_an_image_that_cannot_be_had_says_why(site: FileSite, monkeypatch: pytes
     assert "and this machine runs" in why("*noble*-arm64-*" if ARCH == "amd64" else "*noble*-amd64-*")
     assert site.requests == []
     assert "does not match the latest build of Ubuntu 24.04, 20260301" in why(f"{NOBLE}2025*")
-    assert why("*jammy*", site.url.replace("//", "//me:s3cret@")).startswith(f"{site.url}/cloud-images.ubuntu.com/")
+    assert "/releases/jammy/release/SHA256SUMS: HTTP 404" in why("*jammy*")
     monkeypatch.setattr("nomad_testkit.downloads.source_images.transfer.free_bytes", lambda path: 2**20)
     assert "needs 4 MiB in" in why()
     site.files[SUMS] = b"<html>This site is blocked.</html>"

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.provision.terraform.stand_in import report_recorded
+from nomad_testkit.provision.terraform.stand_in import report_recorded, report_unused_image
 from nomad_testkit.provision.terraform.state import Resource, State
 
 ACTING = ("aws_instance", "aws_security_group_rule", "aws_iam_role_policy", "aws_secretsmanager_secret", "random_id")
@@ -33,3 +33,14 @@ def test_a_run_reports_what_had_no_effect(target: str, resources: tuple[Resource
     fake: Any = SimpleNamespace(name=target)
     report_recorded(state, fake, reported.append)
     assert reported == lines
+
+
+@pytest.mark.parametrize(("ami", "is_reported"), [(None, False), ("ami-1", False), ("ami-2", False), ("ami-3", True)])
+def test_a_run_reports_an_image_under_test_that_nothing_uses(ami: str | None, is_reported: bool) -> None:
+    state = State((Resource("", "aws_launch_template", "one", None, {"image_id": "ami-1"}),))
+    ec2 = SimpleNamespace(describe_images=lambda **_: {"Images": [{"ImageId": "ami-2"}]})  # it stood in for an id
+    target, reported = SimpleNamespace(own_image="ami-0", client=lambda _: ec2), list[str]()
+    run, settings = SimpleNamespace(run_id="nt-1"), SimpleNamespace(ami=ami)
+    context: Any = SimpleNamespace(target=target, run=run, settings=settings, progress=reported.append)
+    report_unused_image(state, context)
+    assert len(reported) == is_reported

@@ -1,0 +1,81 @@
+"""What the real provider gets for a vendor's AMI, with and without an image under test."""
+
+import logging
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import vendor_mirror
+from configurations import write
+from file_site import file_site
+from vendor_mirror import ARCH
+
+from nomad_testkit import Example, substitutions
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, Run
+from nomad_testkit.settings import Settings
+from nomad_testkit.targets import open_target
+from nomad_testkit.targets.embedded.imported import imported_images
+from nomad_testkit.wait import Deadline
+
+log = logging.getLogger(__name__)
+
+CONFIGURATION = f"""
+data "aws_ami" "trixie" {{
+  most_recent = true
+  owners      = ["136693071363"]
+  name_regex  = "^debian-13-{ARCH}-"
+}}
+
+data "aws_ssm_parameter" "trixie" {{
+  name = "/aws/service/debian/release/13/latest/{ARCH}"
+}}
+
+resource "aws_launch_template" "node" {{
+  image_id      = data.aws_ami.trixie.id
+  instance_type = "t3.micro"
+}}
+
+resource "aws_autoscaling_group" "nodes" {{
+  min_size           = 0
+  max_size           = 0
+  availability_zones = ["us-east-1a"]
+  launch_template {{
+    id = aws_launch_template.node.id
+  }}
+}}
+
+output "found" {{
+  value = [data.aws_ami.trixie.name, data.aws_ami.trixie.id, nonsensitive(data.aws_ssm_parameter.trixie.value)]
+}}
+"""
+
+
+@pytest.mark.extensive
+def test_the_vendors_image_answers_unless_there_is_an_image_under_test(
+    nomad_settings: Settings, tofu: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "state"))
+    # Nothing boots, so the disk need not be one.
+    monkeypatch.setattr("nomad_testkit.targets.embedded.imported.unpack_root", lambda _, root: root.mkdir() or "x86_64")
+    example = Example.load(write(tmp_path / "mine", main=CONFIGURATION))
+    assert isinstance(example, TerraformExample)
+
+    with file_site() as site, open_target(nomad_settings, progress=log.info) as target:
+        site.files = vendor_mirror.debian(b"disk", number="13", code="trixie")
+
+        def found(ami: str | None) -> tuple[list[str], int]:
+            settings, run = replace(nomad_settings, terraform=tofu, source_mirror=site.url, ami=ami), Run.new()
+            with substitutions.collected() as lines:
+                context = Context(run, "", target, {}, settings, log.info)
+                applied = apply_terraform(example, context, deadline=Deadline.after(900), progress=log.info)
+            destroy_terraform(run, target=target, progress=log.info)
+            return applied.outputs["found"], len(lines)
+
+        vendors = found(None)
+        (image,) = imported_images()
+        assert vendors == ([f"debian-13-{ARCH}-20260210-2384", image.ami_id, image.ami_id], 0)
+        tonight = target.own_image
+        assert found(tonight) == ([f"debian-13-{ARCH}-00000000-0000", tonight, tonight], 2)
