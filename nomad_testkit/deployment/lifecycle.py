@@ -26,9 +26,12 @@ from nomad_testkit.provision.base import Machines, Provisioner, Request, provisi
 from nomad_testkit.provision.ec2 import login_user
 from nomad_testkit.provision.tag_in_use import AUTO_JOIN
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.settings import Settings
+from nomad_testkit.substitutions import collected
 from nomad_testkit.targets import prepare_image
 from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.embedded.built_with import record_builds
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
@@ -60,9 +63,12 @@ def deployed(
     with new_run(settings, hosts, target=target, progress=progress, name=name, simulated=simulated) as run:
         boot = Boot(f"{example.name} as {run.run_id}", deadline, say=progress, roles=example.roles)
         request = Request(settings, deadline, progress, partial(boot.waits, "its resources"), example)
-        with deployment_events(run.run_id, example.name, target, boot.timeline), interrupts_kept():
+        events = deployment_events(run.run_id, example.name, target, boot.timeline)
+        with collected() as substituted, events, interrupts_kept():
             cluster = _deploy(kind(run, target), request, boot, hosts, target)
-        simulated.state(run.run_id)
+            record_builds(settings.ami, *sorted({host.instance.image_id for host in cluster.hosts}))
+            simulated.state(run.run_id)
+        store_substitutions(run.folder, substituted)
         try:
             with ready_events(cluster):
                 yield cluster

@@ -48,3 +48,9 @@ def test_the_console_tells_why_a_name_does_not_resolve(box: Box) -> None:
     shown = box.api.get_console_output(InstanceId=box.instance_id, Latest=True)["Output"]
     (reason,) = [line for line in shown.splitlines() if line.startswith(EXPLANATION) and "example" in line]
     assert reason == f"{EXPLANATION}mirror.example.org does not resolve: {NO_EGRESS}"
+
+
+def test_a_public_download_under_awss_names_needs_egress_too(box: Box) -> None:
+    reason = f"awscli.amazonaws.com is outside this cloud, and egress is off: {NO_EGRESS}"
+    assert reason in box.run("curl -s https://awscli.amazonaws.com/awscli-exe-linux-x86_64.zip")
+    assert EXPLANATION + reason in box.api.get_console_output(InstanceId=box.instance_id, Latest=True)["Output"]
