@@ -25,7 +25,7 @@ from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.deployment.teardown import new_run
 from nomad_testkit.downloads.agents import Agent
 from nomad_testkit.downloads.agents.mirror import pack
-from nomad_testkit.errors import DeployError, PackerError, TestkitError, full_message
+from nomad_testkit.errors import DeployError, PackerError, PreflightError, TestkitError, full_message
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
@@ -105,17 +105,22 @@ def built(
     if "hcp_packer_registry" not in allowed and not (target.time_limit is not None and AS_IT_IS in allowed):
         environment["HCP_PACKER_REGISTRY"] = "off"  # environment variables alone make Packer publish a build
     given = Template(path, variables or {}, only or "", var_files)
-    prepared = Prepared.of(given, settings, target, environment, progress, choose_build=only is None)
-    binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
     is_bundled = path.resolve() == default_template().resolve()
-    on_base_image = is_bundled and fnmatchcase(BUILD.replace("*", "amazon-ebs"), inputs.template.only)
+    prepare = partial(Prepared.of, given, settings, target, environment, progress, choose_build=only is None)
+    prepared = prepare()
+    on_base_image = is_bundled and fnmatchcase(BUILD.replace("*", "amazon-ebs"), prepared.unnamed.only)
     sources = SourceImages(target, settings, progress, bundled=on_base_image, login=prepared.login)
     environment |= sources.environment
+
+    def validate(prepared: Prepared) -> None:
+        # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
+        with target.in_place_of_aws() as more, prepared.changes.copy(prepared.unnamed) as recipe:
+            sources.supplied(partial(packer.validate, prepared.choice.binary, recipe, {**environment, **more}))
+
+    prepared = _validated(prepared, validate, partial(prepare, from_path=False), progress)
+    binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
     for line in prepared.substitutions():
         substitutions.state(line, progress)
-    # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
-    with target.in_place_of_aws() as more, prepared.changes.copy(prepared.unnamed) as recipe:
-        sources.supplied(partial(packer.validate, binary, recipe, {**environment, **more}))
     for source in inputs.ignored(settings):
         progress(f"{source} has no effect on the AMI: {path} declares no variable for it")
     if template and checked and checked.withheld:
@@ -144,6 +149,27 @@ def built(
         yield BuiltAmi(ami, run.run_id)
         if target.time_limit is not None and _is_kept(run, settings):
             _keep(run, made, target, progress)
+
+
+def _validated(
+    prepared: Prepared, validate: Callable[[Prepared], None], with_download: Callable[[], Prepared], progress: Progress
+) -> Prepared:
+    """Validate a template; if an outdated Packer does not know a part of it, use one that is downloaded."""
+    try:
+        validate(prepared)
+        return prepared
+    except PackerError as error:
+        if not packer.NOT_KNOWN.search(str(error)):
+            raise
+        if not prepared.choice.is_outdated:
+            raise PackerError(f"{error}\n{prepared.choice.limit}") from None
+        progress(f"{prepared.choice.binary} does not know all of the template; trying a newer one")
+        try:
+            newer = with_download()
+        except PreflightError as missing:
+            raise PackerError(f"{error}\nA newer Packer may know this. {missing}") from None
+    validate(newer)
+    return newer
 
 
 def _is_kept(run: Run, settings: Settings) -> bool:

@@ -12,7 +12,7 @@ from nomad_testkit.amis.packer import program
 from nomad_testkit.amis.packer.needs import BUILT_IN, OFFICIAL, Needs, Plugin
 from nomad_testkit.amis.packer.program import Binary, Template
 from nomad_testkit.downloads.agents.tools import ToolUnavailable, cached_tool, get_tool
-from nomad_testkit.downloads.agents.versions import PACKER_VERSION, PACKER_WITH_PLUGINS, named_versions
+from nomad_testkit.downloads.agents.versions import PACKER_VERSION, PACKER_WITH_PLUGINS, is_newer, named_versions
 from nomad_testkit.errors import LATER, PackerError, PreflightError, Requirement
 from nomad_testkit.events import Progress
 
@@ -32,6 +32,21 @@ class Choice:
         """The names of those plugins."""
         return [plugin.name for plugin in self.replaced]
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it is older than any that would be downloaded, so that it may not know all of a template."""
+        return is_newer(PACKER_WITH_PLUGINS, self.binary.number)
+
+    @property
+    def limit(self) -> str:
+        """What to try if it does not know a part of a template."""
+        if self.binary.number != PACKER_WITH_PLUGINS:
+            return f"This is {self.binary}."
+        return (
+            f"This is {self.binary}, with the plugin amazon {BUILT_IN['amazon']} built in. Newer features need a "
+            "higher required_version or an entry in required_plugins, and access to GitHub."
+        )
+
     def substitutions(self) -> list[str]:
         """Return a line for each plugin that a built-in one stands in for."""
         return [
@@ -45,14 +60,16 @@ class _DoesNotFit(Exception):
     """Why one Packer cannot build the template."""
 
 
-def choose(template: Path, progress: Progress) -> Choice:
+def choose(template: Path, progress: Progress, *, from_path: bool = True) -> Choice:
     """Return a Packer for a template, after installing its plugins. It writes nothing into the template's directory.
+
+    Without `from_path`, the Packer in PATH does not count.
 
     Raise PreflightError with what the template needs and why no Packer fits, PackerError if there is no template or
     Packer refuses it, and AgentSourceError if a download fails its verification.
     """
     needs, reasons = Needs.of(template), []
-    for get, installs in _candidates(needs, progress):
+    for get, installs in _candidates(needs, progress, from_path):
         try:
             return _fitted(program.identify(get()), template, installs)
         except (_DoesNotFit, ToolUnavailable) as reason:
@@ -63,9 +80,9 @@ def choose(template: Path, progress: Progress) -> Choice:
     raise PreflightError([Requirement(what, "\n    ".join([remedy, *dict.fromkeys(reasons)]))])
 
 
-def _candidates(needs: Needs, progress: Progress) -> Iterator[tuple[Callable[[], Path], bool]]:
+def _candidates(needs: Needs, progress: Progress, from_path: bool) -> Iterator[tuple[Callable[[], Path], bool]]:
     """Yield how to get each Packer that may fit, the best first, and whether to install undeclared plugins for it."""
-    if found := shutil.which("packer"):
+    if from_path and (found := shutil.which("packer")):
         yield Path(found).absolute, False
     get = partial(get_tool, "packer", progress=progress)
     current = [version for version in _versions(needs) if version != PACKER_WITH_PLUGINS][:1]
@@ -112,19 +129,25 @@ def _lacking(binary: Binary, plugins: tuple[str, ...]) -> list[str]:
 
 
 def requirement(what: str, template: Path, progress: Progress, *, optional: bool) -> Requirement:
-    """Report which Packer on this machine fits a template, without downloading anything."""
+    """Report which Packer on this machine fits a template, without downloading anything.
+
+    An optional Packer is for whichever template comes later, when the machine may be offline.
+    """
     try:
         needs = Needs.of(template)
     except PackerError as error:
         return Requirement(what, "correct nomad_template", where=str(error), optional=optional)
     cached = (cached_tool("packer", version) for version in _versions(needs))
-    unfit = []
+    unfit, from_path = [], True
     for path in filter(None, (shutil.which("packer"), *cached)):
         try:
             binary = program.identify(Path(path))
             own = Needs.of(template, binary.version)
             if not own.allows(binary.number):
                 unfit.append(f"{binary} does not fit")
+            elif Choice(binary).is_outdated and needs.allows(PACKER_WITH_PLUGINS):
+                unfit.append(f"{binary} is too old for many templates")
+                from_path = False
             elif lacking := _not_at_hand(binary, own):
                 unfit.append(f"{binary} lacks the plugin {', '.join(lacking)}")
             else:
@@ -134,8 +157,14 @@ def requirement(what: str, template: Path, progress: Progress, *, optional: bool
     where = "; ".join([f"the template needs {needs.version}", *unfit])
     if not _versions(needs):
         return Requirement(what, "put such a Packer in PATH", where=where, optional=optional)
+
+    def make() -> None:
+        choose(template, progress, from_path=from_path)
+        if optional:
+            get_tool("packer", PACKER_WITH_PLUGINS, progress=progress)
+
     remedy = f"downloaded at first use, or by --fix{' --optional' * optional}"
-    return Requirement(what, remedy, LATER, where, optional=optional, make=partial(choose, template, progress))
+    return Requirement(what, remedy, LATER, where, optional=optional, make=make)
 
 
 def _not_at_hand(binary: Binary, needs: Needs) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from nomad_testkit.amis.packer import program
 from nomad_testkit.amis.packer.adapted import Adapted
@@ -45,16 +46,18 @@ class Prepared:
         progress: Progress,
         *,
         choose_build: bool,
+        from_path: bool = True,
     ) -> Prepared:
         """Create nothing in the target. Raise PreflightError, UsageError and PackerError as `build.built` does."""
         allowed = settings.allow_outside or ()
         embedded = target if isinstance(target, EmbeddedTarget) else None
         is_guarded = target.time_limit is not None and AS_IT_IS not in allowed
         outline, choice = Outline.read(given.argument(FIRST_WITH_PLUGINS)), None
+        get_packer = partial(choose, given.path, progress, from_path=from_path)
         if is_guarded or not outline.unread:
             declared = outline.declarations()
         else:
-            choice = choose(given.path, progress)
+            choice = get_packer()
             with target.in_place_of_aws() as more, Adapted.of(given, choice).copy(given) as readable:
                 declared = program.inspect(choice.binary, readable, {**environment, **more})
             declared = replace(declared, files=list(outline.files), sensitive=outline.sensitive)
@@ -64,11 +67,11 @@ class Prepared:
         agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
         unnamed = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
         if not is_guarded:
-            choice = choice or choose(given.path, progress)
+            choice = choice or get_packer()
             return cls(choice, inputs, agents, unnamed, Adapted.of(unnamed, choice, embedded))
         # The guard comes first, since choosing a Packer installs and runs the template's plugins.
         Checked.of(outline, unnamed, FIRST_THAT_TAGS, target, allowed)
-        choice = choose(given.path, progress)
+        choice = get_packer()
         version = choice.binary.version
         checked = Checked.of(Outline.read(given.argument(version)), unnamed, version, target, allowed)
         return cls(choice, inputs, agents, unnamed, replace(checked, built_in=choice.built_in))

@@ -41,6 +41,8 @@ _VARIABLE_REMEDY = (
 _PATH_REMEDY = "Create the file, or set nomad_template_cwd to the directory that its path is relative to."
 _BUNDLED = re.compile(r"\s*Warning: Bundled plugins used(?!.*^Error: )", re.DOTALL | re.MULTILINE)
 """Advice to add the `required_plugins` that the build may have had to leave out."""
+NOT_KNOWN = re.compile(r"unknown configuration key|Unsupported (argument|block type)|Call to unknown function")
+"""What Packer says of a typing error, and of a feature that is newer than itself."""
 _NOT_INSTALLED = re.compile(r'Failed getting the "([^"]+)" plugin')
 _NO_SUCH_VERSION = re.compile(r"no (release|matching) version found")
 _INSTALLED = re.compile(r"packer-plugin-([\w-]+?)_v(\d+\.\d+\.\d+)")
@@ -178,7 +180,7 @@ def initialize(binary: Binary, template: Template) -> tuple[list[str], str]:
     words = " ".join(said.own_words().split())
     failed = [source.lower() for source in _NOT_INSTALLED.findall(words)] if said.status else []
     if not failed or _NO_SUCH_VERSION.search(words):
-        _refuse(said, f"Packer cannot get the plugins of {template.path}")
+        _refuse(said, f"Packer {'cannot get the plugins of' if failed else 'refuses'} {template.path}")
     return failed, words
 
 

@@ -130,9 +130,18 @@ def test_a_built_in_plugin_is_stated_and_used_in_a_copy(machine: Machine) -> Non
         assert (Needs.of(copy.path).plugins, template.path.read_text()) == ((), requiring())
 
 
+def test_doctor_replaces_debians_packer_before_a_template_needs_a_newer_one(machine: Machine) -> None:
+    machine.packer("1.6.6", "bin")
+    need = choice.requirement("packer", machine.template(PLAIN), print, optional=False)
+    assert need.make is not None
+    need.make()
+    assert (need.where.endswith("is too old for many templates"), (machine.folder / "1.9.5").exists()) == (True, True)
+
+
 def test_doctor_reports_the_version_and_downloads_only_to_fix(machine: Machine) -> None:
+    fits = machine.packer("1.9.5", "bin")
+    assert choice.requirement("packer", machine.template(DATA), print, optional=False).where == f"Packer 1.9.5 ({fits})"
     old = machine.packer("1.6.6", "bin")
-    assert choice.requirement("packer", machine.template(PLAIN), print, optional=False).where == f"Packer 1.6.6 ({old})"
     need = choice.requirement("packer", machine.template(DATA), print, optional=False)
     assert (need.state, (machine.folder / "1.9.5").exists()) == ("later", False)
     assert (

@@ -47,7 +47,7 @@ def build(account: AccountTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     (file := tmp_path / "node.json").write_text(TEMPLATE)
     (instance,) = launch(make_client)
     monkeypatch.setattr(
-        "nomad_testkit.amis.packer.prepared.choose", lambda *_: Choice(packer.Binary(Path("packer"), (1, 6, 6)))
+        "nomad_testkit.amis.packer.prepared.choose", lambda *_, **__: Choice(packer.Binary(Path("packer"), (1, 6, 6)))
     )
     monkeypatch.setattr(packer, "validate", lambda *_: None)
     monkeypatch.setattr(aws_account, "clients", lambda region, **_: partial(make_client, region=region))
@@ -97,6 +97,25 @@ def test_a_run_that_is_left_up_has_only_its_amis(build: Callable[..., Any]) -> N
         Run.find(made.run_id).leave_up()
     new = [name for name in everything() if name not in before and not name.startswith("snap-")]
     assert new == [f"testkit-{made.run_id}-1"] * 2
+
+
+def test_a_newer_packer_builds_what_an_outdated_one_does_not_know(
+    build: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tried = []
+
+    def choose(*_: object, from_path: bool) -> Choice:
+        return Choice(packer.Binary(Path("packer"), (1, 6, 6) if from_path else (1, 7, 0)))
+
+    def validate(binary: packer.Binary, *_: object) -> None:
+        tried.append(binary.number)
+        if len(tried) == 1:
+            raise PackerError("unknown configuration key: 'imds_support'")
+
+    monkeypatch.setattr("nomad_testkit.amis.packer.prepared.choose", choose)
+    monkeypatch.setattr(packer, "validate", validate)
+    with build():
+        assert tried == ["1.6.6", "1.7.0"]
 
 
 def test_a_refused_template_creates_nothing(build: Callable[..., Any]) -> None:

@@ -116,7 +116,7 @@ def test_required_variables_for_the_account_get_values(target: Any, tmp_path: Pa
 
 @pytest.mark.parametrize("consent", ["", "packer-template"])
 def test_nothing_is_replaced_on_aws(consent: str, target: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(prepared, "choose", lambda *_: CHOICE)
+    monkeypatch.setattr(prepared, "choose", lambda *_, **__: CHOICE)
     vars(target).update(time_limit=3600.0, uploads_agents=False, endpoint_url=None, inbound_cidrs=())
     settings = Settings.load(options={"nomad_allow_outside": consent or None}, environ={})
     ready = prepared.Prepared.of(
@@ -129,7 +129,7 @@ def test_nothing_is_replaced_on_aws(consent: str, target: Any, tmp_path: Path, m
 def test_no_plugin_is_installed_before_the_guard_has_passed(
     target: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(prepared, "choose", lambda *_: pytest.fail("Packer ran"))
+    monkeypatch.setattr(prepared, "choose", lambda *_, **__: pytest.fail("Packer ran"))
     vars(target).update(time_limit=3600.0, uploads_agents=False, endpoint_url=None, inbound_cidrs=())
     plugin = 'packer {\n required_plugins {\n x = { source = "github.com/someone/x", version = "1" }\n}\n}'
     with pytest.raises(UsageError, match="third-party plugin x"):
