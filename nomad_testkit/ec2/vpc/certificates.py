@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from trustme import LeafCert
 
 _CERTIFICATES = 256  # kept at a time: a host may ask for any number of names
+_LONGEST_COMMON_NAME = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +42,8 @@ class CertificateAuthority:
 
     def leaf(self, names: Sequence[str], addresses: Sequence[str] = ()) -> LeafCert:
         """Issue a certificate for DNS names and IP addresses; the first name is its common name, too."""
-        return self._ca.issue_cert(*names, *dict.fromkeys(addresses), common_name=names[0])
+        # The names of buckets, such as Amazon Linux's repositories, can be longer than a common name.
+        return self._ca.issue_cert(*names, *dict.fromkeys(addresses), common_name=names[0][-_LONGEST_COMMON_NAME:])
 
     def server_context(
         self, names: Sequence[str], further: Callable[[str], bool] = lambda name: False

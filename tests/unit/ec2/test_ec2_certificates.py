@@ -39,7 +39,8 @@ def test_further_names_are_certified_when_a_client_asks() -> None:
     trusting = ssl.create_default_context(cadata=CA.cert_pem)
     context = CA.server_context(NAMES, lambda name: name.endswith(".api.aws"))
     with serving(QuietHandler, context) as port:
-        for name, error in (("ec2.eu-west-1.api.aws", ""), (NAMES[0], ""), ("example.com", "Hostname mismatch")):
+        valid = ("ec2.eu-west-1.api.aws", f"{'long' * 15}.s3.api.aws", NAMES[0])
+        for name, error in (*((name, "") for name in valid), ("example.com", "Hostname mismatch")):
             with (
                 socket.create_connection(("127.0.0.1", port), timeout=120) as plain,
                 pytest.raises(ssl.SSLCertVerificationError, match=error) if error else nullcontext(),
