@@ -6,7 +6,8 @@ import os
 import re
 import shlex
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,7 +20,8 @@ from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
 
 if TYPE_CHECKING:
-    from nomad_testkit.cli.repository import RepositorySettings
+    from nomad_testkit.cli.obstacles.review import Obstacle
+    from nomad_testkit.cli.repository.settings import RepositorySettings
 
 CI = {
     "github": ("github-actions.yml", ".github/workflows/nomad.yml"),
@@ -55,7 +57,8 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     """Set up your own tests in FOLDER, by default the current directory. Nothing is overwritten.
 
     If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
-    points to them, and a workflow that runs `nomad-testkit nightly`.
+    points to them, and a workflow that runs `nomad-testkit nightly`. It then lists the obstacles to the first night,
+    with the lines to paste. Run it again to see those that remain. Obstacles do not change the exit code.
 
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
@@ -64,53 +67,99 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
     If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
-    from nomad_testkit.cli.repository import RepositorySettings
+    from nomad_testkit.cli.repository.settings import RepositorySettings
 
-    chosen = click.get_current_context().get_parameter_source("example") != click.core.ParameterSource.DEFAULT
-    found = None if chosen else RepositorySettings.find(folder.resolve())
+    source, root = click.get_current_context().get_parameter_source, folder.resolve()
+    chosen = source("example") != click.core.ParameterSource.DEFAULT
+    found = None if chosen else RepositorySettings.find(root)
+    configured = None if chosen else _configured(folder, () if found else ("nomad_example",))
+    if configured:
+        found = RepositorySettings.existing(root, configured)
+        if source("ci") == click.core.ParameterSource.DEFAULT and _is_set_up(folder):
+            ci = "none"
+    is_nightly = found is not None
     if found:
-        written, command = adopt(folder, found, ci)
+        written, command = adopt(folder, found, ci, configured)
     else:
-        (found := RepositorySettings(folder.resolve())).add_jobs()
+        (found := RepositorySettings(root)).add_jobs()
         written, command = scaffold(folder, example, ci, _job_settings(folder, found)), "pytest"
     names = [str(path.relative_to(folder)) for path in written]
-    text = [f"created in {folder.resolve()}:", *(f"  {name}" for name in names)]
+    text = [f"created in {root}:", *(f"  {name}" for name in names)] if names else ["nothing was written"]
     requirement = own_requirement()
-    facts: dict[str, object] = {"folder": str(folder.resolve()), "files": names, "requirement": requirement.line}
+    facts: dict[str, object] = {"folder": str(root), "files": names, "requirement": requirement.line}
+    obstacles = _obstacles(found) if is_nightly else []
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
         text += [f"{key}: {facts[key]}" for key in ("example", "template") if facts[key]]
         text += [f"jobs: {', '.join(found.jobs)}"] * bool(found.jobs)
         text += [f"note: {note}" for note in found.notes]
-    if "requirements.txt" not in names:
+    if names and "requirements.txt" not in names:
         text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
-    if requirement.warning:
+    if names and requirement.warning:
         click.echo(f"warning: requirements.txt: {requirement.warning}", err=True)
-    text += [f"next: cd {shlex.quote(str(folder))} && {command}" if folder != Path() else f"next: {command}"]
+    if is_nightly:
+        facts["obstacles"] = [one.describe() for one in obstacles]
+        text += _shown(obstacles)
+    command = f"cd {shlex.quote(str(folder))} && {command}" if folder != Path() else command
+    text += [f"next: {command}"]
     answer(facts, "\n".join(text), as_json=as_json)
 
 
-def adopt(folder: Path, found: RepositorySettings, ci: str) -> tuple[list[Path], str]:
-    """Write the settings and the nightly workflow of a repository; list them, and return the command that they run."""
+def _obstacles(found: RepositorySettings) -> list[Obstacle]:
+    """Check the night under the settings that are on disk now, and add the notes to those of the search."""
+    from nomad_testkit.cli.obstacles.night import review_night
+
+    review = review_night(found.root)
+    found.notes += review.notes
+    return review.obstacles
+
+
+def _shown(obstacles: Sequence[Obstacle]) -> list[str]:
+    if not obstacles:
+        return ["found no obstacle to the night"]
+    lines = ["", f"{len(obstacles)} obstacle{'s' * (len(obstacles) > 1)} to the night:", ""]
+    for number, one in enumerate(obstacles, 1):
+        lines += one.shown(number)
+        lines += [""] * bool(lines[-1])
+    return [*lines, "`nomad-testkit init` lists those that remain."]
+
+
+def _configured(folder: Path, ignored: Collection[str]) -> Path | None:
+    """Return the folder's file that has the settings of a night already."""
+    keys = {"nomad_example", "nomad_template"} - {*ignored}
+    files = [file for file in (pytest_file(folder), folder / OWN_INI) if file and os.path.isfile(file)]  # noqa: PTH113
+    return next((file for file in files if keys & (read_keys(file) or {}).keys()), None)
+
+
+def _is_set_up(folder: Path) -> bool:
+    """Return whether a workflow or requirements.txt shows that the command has run here before."""
+    for name in (*(place for _, place in CI.values()), _INCLUDED, "requirements.txt"):
+        with suppress(OSError):
+            if re.search("nomad[-_]testkit", (folder / name).read_text(errors="replace")):
+                return True
+    return False
+
+
+def adopt(folder: Path, found: RepositorySettings, ci: str, configured: Path | None = None) -> tuple[list[Path], str]:
+    """Write the settings and the nightly workflow of a repository; list them, and return the command that they run.
+
+    If it is `configured` already, only a missing workflow is written.
+    """
     from nomad_testkit.modules.bundle import examples_dir
 
     # A pytest.ini would hide the repository's own configuration of pytest.
-    configured = pytest_file(folder)
-    files, command = {}, _NIGHTLY
-    if configured and {"nomad_example", "nomad_template"} & (read_keys(configured) or {}).keys():
-        found.notes.append(f"{configured.name} has settings already, which apply instead of these")
-    elif configured:
-        files[folder / OWN_INI], command = found.text(), f"{_NIGHTLY} -- -c {OWN_INI}"
-    else:
-        files[folder / "pytest.ini"] = found.text()
+    ini = configured or folder / (OWN_INI if pytest_file(folder) else "pytest.ini")
+    files = {} if configured else {ini: found.text()}
+    command = f"{_NIGHTLY} -- -c {OWN_INI}" if ini.name == OWN_INI else _NIGHTLY
     if ci != "none":
         name, place = CI[ci]
         if ci == "gitlab" and _is_taken(folder / place):
             found.notes.append(f"add this to {place}: include: [{{local: {_INCLUDED}}}]")
             place = _INCLUDED
-        workflow = (examples_dir() / "nightly" / name).read_text()
-        files[folder / place] = re.sub(rf"(?m){_NIGHTLY}$", command, workflow)
-    return _write(folder, files), command
+        if not (configured and os.path.lexists(folder / place)):
+            workflow = (examples_dir() / "nightly" / name).read_text()
+            files[folder / place] = re.sub(rf"(?m){_NIGHTLY}$", command, workflow)
+    return _write(folder, files) if files else [], command
 
 
 def _job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:

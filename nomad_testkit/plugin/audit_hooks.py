@@ -134,4 +134,5 @@ def _image_failure(findings: Sequence[Finding], config: pytest.Config) -> str:
         for place, line in template_lines(rule, template):
             lines += [f"  {f'in {template.name}, ' if template else ''}{place}:", f"    {line}"]
     place, pasted = ini.additions(WAIVERS, waiver_lines(findings))
-    return "\n".join([*lines, f"or, to accept it, {place}:", *pasted])
+    once = "" if ini.get(WAIVERS)[0] else " (the key only once)"  # other failures print it too
+    return "\n".join([*lines, f"or, to accept it, {place}{once}:", *pasted])

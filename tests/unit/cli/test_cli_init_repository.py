@@ -8,6 +8,7 @@ from command_line import call, json_answer
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.plugin.session import load_settings, recipe_of
+from nomad_testkit.settings.ini_files import IniFiles
 
 HOSTS = 'resource "aws_instance" "nomad" {}\n'
 PACKER = 'source "amazon-ebs" "node" {}\nbuild {\n  provisioner "shell" {\n    script = "install.sh"\n  }\n}\n'
@@ -62,10 +63,57 @@ def test_the_likeliest_is_chosen(
     assert (found["example"], found["template"]) == (example, template)
 
 
+def group(size: object) -> str:
+    return (
+        f'variable "size" {{ default = {size} }}\nresource "aws_autoscaling_group" "nomad" {{ min_size = var.size }}\n'
+    )
+
+
+@pytest.mark.parametrize(
+    ("sizes", "chosen"),
+    [
+        ({"prod": 1, "envs/staging": 9}, "envs/staging"),
+        ({"live/eu-prod": 1, "live/non-prod": 3}, "live/non-prod"),
+        ({"live": 1, "examples/basic": 3}, "examples/basic"),
+        ({"envs/dev": 6, "envs/sandbox": 3, "envs/test": 4}, "envs/sandbox"),
+        ({"eu": 9, "us": 3}, "us"),
+        ({"products": 3, "test/fixtures/one": 1}, "products"),
+    ],
+)
+def test_a_small_environment_is_preferred(sizes: dict[str, int], chosen: str, tmp_path: Path) -> None:
+    write(tmp_path, {f"{name}/main.tf": group(size) for name, size in sizes.items()})
+    assert json_answer("init", str(tmp_path))["example"] == f"./{chosen}"
+
+
+def test_tfvars_tell_the_environment(tmp_path: Path) -> None:
+    main = group(3) + 'variable "environment" {}'
+    write(tmp_path, {"a/main.tf": main, "a/terraform.tfvars": 'environment = "production"', "b/main.tf": main})
+    write(tmp_path, {"b/envs/prod.tfvars": "size = 1", "b/envs/dev.tfvars": "size = 5", "b/envs/qa.tfvars": "size = 2"})
+    write(tmp_path, {"b/dev.backend.tfvars": 'bucket = "state"'})
+    call("init", str(tmp_path))
+    settings = IniFiles.find(tmp_path).settings({}, {})
+    assert (settings.example, settings.var_file) == (str(tmp_path / "b"), (tmp_path / "b/envs/qa.tfvars",))
+
+
+def test_a_build_whose_source_can_be_had_is_preferred(tmp_path: Path) -> None:
+    names = {"old": "ubuntu/images/hvm-ssd/ubuntu-bionic-18.04-*", "new": "ubuntu/images/hvm-ssd/ubuntu-jammy-22.04-*"}
+    builders = [
+        {
+            "type": "amazon-ebs",
+            "name": name,
+            "source_ami_filter": {"owners": ["099720109477"], "filters": {"name": one}},
+        }
+        for name, one in names.items()
+    ]
+    write(tmp_path, {"a.json": json.dumps({"builders": builders[:1]}), "both.json": json.dumps({"builders": builders})})
+    call("init", str(tmp_path))
+    assert Recipe.of(IniFiles.find(tmp_path)) == Recipe(tmp_path / "both.json", "new")
+
+
 def test_what_the_first_run_needs_is_named(tmp_path: Path) -> None:
     write(tmp_path, {"main.tf": HOSTS + 'variable "domain" {}', "prod.tfvars": 'domain = "a"', "image.json": JSON})
     said = call("init", str(tmp_path)).stdout
-    assert "found no value for 1 required variable:\n  - domain" in said
+    assert "this directory has no value for 1 variable: domain" in said
     lines = (tmp_path / "pytest.ini").read_text().splitlines()
     assert {"# nomad_var_file = ./prod.tfvars", "nomad_template_only = debian"} <= set(lines)
 
@@ -77,7 +125,7 @@ def test_the_repositorys_own_files_stay_and_apply(tmp_path: Path) -> None:
     after = content(tmp_path)
     assert after.items() >= own.items()
     assert "- nomad-testkit nightly -- -c nomad-testkit.ini\n" in after[".gitlab/nomad.yml"]
-    assert call("init", str(tmp_path), "--ci", "gitlab").exit_code == 2
+    assert call("init", str(tmp_path), "--ci", "gitlab").exit_code == call("init", str(tmp_path)).exit_code == 0
     assert content(tmp_path) == after
 
 

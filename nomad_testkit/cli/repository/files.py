@@ -1,0 +1,39 @@
+"""Walk a repository's own files."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from nomad_testkit.errors import UsageError
+
+LARGEST = 1_000_000
+"""The size in bytes of the largest file that may be a template or a script."""
+_DEEPEST = 6
+_FOREIGN = ("node_modules", "site-packages", "vendor", "nomad-artifacts")
+
+
+def folders(root: Path) -> Iterator[Path]:
+    """Yield the repository's own folders, without hidden ones, links and installed packages."""
+    for name, below, files in os.walk(root):
+        folder = Path(name)
+        if "pyvenv.cfg" in files and folder != root:
+            below.clear()
+            continue
+        deep = len(folder.relative_to(root).parts) >= _DEEPEST
+        below[:] = sorted(one for one in below if not (deep or one.startswith(".") or one in _FOREIGN))
+        yield folder
+
+
+def text_of(file: Path) -> str:
+    """Return a file's text; empty if it is no regular file. Raise OSError."""
+    return file.read_text(encoding="utf-8-sig", errors="replace") if file.is_file() else ""
+
+
+def ini_path(path: Path, root: Path) -> str:
+    """Return a path as a value that is read back unchanged, and that is no bundled example's name."""
+    text = os.path.relpath(path, root)
+    if not text.isprintable():
+        raise UsageError(f"found {text!r}, expected a path without control characters; nothing was written")
+    return text if text == "." else f"./{text}" + "/" * text.endswith((" ", "\\"))

@@ -1,0 +1,178 @@
+"""What the files of a Packer template tell about its builds: their names, source images, paths and steps."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import IntEnum
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.amis.packer.outline import Build, Outline, Step, Values
+from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
+from nomad_testkit.amis.packer.syntax import UNKNOWN, Block
+from nomad_testkit.amis.sources import source_note, source_obstacle
+from nomad_testkit.downloads.architecture import ON_EC2, SUPPORTED
+from nomad_testkit.downloads.source_images.lookup import Lookup
+
+_PART = re.compile(r"\$\{ *([^{}]*?) *\}|\{\{ *([^{}]*?) *\}\}")
+_DATA = re.compile(r"\$\{ *data\.(amazon-ami|amazon-parameterstore)\.([\w-]+)\.\w+ *\}")
+_MOST_NESTED = 20
+
+
+class Effort(IntEnum):
+    """What it takes to get a build's source image."""
+
+    NONE = 0
+    DOWNLOAD = 1
+    UNKNOWN = 2
+    IMPORT = 3
+    OTHER_MACHINE = 4
+
+
+@dataclass(frozen=True)
+class ReadTemplate:
+    """A template with the values of its variables."""
+
+    outline: Outline
+    values: Values
+    cwd: Path
+
+    @classmethod
+    def of(cls, path: Path, var_files: Sequence[Path] = (), cwd: Path | None = None) -> ReadTemplate:
+        """Read a file or directory. Raise TestkitError if there is no template, or a file of variables is damaged."""
+        outline = Outline.read(Template(path).argument(FIRST_WITH_PLUGINS))
+        return cls(outline, outline.values(Template(path, var_files=var_files)), cwd or Path.cwd())
+
+    @property
+    def folder(self) -> Path:
+        """The folder of its files."""
+        return self.outline.argument if self.outline.argument.is_dir() else self.outline.argument.parent
+
+    @property
+    def builds(self) -> dict[str, Build]:
+        """Its builds of AMIs, by the glob that selects each."""
+        builds = [one for one in self.outline.builds if one.type.startswith("amazon-")]
+        if not self.values.is_hcl:
+            return {one.names[0]: one for one in builds}
+        short = [[name for name in one.names if name.startswith(f"{one.type}.")][-1] for one in builds]
+        counts = Counter(short)
+        pairs = zip(short, builds, strict=True)
+        return {f"*{name}" if counts[name] == 1 else one.names[-1]: one for name, one in pairs}
+
+    def choices(self) -> dict[str, Effort]:
+        """Return what it takes to start each build."""
+        return {glob: self._effort(build) for glob, build in self.builds.items()}
+
+    def text(self, value: Any, depth: int = 0) -> str | None:
+        """Return a value as text, with variables and the template's directory filled in; None if that is not all."""
+        if not isinstance(value, str | int) or depth > _MOST_NESTED:
+            return None
+        parts = [self._part(match[1] or match[2] or "", depth) for match in _PART.finditer(str(value))]
+        if None in parts or re.search(r"[$%{]\{", _PART.sub("", str(value))):
+            return None
+        return _PART.sub(lambda _: str(parts.pop(0)), str(value))
+
+    def texts(self, value: Any) -> list[str | None]:
+        """Return the items of a list as `text` does; any other value is one item."""
+        if isinstance(value, str) and isinstance(items := self._referred(value), list):
+            value = items
+        return [self.text(item) for item in (value if isinstance(value, list) else [value]) if item is not None]
+
+    def steps(self, build: Build) -> list[tuple[Step, Block]]:
+        """List the provisioners that run in a build."""
+
+        def names(block: Block, key: str) -> bool:
+            globs = [text for text in self.texts(block.value(key)) if text]
+            return any(fnmatchcase(name, glob) for name in build.names for glob in globs)
+
+        return [
+            (step, block)
+            for step in build.steps
+            if step.kind == "provisioner" and (block := step.block)
+            if (not block.value("only") or names(block, "only")) and not names(block, "except")
+        ]
+
+    def source(self, build: Build) -> Lookup | None:
+        """Return how a build looks its source image up; None if only Packer can tell."""
+        given = build.value("source_ami")
+        if data := _DATA.fullmatch(str(self._referred(given))):
+            for block in (one for one in self.outline.readable("data", 2) if one.labels == data.groups()):
+                return self.looked_up(block)
+        if given and (image_id := self.text(given)) != "":
+            return Lookup(image_id=image_id) if image_id else None
+        with suppress(ValueError):  # a dynamic block
+            for block in (one for outer in build.blocks for one in outer.blocks("source_ami_filter")):
+                return self._filtered(block)
+        return None
+
+    def looked_up(self, data: Block) -> Lookup | None:
+        """Return what a data source for an AMI or a parameter asks for; None for any other, or if that is computed."""
+        if data.labels[0] == "amazon-parameterstore" and (name := self.text(data.value("name"))):
+            return Lookup(parameter=name)
+        return self._filtered(data) if data.labels[0] == "amazon-ami" else None
+
+    def login(self, build: Build) -> str:
+        """Return the user as whom Packer logs in; empty if it is not known."""
+        return self.text(build.value("ssh_username")) or ""
+
+    def other_architecture(self, build: Build) -> str:
+        """Return the architecture of a build if it is not this machine's; else empty."""
+        lookup, size = self.source(build) or Lookup(), self.text(build.value("instance_type")) or ""
+        named = " ".join([lookup.architecture or "", lookup.parameter or "", *lookup.names])
+        if re.search("arm64|aarch64", named) or re.match(r"(a1|[a-z]+\d+g[a-z]*)\.", size):
+            wanted = "arm64"
+        else:
+            wanted = "x86_64" if re.search("amd64|x86_64", named) else ""
+        # A run sets the architecture of the bundled template and its copies.
+        fits = wanted == ON_EC2.get(SUPPORTED.get(os.uname().machine, "")) or "host_scripts" in self.outline.defaults
+        return "" if fits else wanted
+
+    def _effort(self, build: Build) -> Effort:
+        if self.other_architecture(build):
+            return Effort.OTHER_MACHINE
+        if (lookup := self.source(build)) is None:
+            return Effort.UNKNOWN
+        if source_obstacle(lookup):
+            return Effort.IMPORT
+        return Effort.DOWNLOAD if source_note(lookup) else Effort.NONE
+
+    def _filtered(self, block: Block) -> Lookup | None:
+        filters = self._referred(block.value("filters"))
+        if not isinstance(filters, dict):
+            return None
+        owners = self.texts(block.value("owners") or filters.get("owner-id") or filters.get("owner-alias"))
+        names, image_id = self.texts(filters.get("name")), self.text(filters.get("image-id"))
+        if None in (*owners, *names):
+            return None
+        return Lookup(
+            owners=tuple(map(str, owners)),
+            names=tuple(map(str, names)),
+            image_id=image_id or "",
+            architecture=self.text(filters.get("architecture")) or "",
+        )
+
+    def _referred(self, value: Any) -> Any:
+        """Follow a plain reference to a variable or local, to its value as it is written."""
+        for _ in range(_MOST_NESTED):
+            if not (isinstance(value, str) and (name := re.fullmatch(r"\$\{ *(var|local)\.([\w-]+) *\}", value))):
+                return value
+            value = (self.values.locals if name[1] == "local" else self.values.variables).get(name[2], UNKNOWN)
+        return UNKNOWN
+
+    def _part(self, expression: str, depth: int) -> str | None:
+        if expression in ("path.root", "abspath(path.root)", "template_dir"):
+            return str(self.folder)
+        if expression in ("path.cwd", "pwd"):
+            return str(self.cwd)
+        if name := re.fullmatch(r"""(var|local)\.([\w-]+)|user +[`"]([\w-]+)[`"]""", expression):
+            scope = self.values.locals if name[1] == "local" else self.values.variables
+            return self.text(scope.get(name[2] or name[3]), depth + 1)
+        if name := re.fullmatch(r"""env[ (]+[`"]([\w-]+)[`"]\)?""", expression):
+            return os.environ.get(name[1], "")
+        return None
