@@ -60,7 +60,7 @@ def test_a_build_downloads_its_source(
         site.files, site.failures = mirror_for(login, root, work), [BREAKS_OFF, 0] * 4
         settings = Settings.load(options={"nomad_timeout": "300", "nomad_source_mirror": site.url})
         with host_of_build(settings, tmp_path, owner=owner, name=name, login=login) as host:
-            has_booted(host)
+            has_booted(host, "systemd-remount-fs", "systemd-growfs")  # /etc/fstab names partitions
             assert host.run(f"cat /{vendor_disks.KERNEL}").stdout == "a kernel"
     assert max(site.starts) > 0, "no download was resumed"
     assert [image.user for image in imported_images()] == [login]

@@ -57,12 +57,13 @@ def ubuntu_keys(mirror: str, folder: Path) -> Path:
     return folder / "usr/share/keyrings/ubuntu-archive-keyring.gpg"
 
 
-def has_booted(host: Host) -> None:
-    """Assert that an instance works as on EC2."""
+def has_booted(host: Host, *may_fail: str) -> None:
+    """Assert that an instance works as on EC2, except for these units."""
     status = host.run("cloud-init status --long", check=False).stdout
     assert "status: done" in status, status
     assert "Ec2" in status, status
-    assert host.run("systemctl --failed --no-legend").stdout.strip() == ""
+    failed = host.run("systemctl --failed --no-legend --plain").stdout.splitlines()
+    assert [line for line in failed if not line.startswith(may_fail)] == []
     # This needs the resolver and the cloud's certificate.
     assert "MissingAuthenticationToken" in host.run("curl -sS https://ec2.us-east-1.amazonaws.com/").stdout
     host.run("test ! -d /sys/fs/cgroup/memory || mkdir /sys/fs/cgroup/memory/mine", sudo=True)

@@ -48,6 +48,9 @@ def _copy(root: Path, work: Path, login: str, fstab: str) -> Path:
     _run("cp", "--archive", root, own := work / "root")
     (own / "etc/fstab").write_text(fstab)
     (own / "etc/cloud/cloud.cfg.d/20_login.cfg").write_text(f"system_info:\n  default_user:\n    name: {login}\n")
+    # As the netplan configuration of Debian's images does.
+    (own / "etc/systemd/network/10-all.network").write_text("[Match]\nName=e*\n[Network]\nDHCP=yes\n")
+    _run("systemctl", "--quiet", f"--root={own}", "enable", "systemd-networkd.service")
     (own / "boot/efi").mkdir(exist_ok=True)
     (own / KERNEL).write_text("a kernel")
     return own
@@ -68,7 +71,7 @@ def _disk(work: Path, *parts: Part) -> Path:
         _run("dd", f"if={volume}", f"of={disk}", "bs=1M", f"seek={start}", "conv=notrunc,sparse", "status=none")
         volume.unlink()
         start += part.mebibytes
-    subprocess.run(["sfdisk", "-q", disk], input=table, text=True, check=True)
+    subprocess.run(["sfdisk", "-q", "--wipe-partitions=never", disk], input=table, text=True, check=True)
     return disk
 
 
