@@ -89,7 +89,7 @@ variable "security_groups" { default = ["sg-0123456789abcdef0"] }
 resource "aws_instance" "server" {
   ami                    = var.ami
   instance_type          = "t3.micro"
-  subnet_id              = "subnet-0000000000000000a"
+  subnet_id              = "subnet-0123456789abcdef0"
   key_name               = "on-call"
   iam_instance_profile   = "nomad-servers"
   vpc_security_group_ids = var.security_groups

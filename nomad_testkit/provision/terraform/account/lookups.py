@@ -9,7 +9,7 @@ import json
 import logging
 import re
 import textwrap
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
@@ -22,6 +22,7 @@ from nomad_testkit.provision.terraform.config.evaluation import ComputedError, I
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import ANY, Origin, origins
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.messages import Failure
 from nomad_testkit.provision.terraform.planned import without_indices
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.variables.values import Values
@@ -33,6 +34,8 @@ _NOT_MISSING = re.compile(
     r"multiple|too many|more than one|NotImplemented|does not offer|InternalError|condition", re.IGNORECASE
 )
 """In the error of a lookup that another resource would not repair."""
+_IN_ERROR = re.compile(r"reading [^:]*\(([^()|]+)[^()]*\):")
+"""The name that a lookup has asked for, in most errors of the AWS provider."""
 _ACCOUNT = "123456789012"
 _PLURALS = ("aws_subnets", "aws_subnet_ids", "aws_security_groups", "aws_vpcs")
 """These find nothing without an error, and what uses them fails."""
@@ -93,15 +96,15 @@ class MissingLookup:
 
 
 def missing_lookups(
-    example: TerraformExample, settings: Settings, *, root: Module | None = None, failed: Collection[str] = ()
+    example: TerraformExample, settings: Settings, *, root: Module | None = None, failed: Sequence[Failure] = ()
 ) -> list[MissingLookup]:
     """List the lookups that fail on the embedded target in spite of the settings `setup` and `apply_first`.
 
-    It runs nothing, and leaves out those that it cannot judge, unless their addresses are known to have `failed`.
+    It runs nothing, and leaves out those that it cannot judge, unless they are known to have `failed`.
     `root` has the modules that `init` has installed; by default only local ones are read.
     """
     values = Values(example, root or Module.read(example.folder), settings, embedded=True)
-    search = _Search(values, {without_indices(address) for address in failed})
+    search = _Search(values, failed)
     return list(dict.fromkeys(search.missing()))
 
 
@@ -133,14 +136,14 @@ def _listed(lookups: Sequence[MissingLookup]) -> str:
 
 def explain_failure(error: Exception, runner: Runner, example: TerraformExample, settings: Settings) -> None:
     """Add the remedy for all missing lookups to the error of a plan or apply on the embedded target; never raise."""
-    failed = {one.address for one in runner.failures if not _NOT_MISSING.search(one.text)}
+    failed = [one for one in runner.failures if not _NOT_MISSING.search(one.text)]
     try:
         lookups = missing_lookups(example, settings, root=Module.read(runner.directory, installed=True), failed=failed)
     except Exception as second:  # it must not hide the failure
         logger.warning("the lookups of %s cannot be listed: %s", example.folder, second)
         return
     # The cloud may have more than the set-up configuration has created.
-    passed = set(map(without_indices, runner.completed)) - set(map(without_indices, failed))
+    passed = set(map(without_indices, runner.completed)) - {without_indices(one.address) for one in failed}
     found = {address for address in passed if re.search(r"(^|\.)data\.", address) and not _is_plural(address)}
     if text := advice([one for one in lookups if without_indices(one.address) not in found], settings):
         error.add_note(f"\n{runner.hide(text)}")
@@ -151,8 +154,8 @@ def _is_plural(address: str) -> bool:
 
 
 class _Search:
-    def __init__(self, values: Values, failed: set[str]) -> None:
-        self.values, self.settings, self.failed = values, values.settings, failed
+    def __init__(self, values: Values, failed: Sequence[Failure]) -> None:
+        self.values, self.settings, self.errors = values, values.settings, dict(failed)
         example, region = values.example, values.settings.region
         self.inputs = _inputs(example, {**example.variables, **values.regions(region)}, region)
         self.instances = list(Scope(values.root, self.inputs).walk())
@@ -175,7 +178,10 @@ class _Search:
                 yield from self._judge(instance, wanted, unique)
 
     def _has_failed(self, instance: Instance) -> bool:
-        return instance.block.kind == "data" and without_indices(instance.address) in self.failed
+        if instance.index:
+            return instance.block.kind == "data" and instance.address + instance.index in self.errors
+        failed = map(without_indices, self.errors)  # its instances may be unknown
+        return instance.block.kind == "data" and without_indices(instance.address) in failed
 
     def _judge(self, instance: Instance, wanted: Wanted, unique: Sequence[str]) -> Iterator[MissingLookup]:
         criteria = wanted.name or {name: one for name, one in wanted.arguments.items() if name != "availability_zone"}
@@ -193,7 +199,10 @@ class _Search:
                 note = "the configuration creates its bucket, so it has to upload it too: no set-up can"
                 yield replace(lookup, note=note)
                 return
-            notes = [f"give it a fixed name with nomad_var = {name}=VALUE: each run sets its own" for name in unique]
+            notes = [
+                f"also set nomad_var = {name}={self.inputs.variables.get(name)}, or each run chooses another"
+                for name in unique
+            ]
             if fixed := [name for name in _IDS if name in wanted.arguments]:
                 notes.append(
                     f"the cloud chooses each {fixed[0]}, so take it from a variable, which an output of the set-up "
@@ -224,13 +233,18 @@ class _Search:
             except ComputedError as error:
                 other = error.source
                 if name not in ("vpc_id", "bucket") or other is None or other.block.kind != "data":
-                    if not failed or other is not None:  # the source is reported, or created
+                    if not failed:  # the source is reported, or created
                         return
                     _add(arguments, name, TO_FILL_IN)
                 else:
                     parent = next(self._looked_up(other), None)
             except UnknownError:
                 _add(arguments, name, TO_FILL_IN)
+        arguments.pop("vpc_id", None)  # the target's network stands in for it
+        name = KINDS[type_].name if type_ in KINDS and type_ != "aws_s3_object" else ""
+        told = _IN_ERROR.match(self.errors.get(instance.address + instance.index, ""))
+        if told and TO_FILL_IN in str(arguments.get(name)):
+            arguments[name] = told[1]
         if type_ == "aws_s3_object" and "bucket" in arguments:
             parent = Wanted("aws_s3_bucket", {"bucket": arguments["bucket"]}, label)
         body = instance.block.body

@@ -3,19 +3,23 @@
 import textwrap
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from configurations import write
 
 from nomad_testkit import Example
 from nomad_testkit.errors import ExampleError, SettingsError, TerraformError, full_message
+from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.account.lookups import MissingLookup, advice, explain_failure, missing_lookups
+from nomad_testkit.provision.terraform.account.setup import with_setup
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import preflight
 from nomad_testkit.provision.terraform.messages import Failure
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.settings import Settings
+from nomad_testkit.wait import Deadline
 
 EVERY_KIND = Path(__file__).parents[3] / "terraform/lookups"
 SHARED = """
@@ -129,7 +133,7 @@ def test_what_an_empty_cloud_satisfies_is_not_listed(tmp_path: Path, main: str) 
         (bucket('bucket = "a$${b}$c"'), '= "a$${b}$c"'),
         (
             'variable "cluster_name" { default = "a" }\n' + bucket("bucket = var.cluster_name"),
-            "give it a fixed name with nomad_var = cluster_name=VALUE",
+            "also set nomad_var = cluster_name=a, or each run",
         ),
         (BUCKET + block('data "aws_s3_object" "it"', 'bucket = "own"', 'key = "a"'), "so it has to upload it too"),
     ],
@@ -151,6 +155,20 @@ def test_nothing_is_missing_once_the_advice_is_followed(tmp_path: Path) -> None:
     assert missing_lookups(example, Settings(setup=setup, apply_first=first)) == []
     headers = [line for file in setup.iterdir() for line in file.read_text().splitlines() if line[:1].isalpha()]
     assert len(headers) == len(set(headers))
+
+
+def test_a_name_that_only_terraform_can_compute_comes_from_its_error(tmp_path: Path) -> None:
+    example = TerraformExample.of(write(tmp_path, main=bucket('bucket = md5("a")')))
+    failed = [Failure("data.aws_s3_bucket.it", "reading S3 (Simple Storage) Bucket (0cc175): couldn't find resource: ")]
+    assert [one.what for one in missing_lookups(example, Settings(), failed=failed)] == ['aws_s3_bucket "0cc175"']
+
+
+def test_a_setup_is_not_applied_on_aws(tmp_path: Path) -> None:
+    example, said = TerraformExample.of(write(tmp_path, main=BUCKET)), list[str]()
+    run, target = Mock(spec=[]), Mock(spec=["time_limit"], time_limit=60)
+    context = Context(run, "", target, {}, Settings(setup=tmp_path / "setup"), said.append)
+    assert with_setup(example, context, Deadline.after(1), said.append) is example
+    assert said == [f"{tmp_path / 'setup'} is not applied: on AWS, the example uses what the account has"]
 
 
 def test_a_failure_lists_what_has_failed_or_will_but_not_what_was_found(tmp_path: Path) -> None:
