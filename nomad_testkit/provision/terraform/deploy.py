@@ -195,7 +195,9 @@ def guarded_copy(
         guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
         ignore_run_tags(workspace.directory, {RUN_TAG: run_id, **context.tags})
     else:
-        guard_proxy(workspace.directory)
+        for name in guard_proxy(workspace.directory):
+            line = f"the embedded EC2's owner stands in for the role that the provider {name} assumes"
+            substitutions.state(line, context.progress)
         ignore_run_tags(workspace.directory)
     return workspace, needs_key_pair
 

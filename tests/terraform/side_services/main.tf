@@ -1,6 +1,12 @@
 # Resources that have nothing to do with the cluster, and that moto alone cannot create, read or delete.
 variable "ami" {}
 
+provider "aws" {
+  assume_role {
+    role_arn = "arn:aws:iam::111122223333:role/deploy"
+  }
+}
+
 resource "aws_instance" "server" {
   ami           = var.ami
   instance_type = "t3.micro"

@@ -89,6 +89,10 @@ def notices(values: Values, region: str) -> Iterator[str]:
         yield f'warning: {selected} is not used: a run has its own state, and terraform.workspace is "default"'
     if values.upstream and (problem := _other_region(values, region)):
         yield f"warning: {problem}"
+    elif values.embedded:
+        wanted = wishes(values.root, {**values.example.variables, **values.regions(region)})
+        for wish in (wish for wish in wanted if not wish.is_zone and region not in wish.regions):
+            yield f"warning: found {wish.found}; an embedded EC2 has one region, {region}, and refuses the others"
     found = outside(values.root, values.example.variables)
     for name, places in found.items():
         allowed = name in (values.settings.allow_outside or ())

@@ -134,6 +134,9 @@ def test_a_providers_own_proxy_is_unset_for_the_embedded_ec2(tmp_path: Path) -> 
     [
         ('profile = "prod"', ["profile"]),
         ("access_key = var.key", ["access_key", "secret_key", "token"]),
+        ('assume_role { role_arn = "arn:aws:iam::111122223333:role/deploy" }', ["dynamic"]),
+        ('dynamic "assume_role" { for_each = var.roles }', ["dynamic"]),
+        ("assume_role { role_arn = aws_iam_role.own.arn }", []),
         ("access_key = aws_iam_access_key.new.id", []),
     ],
 )

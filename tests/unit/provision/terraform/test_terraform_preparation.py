@@ -320,3 +320,10 @@ def test_literal_networks_are_replaced_in_the_copy_and_substitutions_are_stated(
         *["the target's network stands in for the value of vpc in mine"] * embedded,
         *["the target's network stands in for ids in mine: subnet-a for subnet-77"] * embedded,
     ]
+
+
+def test_a_second_region_gets_a_warning(given: Preparing) -> None:
+    write(given.folder / "repository/mine/edge", main='provider "aws" { region = "us-west-1" }\n')
+    given('provider "aws" { region = "us-east-1" }\nmodule "edge" { source = "./edge" }\n')
+    (said,) = given.said
+    assert said.startswith("warning: found region = 'us-west-1' in module.edge.provider.aws; an embedded EC2 has one")
