@@ -81,7 +81,9 @@ ExecStart=-/bin/sh -c 'for one in /sys/fs/cgroup/*; do \
     "etc/systemd/network/00-nomad-testkit-cloud.network": "[Match]\nName=eth* en*\n[Link]\nUnmanaged=yes\n",
     # cloud-init comes after these. One waits for a managed interface, the other for snaps that cannot be mounted.
     **{
-        f"etc/systemd/system/{unit}.service.d/50-nomad-testkit-cloud.conf": "[Unit]\nConditionVirtualization=!container\n"
+        f"etc/systemd/system/{unit}.service.d/50-nomad-testkit-cloud.conf": (
+            "[Unit]\nConditionVirtualization=!container\n"
+        )
         for unit in ("systemd-networkd-wait-online", "snapd.seeded")
     },
     "etc/systemd/system/sysinit.target.d/50-nomad-testkit-setup.conf": "[Unit]\nWants=nomad-testkit-setup.service\n",
