@@ -34,6 +34,7 @@ _NOT_MISSING = re.compile(
     r"multiple|too many|more than one|NotImplemented|does not offer|InternalError|condition", re.IGNORECASE
 )
 """In the error of a lookup that another resource would not repair."""
+_NOT_FOUND = re.compile("NotFound|NoSuch|does not exist|Invalid IAM Instance Profile")
 _IN_ERROR = re.compile(r"reading [^:]*\(([^()|]+)[^()]*\):")
 """The name that a lookup has asked for, in most errors of the AWS provider."""
 _ACCOUNT = "123456789012"
@@ -160,10 +161,15 @@ class _Search:
         self.inputs = _inputs(example, {**example.variables, **values.regions(region)}, region)
         self.instances = list(Scope(values.root, self.inputs).walk())
         self.prepared: list[Instance] = []
+        self.is_opaque = False
+        """Whether the set-up configuration has modules that only `init` installs."""
         addresses: list[str] = []
         if self.settings.setup and self.settings.setup.is_dir():
             setup, root = TerraformExample.of(self.settings.setup), Module.read(self.settings.setup)
             self.prepared = list(Scope(root, _inputs(setup, setup.variables, region)).walk())
+            self.is_opaque = any(
+                one.labels[0] not in module.children for module in root.walk() for one in module.of_kind("module")
+            )
             addresses = [block.address for block in root.blocks]
         self.outputs = {address.removeprefix("output.") for address in addresses if address.startswith("output.")}
         self.writer = Writer(region, addresses)
@@ -189,12 +195,14 @@ class _Search:
         failed, creator = self._has_failed(instance), _creator(wanted, self.instances)
         if creator is not None:
             is_first = any(covers(target, creator.address + creator.index) for target in self.settings.apply_first)
-            if instance.block.kind == "data" and not is_first and (failed or not _waits(instance)):
+            error = self.errors.get(instance.address + instance.index, "")
+            is_refused = wanted.name in error and _NOT_FOUND.search(error)  # a resource that does not depend on it
+            if not is_first and (failed or is_refused or (instance.block.kind == "data" and not _waits(instance))):
                 yield replace(lookup, apply_first=creator.address)
         elif (wanted.output and wanted.output[0] in self.outputs) or _creator(wanted, self.prepared):
             if failed:
                 yield replace(lookup, note="the set-up configuration has one, which the lookup does not accept")
-        elif failed or not _waits_for(instance, wanted.type, self.instances):
+        elif failed or self._is_certain(instance, wanted.type):
             if wanted.type == "aws_s3_object" and wanted.parent and _creator(wanted.parent, self.instances):
                 note = "the configuration creates its bucket, so it has to upload it too: no set-up can"
                 yield replace(lookup, note=note)
@@ -215,6 +223,12 @@ class _Search:
             if wanted.parent and (parent := _creator(wanted.parent, self.prepared)):
                 self.writer.knows(wanted.parent, parent.address + parent.index)
             yield replace(lookup, resources="" if fixed else self.writer.write(wanted), note="; ".join(notes))
+
+    def _is_certain(self, instance: Instance, type_: str) -> bool:
+        """Return whether no resource that cannot be judged may satisfy a lookup."""
+        if instance.address + instance.index in self.errors:
+            return True
+        return not (self.is_opaque or _may_create(type_, self.prepared) or _waits_for(instance, type_, self.instances))
 
     def _looked_up(self, instance: Instance) -> Iterator[Wanted]:
         """Yield what a data source needs; nothing if every cloud has it, or if only the apply can tell."""
@@ -352,7 +366,7 @@ def _add(arguments: dict[str, Any], name: str, value: Any) -> None:
     if name.startswith("tag:"):
         name, value = "tags", {name.removeprefix("tag:"): value}
     if name == "tags" and isinstance(value, dict):
-        value = {**arguments.get("tags", {}), **value}
+        value = {**before, **value} if isinstance(before := arguments.get("tags"), dict) else value
     if value not in (None, "", {}):
         arguments[name] = value
 
@@ -415,10 +429,16 @@ def _waits(instance: Instance | None) -> bool:
 def _waits_for(instance: Instance, type_: str, instances: Sequence[Instance]) -> bool:
     """Return whether a lookup may be for a resource of its own configuration whose name cannot be computed."""
     waits = _waits(instance) or instance.block.kind == "resource"
-    for one in instances if waits else ():
+    for_module = _waits(instance) and "module." in str(instance.block.body.get("depends_on"))
+    return for_module or (waits and _may_create(type_, instances))
+
+
+def _may_create(type_: str, instances: Sequence[Instance]) -> bool:
+    """Return whether these have a resource of a type whose name cannot be computed."""
+    for one in instances:
         if one.block.kind == "resource" and one.block.labels[0] == type_:
             try:
                 one.get(KINDS[type_].name or "tags")
             except UnknownError:
                 return True
-    return _waits(instance) and "module." in str(instance.block.body.get("depends_on"))
+    return False

@@ -163,6 +163,18 @@ def test_a_name_that_only_terraform_can_compute_comes_from_its_error(tmp_path: P
     assert [one.what for one in missing_lookups(example, Settings(), failed=failed)] == ['aws_s3_bucket "0cc175"']
 
 
+def test_a_name_that_is_used_before_its_resource_exists_is_applied_first(tmp_path: Path) -> None:
+    main = host('key_name = "own"') + block('resource "aws_key_pair" "it"', 'key_name = "own"')
+    failed = [Failure("aws_instance.it", "InvalidKeyPair.NotFound: The key pair 'own' does not exist")]
+    (found,) = missing_lookups(TerraformExample.of(write(tmp_path, main=main)), Settings(), failed=failed)
+    assert found.apply_first == "aws_key_pair.it"
+
+
+@pytest.mark.parametrize("setup", ['module "far" { source = "a/b/aws" }', BUCKET.replace('= "own"', '= md5("a")')])
+def test_a_setup_that_cannot_be_judged_is_trusted(tmp_path: Path, setup: str) -> None:
+    assert missing(tmp_path, bucket('bucket = "a"'), setup=write(tmp_path / "setup", main=f"{setup}\n")) == []
+
+
 def test_a_setup_is_not_applied_on_aws(tmp_path: Path) -> None:
     example, said = TerraformExample.of(write(tmp_path, main=BUCKET)), list[str]()
     run, target = Mock(spec=[]), Mock(spec=["time_limit"], time_limit=60)
