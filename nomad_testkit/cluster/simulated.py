@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from nomad_testkit import substitutions
 from nomad_testkit.ec2.machines.kernel import record
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.runs.tags import RUN_TAG, tag_value
+from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.targets.source import Source
 
 logger = logging.getLogger(__name__)
@@ -28,36 +30,53 @@ _SHOWN = 12
 
 def simulated(target: Source, run_id: str) -> list[str]:
     """Return one line for each kind of simulation, over all hosts that a run has had; none on AWS. Never raises."""
-    return _lines(_by_kind(target, run_id))
+    return _lines(_by_kind(target, lambda instance_id, run: run == run_id))
 
 
 class Simulated:
-    """States what the hosts of a run have simulated, each thing once."""
+    """States what the hosts of a run have simulated, each thing once.
+
+    New hosts that belong to no run count too: on the embedded EC2, Packer's has no tags.
+    """
 
     def __init__(self, target: Source, progress: Progress) -> None:
         self._target, self._progress = target, progress
+        self._earlier = set(_by_host(target))
         self._stated: dict[str, set[str]] = {}
 
     def state(self, run_id: str) -> None:
         """Pass what is new since the last call to `substitutions.state`. Never raises."""
-        found = _by_kind(self._target, run_id)
+        found = _by_kind(self._target, lambda host, run: run == run_id if run else host not in self._earlier)
         for line in _lines({kind: names - self._stated.get(kind, set()) for kind, names in found.items()}):
             substitutions.state(line, self._progress)
         self._stated |= found
 
 
-def _by_kind(target: Source, run_id: str) -> dict[str, set[str]]:
+def _by_host(target: Source) -> Mapping[str, Mapping[str, Iterable[str]]]:
+    ask = getattr(getattr(target, "ec2", None), "simulated", None)
+    try:
+        return dict(ask()) if ask else {}
+    except TestkitError as error:
+        logger.warning("what the hosts simulated is unknown: %s", error)
+        return {}
+
+
+def _by_kind(target: Source, counts: Callable[[str, str], bool]) -> dict[str, set[str]]:
+    """Merge the records of the hosts that `counts` accepts by their instance id and the id of their run."""
     from nomad_testkit.targets.aws.errors import AWS_ERRORS
 
     merged: dict[str, set[str]] = {}
+    if not (hosts := _by_host(target)):
+        return merged
     try:
-        ask = getattr(getattr(target, "ec2", None), "simulated", None)
-        if hosts := ask() if ask else {}:
-            for instance in target.instances(run_id):
-                for kind, names in hosts.get(instance.instance_id, {}).items():
-                    merged.setdefault(kind, set()).update(names)
-    except (*AWS_ERRORS, TestkitError) as error:
-        logger.warning("what the hosts of %s simulated is unknown: %s", run_id, error)
+        instances = find_instances(as_target(target).client("ec2"))
+    except AWS_ERRORS as error:
+        logger.warning("what the hosts simulated is unknown: %s", error)
+        return merged
+    for instance_id, facts in instances.items():
+        if counts(instance_id, tag_value(facts.get("Tags", ()), RUN_TAG)):
+            for kind, names in hosts.get(instance_id, {}).items():
+                merged.setdefault(kind, set()).update(names)
     return merged
 
 

@@ -44,6 +44,7 @@ def new_run(
     """
     first: BaseException | None = None
     expired = threading.Event()
+    simulated = simulated or Simulated(target, progress)
     with termination_raises():
         forget_dead(progress)
         run = Run.new(name)
@@ -69,7 +70,7 @@ def new_run(
                 for host in hosts:
                     host.close()
                 try:
-                    (simulated or Simulated(target, progress)).state(run.run_id)
+                    simulated.state(run.run_id)
                     keep = None if expired.is_set() else settings.keep
                     _finish(run, first, target=target, keep=keep, progress=progress)
                 except Exception as error:

@@ -9,11 +9,16 @@ from nomad_testkit import substitutions
 from nomad_testkit.cluster.container_units import excused_on, needs_a_machine
 from nomad_testkit.cluster.simulated import Simulated, simulated
 from nomad_testkit.errors import Ec2Error
+from nomad_testkit.runs.tags import RUN_TAG
 
 
 def target(hosts: dict[str, dict[str, list[str]]]) -> Any:
-    own = [SimpleNamespace(instance_id=name) for name in ("i-1", "i-2", "i-3")]
-    return SimpleNamespace(ec2=SimpleNamespace(simulated=lambda: hosts), instances=lambda run_id: own)
+    """Return a cloud in which i-1 to i-3 belong to the run, i-4 and i-5 to none, and i-9 to another."""
+    runs = {"i-1": "run", "i-2": "run", "i-3": "run", "i-4": "", "i-5": "", "i-9": "other"}
+    listed = [{"InstanceId": name, "Tags": [{"Key": RUN_TAG, "Value": run}] * bool(run)} for name, run in runs.items()]
+    pages = SimpleNamespace(paginate=lambda **_: [{"Reservations": [{"Instances": listed}]}])
+    api = SimpleNamespace(get_paginator=lambda name: pages)
+    return SimpleNamespace(ec2=SimpleNamespace(simulated=lambda: hosts), client=lambda service: api)
 
 
 def test_each_kind_gets_one_line_for_the_runs_own_hosts() -> None:
@@ -38,6 +43,14 @@ def test_a_later_host_adds_only_what_is_new() -> None:
         hosts["i-3"] = {"sysctls": ["vm.a", "vm.b"]}
         watch.state("run")
     assert lines == printed == [f"sysctls only simulated, not tested: {name}" for name in ("vm.a", "vm.b")]
+
+
+def test_a_new_host_without_tags_counts_as_packers() -> None:
+    hosts, printed = {"i-4": {"swap": ["/earlier"]}}, list[str]()
+    watch = Simulated(target(hosts), printed.append)
+    hosts |= {"i-5": {"swap": ["/builder"]}, "i-9": {"swap": ["/other"]}}
+    watch.state("run")
+    assert printed == ["swap only simulated, not tested: /builder"]
 
 
 def test_aws_and_a_lost_cloud_give_no_lines() -> None:

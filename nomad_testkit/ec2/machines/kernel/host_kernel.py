@@ -53,6 +53,7 @@ class HostKernel:
         self.swap = Swap(base, folder / "swaps", record)
         self._shown = threading.Event()
         self._most_files = _USUAL_NR_OPEN
+        self._init = 0
 
     @contextlib.contextmanager
     def booting(self) -> Iterator[None]:
@@ -94,6 +95,7 @@ class HostKernel:
 
     def show(self, init: int) -> None:
         """Show the host whose init has this pid its settings, modules and swap. Raises OSError, MachineError."""
+        self._init = init
         if Path(_SWAPS).exists():
             show_files(init, {_SWAPS: self.swap.table})
         stock = cache(partial(stock_sysctls, self._root))
@@ -149,7 +151,7 @@ class HostKernel:
         return limits.set(call)
 
     def _changed(self, kind: str, name: str, pid: int) -> None:
-        if not is_stock_process(pid):
+        if pid != self._init and not is_stock_process(pid):
             self._record.add(kind, name)
 
     def _file_changed(self, folder: Path, path: str, value: str, pid: int) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 
 _UNITS = re.compile(
-    r"/(init\.scope|dev-hugepages\.mount|(apport|containerd|docker|haveged|kdump[\w-]*"
+    r"/(dev-hugepages\.mount|(apport|containerd|docker|haveged|kdump[\w-]*"
     r"|modprobe@[\w-]+|multipathd|nvm[\w-]+|open-iscsi|rngd|snapd[\w.-]*|systemd-udev[\w-]+|ufw)\.service)$",
     re.MULTILINE,
 )
@@ -20,7 +20,7 @@ _IN_ETC = re.compile(
 
 
 def is_stock_process(pid: int) -> bool:
-    """Whether a process belongs to systemd itself, or to a well-known service that tunes the kernel for itself."""
+    """Whether a process belongs to a well-known service that tunes the kernel for itself."""
     try:
         return bool(_UNITS.search(Path(f"/proc/{pid}/cgroup").read_text(errors="replace")))
     except OSError:
