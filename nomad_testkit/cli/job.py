@@ -13,7 +13,7 @@ import click
 
 from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say, say_json
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
-from nomad_testkit.cli.options import Seconds, Whole
+from nomad_testkit.cli.options import Seconds, Whole, say_ignored
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import (
     AgentApiError,
@@ -119,6 +119,8 @@ def run(
     """
     from nomad_testkit.targets.embedded.registry import load_job_images
 
+    if not var_files:
+        say_ignored(["nomad_job_var_file"], "pass a file with --var-file")
     chosen = chosen_run(name)
     with opened_cluster(chosen) as cluster:
         cluster.refresh()

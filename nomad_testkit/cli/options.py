@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, ClassVar
@@ -12,6 +13,7 @@ from typing import Any, ClassVar
 import click
 
 from nomad_testkit.cli.group import say, with_own_options
+from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import AGENTS as AGENTS
 from nomad_testkit.settings import ENV_PREFIX, OF_EXAMPLE, Setting, Settings, table
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
@@ -58,6 +60,15 @@ def repository_files() -> IniFiles:
     if files:
         say(f"settings: read {', '.join(map(str, files))}")
     return IniFiles(files)
+
+
+def say_ignored(keys: Iterable[str], instead: str) -> None:
+    """Report those of these ini keys that the repository sets, for a command that does not use them. Never raise."""
+    with suppress(SettingsError, OSError):
+        ini = IniFiles.find(Path.cwd())
+        if found := {key: ini.get(key)[1] for key in keys if ini.get(key)[0]}:
+            files = " and ".join(dict.fromkeys(map(str, found.values())))
+            say(f"this command ignores {', '.join(found)} in {files}; {instead}")
 
 
 def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFiles | None = None) -> Settings:

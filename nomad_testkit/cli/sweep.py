@@ -12,7 +12,7 @@ import click
 
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import json_option, main, say, say_json
-from nomad_testkit.cli.options import Age
+from nomad_testkit.cli.options import Age, say_ignored
 from nomad_testkit.errors import TestkitError, WaitTimeout, full_message
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.source import is_connected
@@ -81,6 +81,8 @@ def sweep(
     """
     outcomes = _Outcomes(as_json, None if dry_run else wait)
     if older_than is not None or expired:
+        given = {"nomad_aws_account": aws_account, "nomad_region": regions}
+        say_ignored([key for key, value in given.items() if not value], "--aws-account and --region limit a sweep")
         if not endpoint_url:
             _look_at_account(aws_account, dry_run=dry_run, region=regions[0] if regions else None)
         age = None if older_than is None else timedelta(seconds=older_than)

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING
 import click
 
 from nomad_testkit.cli.group import FAILED, answer, json_option, main, say
-from nomad_testkit.cli.options import Whole
+from nomad_testkit.cli.options import Whole, say_ignored
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings import table as settings_table
 
 if TYPE_CHECKING:
     from nomad_testkit.cli.bench.deploy import Measurement
@@ -76,6 +77,7 @@ def deploy(
     from nomad_testkit.examples.settings import chosen_example
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
+    say_ignored([one.key for one in settings_table()], "a benchmark takes its settings from the environment")
     settings = Settings.load(environ=os.environ)
     wanted = Example.load(example).with_settings(settings) if example else chosen_example(settings, DEFAULT_EXAMPLE)
     if settings.keep:

@@ -142,7 +142,8 @@ def _root_scope(values: Values) -> Scope:
 
 
 def _check_paths(review: Review, values: Values) -> None:
-    folder, missing = values.example.folder, {}
+    folder = values.example.folder
+    missing: dict[Path, str] = {}
     for scope in _scopes(_root_scope(values)):
         places = {"module": str(scope.module.folder.absolute()), "root": ".", "cwd": "."}
         for block in (one for one in scope.module.blocks if one.kind != "variable"):

@@ -60,6 +60,7 @@ def check_image(review: Review, read: ReadTemplate, build: Build, settings: Sett
         for rule in rules
         for place, line in template_lines(rule, read.outline.argument)
     ]
+    remedies += [Remedy("add a provisioner that installs an agent")] * (_NO_AGENT in rules)
     waivers = waiver_lines(Defect(rule, "").finding() for rule in rules)
     remedies.append(review.setting(WAIVERS, *waivers, action="or, to accept the image as it is, {}"))
     listed = "".join(f"\n- {rule}: {_FOUND[rule]}" for rule in rules)

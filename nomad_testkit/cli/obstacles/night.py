@@ -15,7 +15,7 @@ from nomad_testkit.cli.obstacles.review import Remedy, Review
 from nomad_testkit.cli.obstacles.template import check_template
 from nomad_testkit.cli.project_needs import project_needs
 from nomad_testkit.ec2 import handle
-from nomad_testkit.errors import MISSING, Requirement
+from nomad_testkit.errors import MISSING, Requirement, TestkitError
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles, conftests, refuse_foreign
@@ -23,12 +23,13 @@ from nomad_testkit.settings.ini_files import IniFiles, conftests, refuse_foreign
 
 def review_night(root: Path) -> Review:
     """List what will stop a night in a folder. Never raise."""
-    review, settings = Review(root, IniFiles({})), None
-    with review.checking("settings", "the settings"):
+    review = Review(root, IniFiles({}))
+    try:
         review.ini = IniFiles.find(root)
         refuse_foreign(review.ini.files, root)
         settings = with_region(with_sensitive(review.ini.settings({}, os.environ)))
-    if settings is None:
+    except (TestkitError, OSError) as error:
+        review.add("settings", str(error))
         review.note("not checked: the template and the configuration, until the settings can be used")
         return review
     for kind, subject, check in (

@@ -1,6 +1,7 @@
 """Every command that takes settings reads the same files of a repository."""
 
 import os
+import re
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,7 +12,7 @@ from command_line import call, json_answer
 
 from nomad_testkit import targets
 from nomad_testkit.amis import build
-from nomad_testkit.cli import doctor, options
+from nomad_testkit.cli import doctor, options, sweep
 from nomad_testkit.errors import Ec2Error
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -87,6 +88,25 @@ def test_ami_build_builds_the_repositorys_template(
     (root / OWN).write_text(TEMPLATE + "nomad_template_cwd = .")
     call("ami", "build", *given.split())
     assert seen == [expected]
+
+
+@pytest.mark.parametrize(
+    ("command", "key"),
+    [
+        ("job run b.json", "nomad_job_var_file"),
+        ("sweep --expired --dry-run", "nomad_aws_account"),
+        ("bench deploy --example gone", "nomad_job_var_file, nomad_aws_account"),
+    ],
+)
+def test_a_command_says_which_keys_it_ignores(
+    command: str, key: str, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("_look_at_account", "_sweep_account"):
+        monkeypatch.setattr(sweep, name, lambda *_, **__: None)
+    (root / OWN).write_text("[pytest]\nnomad_job_var_file = a.json\nnomad_aws_account = 123456789012")
+    said = re.search("this command ignores (.*) in (.*);", call(*command.split()).stderr)
+    assert said is not None
+    assert (sorted(said[1].split(", ")), said[2]) == (sorted(key.split(", ")), str(root / OWN))
 
 
 def test_config_show_names_each_file(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
