@@ -27,7 +27,7 @@ def ubuntu(
 def debian(
     archive: bytes, serial: str = "20260210-2384", *, number: str = "12", code: str = "bookworm"
 ) -> dict[str, bytes]:
-    stem, found = f"debian-{number}-ec2-{ARCH}", {}
+    stem, found = f"debian-{number}-ec2-{ARCH}", dict[str, bytes]()
     upload = {"kind": "Upload", "data": {"ref": f"{code}/{serial}/{stem}-{serial}.tar.xz"}}
     for folder, name in (("latest", stem), (serial, f"{stem}-{serial}")):
         files = {f"{name}.json": json.dumps({"items": [upload]}).encode(), f"{name}.tar.xz": archive}
