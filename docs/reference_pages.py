@@ -36,6 +36,8 @@ OTHER_VARIABLES = (
     ("nomad_testkit.downloads.source_images.published", "KEY_VARIABLE"),
     ("nomad_testkit.downloads.agents.release", "SITE_VARIABLE"),
     ("nomad_testkit.downloads.agents.release", "KEY_VARIABLE"),
+    ("nomad_testkit.downloads.agents.release", "OPENTOFU_SITE_VARIABLE"),
+    ("nomad_testkit.downloads.agents.release", "OPENTOFU_KEY_VARIABLE"),
 )
 """Environment variables that are not settings, each by the module and constant that hold its name."""
 PUBLIC: Mapping[str, Sequence[str]] = tomllib.loads((files("nomad_testkit") / "public_api.toml").read_text())
