@@ -20,6 +20,7 @@ from nomad_testkit.amis.packer.prepared import Prepared
 from nomad_testkit.amis.packer.program import Binary, Made, Template
 from nomad_testkit.amis.sources import SourceImages
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.simulated import Simulated
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.deployment.teardown import new_run
@@ -128,7 +129,11 @@ def built(
             f"the build leaves out {', '.join(checked.withheld)} of {path}, so that it cannot replace or pass for "
             "production's AMI; --nomad-allow-outside NAME keeps one"
         )
-    with new_run(settings, (), target=target, progress=progress) as run, _with_copies(run, settings, target, progress):
+    simulated = Simulated(target, progress)
+    with (
+        new_run(settings, (), target=target, progress=progress, simulated=simulated) as run,
+        _with_copies(run, settings, target, progress),
+    ):
         name, tags = f"nomad-consul-{run.run_id}", {RUN_TAG: run.run_id, **expiry_tags(target.time_limit)}
         progress(f"building an AMI with Packer {binary.number} as {run.run_id}")
         run.journal.record(IMAGE, name, template=str(path))
@@ -144,6 +149,7 @@ def built(
         ):
             ami = sources.supplied(partial(_build, binary, recipe, {**environment, **more}, target, progress, made))
         run.journal.created(IMAGE, name, ami)
+        simulated.state(run.run_id)
         if template is None and target.time_limit is not None:
             _support_tokens(target.client("ec2"), ami, progress)
         yield BuiltAmi(ami, run.run_id)

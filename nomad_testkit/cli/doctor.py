@@ -83,7 +83,7 @@ def mend(settings: Settings, ini: IniFiles, found: Sequence[Requirement], *, opt
     if packages := [need.package for need in chosen if need.package]:
         setup.install(packages)
         chosen = [need for need in findings(settings, ini) if need.state != FOUND and (optional or not need.optional)]
-    failures = []
+    failures: list[Requirement] = []
     for need in chosen:
         try:
             if need.make is not None:

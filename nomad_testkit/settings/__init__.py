@@ -496,7 +496,19 @@ JOBS = ("jobs", "job_var_file", "job_settle_time")
 """Which of the project's jobs the suites run, and how."""
 
 
-OTHERS = frozenset({"CACHE", "COMPLETE", "MIRROR", "RELEASES_KEY", "RELEASES_URL", "SOURCE_KEY", "STATE"})
+OTHERS = frozenset(
+    {
+        "CACHE",
+        "COMPLETE",
+        "MIRROR",
+        "OPENTOFU_KEY",
+        "OPENTOFU_URL",
+        "RELEASES_KEY",
+        "RELEASES_URL",
+        "SOURCE_KEY",
+        "STATE",
+    }
+)
 """Variables that are no settings, without the prefix."""
 
 
