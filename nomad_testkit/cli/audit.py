@@ -11,6 +11,7 @@ import click
 from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.files.formats import numbered
+from nomad_testkit.substitutions import closing_lines, collected, record
 
 if TYPE_CHECKING:
     from nomad_testkit.audit import Rule
@@ -45,21 +46,23 @@ def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_
 
     from nomad_testkit import audit as audits
     from nomad_testkit.audit.result import apply_waivers
+    from nomad_testkit.runs.substituted import stored_substitutions
 
     rules = audits.rules()
     if as_list:
         _list(rules, as_json=as_json)
         return
     run, strict = chosen_run(name), strict or project.strict
-    with opened_cluster(run) as cluster:
+    with collected() as substituted, opened_cluster(run) as cluster:
+        record(stored_substitutions(run.folder))
         cluster.refresh()
         groups = {host.name: host.instance.group for host in cluster.hosts}
         result = apply_waivers(audits.audit(cluster), project.waivers, groups)
     holds = result.checked_any and not any(entry.fails(strict=strict) for entry in result.entries())
     facts = {"run_id": run.run_id, "holds": holds, "strict": strict, **result.describe()}
-    facts["files"] = [str(file) for file in project.read]
+    facts |= {"substitutions": substituted, "files": [str(file) for file in project.read]}
     head = click.style(_summary(result, len(rules)), fg="green" if holds else "red", bold=True)
-    text = "\n".join([head, *_lines(result, {one.id: one.reason for one in rules})])
+    text = "\n".join([head, *_lines(result, {one.id: one.reason for one in rules}), *closing_lines(substituted)])
     answer(numbered(facts), text, as_json=as_json)
     if not holds:
         ctx.exit(FAILED)

@@ -48,6 +48,12 @@ def test_text_has_each_finding_and_counts_the_rest(project: Path) -> None:
     assert SECRET not in result.output
 
 
+def test_the_verdict_ends_with_the_substitutions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nomad_testkit.runs.substituted.stored_substitutions", lambda folder: ["swapon /swapfile"])
+    assert call("audit").stdout.splitlines()[-1] == "  - swapon /swapfile"
+    assert json_answer("audit", exits=1)["substitutions"] == ["swapon /swapfile"]
+
+
 def test_json_has_findings_and_the_state_of_waivers(project: Path) -> None:
     waivers = ["own-error on clients: Intended.", "own-error on db: Gone.", "own-warning until 2020-01-01: Soon."]
     (project / "pyproject.toml").write_text(f"[tool.pytest.ini_options]\nnomad_audit_waivers = {waivers}")
