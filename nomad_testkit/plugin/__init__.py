@@ -262,7 +262,8 @@ def _check_examples(settings: Settings, items: list[pytest.Item]) -> None:
             example = chosen_example(settings, topologies.TOPOLOGIES[topology])
             topologies.refuse_another(example, asked, topology)
             example.preflight(settings.terraform)
-            if settings.var_file or not example.knows_roles:  # fixtures of earlier releases' users may set TF_VAR_…
+            # Not always: fixtures of earlier releases' users may set TF_VAR_…
+            if settings.var_file or settings.setup or settings.apply_first or not example.knows_roles:
                 from nomad_testkit.provision.terraform.guards.preflight import preflight
 
                 preflight(example, settings)
