@@ -176,7 +176,8 @@ class Reporter:
             terminalreporter.write_line(f"nomad_testkit: {line}")
         if self._causes:
             terminalreporter.write_sep("=", "what failed", red=True, bold=True)
-        substituted = closing_lines(substitutions_of(self._config))
+        # `nightly` prints them itself, after its own verdict.
+        substituted = [] if self._config.option.nomad_substitutions else closing_lines(substitutions_of(self._config))
         for line in (*self._causes, *substituted, *(f"nomad_testkit: {line}" for line in self._said)):
             terminalreporter.write_line(line)
         return result

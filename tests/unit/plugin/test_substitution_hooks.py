@@ -44,20 +44,19 @@ def test_every_output_has_each_substitution_once(
     lines = stored_substitutions(pytester.path / "night")
     assert [line.split()[0] for line in lines] == ["Debian", "subnet-a", "swapon"]
     assert "b1gs33cr3t" not in lines[1]
-    assert result.outlines[-6:-2] == [f"{HEADING}:", *(f"  - {line}" for line in lines)]
+    assert HEADING not in result.stdout.str()  # `nightly` prints them
     page = (pytester.path / "page.html").read_text()
     assert [page.count(html.escape(line)) for line in lines] == [1, 1, 1]
     assert "- swapon in the teardown\n" in (pytester.path / "summary.md").read_text()
 
 
-def test_a_session_without_substitutions_prints_none(
-    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_verdict_ends_with_them(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     deployments_alone(pytester, monkeypatch)
     pytester.makepyfile(TESTS)
-    result = run(pytester, "-k", "plain")
-    result.assert_outcomes(passed=1)
-    assert HEADING not in result.stdout.str()
+    heading, subnet, swap, _ = run(pytester, "-q").outlines[-4:]
+    assert (heading, swap) == (f"{HEADING}:", "  - swapon in the teardown")
+    assert subnet.startswith("  - subnet-a stands in for <b>theirs</b>")
+    assert HEADING not in run(pytester, "-k", "plain").stdout.str()
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", json.dumps({"format": 99, "substitutions": []})])
