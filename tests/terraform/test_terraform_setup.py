@@ -156,7 +156,7 @@ def test_side_services_are_created_and_destroyed(cloud: Cloud, caplog: pytest.Lo
     assert workspace is not None
     with running_again(workspace, run.run_id, cloud.target, {}) as runner:
         plan = saved_plan(workspace, runner, workspace.folder / "second", Deadline.after(600))
-    assert changes_in(plan or {}, str) == [], plan and plan["resource_changes"]
+    assert changes_in(plan or {}, str) == []
     cloud.down()
     assert "cannot delete aws_athena_named_query.errors; that ends with the cloud" in caplog.text
     assert client("glue").get_databases()["DatabaseList"] == []

@@ -1,4 +1,4 @@
-"""What moto's Athena lacks for Terraform: the tags of a work group that has none."""
+"""What moto's Athena lacks for Terraform: the defaults of a work group, and its tags if it has none."""
 
 from __future__ import annotations
 
@@ -7,6 +7,12 @@ from typing import Any
 from moto.athena.models import AthenaBackend
 
 _list_tags = AthenaBackend.list_tags_for_resource
+_create = AthenaBackend.create_work_group
+
+
+def _create_work_group(backend: Any, name: str, configuration: dict[str, Any] | None, *more: Any) -> Any:
+    """Publish metrics by default, as the provider expects of a work group without a configuration."""
+    return _create(backend, name, {"PublishCloudWatchMetricsEnabled": True, **(configuration or {})}, *more)
 
 
 def _list_tags_for_resource(backend: Any, resource_arn: str) -> Any:
@@ -15,4 +21,5 @@ def _list_tags_for_resource(backend: Any, resource_arn: str) -> Any:
     return _list_tags(backend, resource_arn) or ({"Tags": []} if exists else None)
 
 
+AthenaBackend.create_work_group = _create_work_group
 AthenaBackend.list_tags_for_resource = _list_tags_for_resource
