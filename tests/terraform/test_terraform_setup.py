@@ -14,7 +14,7 @@ from configurations import write
 
 from nomad_testkit import substitutions
 from nomad_testkit.deployment.teardown import destroy
-from nomad_testkit.errors import DeployError, ExampleError, SettingsError, TerraformError, full_message
+from nomad_testkit.errors import DeployError, ExampleError, SettingsError, TeardownError, TerraformError, full_message
 from nomad_testkit.provision.base import Request
 from nomad_testkit.provision.terraform.changes.second_plan import changes_in
 from nomad_testkit.provision.terraform.deploy import running_again
@@ -110,6 +110,19 @@ def test_a_half_applied_setup_is_destroyed(cloud: Cloud, tmp_path: Path) -> None
         cloud.create(write(tmp_path / "mine", main=logged("host", file)), setup=setup)
     cloud.down()
     assert file.read_text().split() == ["+zone", "-zone"]
+
+
+def test_only_what_the_cloud_cannot_delete_is_left_to_it(cloud: Cloud, tmp_path: Path) -> None:
+    file, answer = tmp_path / "order", tmp_path / "answer"
+    stuck = logged("stuck", file, "substr(terraform_data.base.id, 0, 0)")
+    stuck = stuck.replace(f"echo -stuck >> {file}", f"cat {answer}; false")
+    cloud.apply(write(tmp_path / "mine", main=logged("base", file) + stuck))
+    answer.write_text("BucketNotEmpty")
+    with pytest.raises(TeardownError, match="BucketNotEmpty"):
+        destroy(cloud.runs[0], target=cloud.target, progress=log.info)
+    answer.write_text("api error NotImplemented")
+    assert cloud.down() == ["terraform_data.base of OpenTofu"]
+    assert file.read_text().split() == ["+base", "+stuck", "-base"]
 
 
 def test_the_first_stage_comes_first_and_has_to_select_something(cloud: Cloud, tmp_path: Path) -> None:

@@ -280,7 +280,10 @@ class Workspace:
                 status, said = runner.work(arguments, deadline=deadline, progress=progress)
             while status and embedded and (stuck := _undeletable(said, self.in_state(runner))):
                 logger.warning("warning: the embedded EC2 cannot delete %s; that ends with the cloud", ", ".join(stuck))
-                runner.ask("state", "rm", *stuck)
+                forget = ["state", "rm", "-no-color", *_early_variables(self, runner), *stuck]
+                status, said = runner.work(forget, deadline=deadline, progress=progress)
+                if status:
+                    break
                 before = [address for address in before if address not in stuck]
                 status, said = runner.work(arguments, deadline=deadline, progress=progress)
             left = self.in_state(runner)
@@ -394,9 +397,13 @@ def saved_plan(
     if status != _CHANGES:
         workspace.refuse_invalid(runner, deadline=deadline, progress=lambda line: None)
         raise _failed("plan", workspace, runner, said.own_words(), again=bool(workspace.in_state(runner)))
-    # OpenTofu needs variables that are part of the sources of modules, and older versions refuse the option.
-    needs_variables = runner.tool.product == "OpenTofu" and not runner.tool.version.startswith(("1.6.", "1.7."))
-    return dict(json.loads(runner.ask("show", "-json", *(workspace.var_files() if needs_variables else ()), str(file))))
+    return dict(json.loads(runner.ask("show", "-json", *_early_variables(workspace, runner), str(file))))
+
+
+def _early_variables(workspace: Workspace, runner: Runner) -> list[str]:
+    """OpenTofu needs variables that are part of the sources of modules, and older versions refuse the option."""
+    needed = runner.tool.product == "OpenTofu" and not runner.tool.version.startswith(("1.6.", "1.7."))
+    return workspace.var_files() if needed else []
 
 
 def apply_plan(workspace: Workspace, runner: Runner, deadline: Deadline, progress: Progress) -> None:
