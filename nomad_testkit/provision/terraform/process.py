@@ -95,13 +95,13 @@ class Runner:
             )
         return status, said
 
-    def ask(self, *arguments: str) -> str:
+    def ask(self, *arguments: str, deadline: Deadline | None = None) -> str:
         """Run a short command and return its output; the log gets none of it. Raise TerraformError if it fails."""
         return run(
             self.tool.path,
             *arguments,
             error=TerraformError,
-            seconds=_ANSWER_SECONDS,
+            seconds=max(_ANSWER_SECONDS, deadline.remaining() if deadline else 0),
             cwd=self.directory,
             env=self.environment,
         )

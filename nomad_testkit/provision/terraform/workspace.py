@@ -397,7 +397,8 @@ def saved_plan(
     if status != _CHANGES:
         workspace.refuse_invalid(runner, deadline=deadline, progress=lambda line: None)
         raise _failed("plan", workspace, runner, said.own_words(), again=bool(workspace.in_state(runner)))
-    return dict(json.loads(runner.ask("show", "-json", *_early_variables(workspace, runner), str(file))))
+    shown = runner.ask("show", "-json", *_early_variables(workspace, runner), str(file), deadline=deadline)
+    return dict(json.loads(shown))
 
 
 def _early_variables(workspace: Workspace, runner: Runner) -> list[str]:
