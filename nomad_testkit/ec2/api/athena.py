@@ -10,9 +10,9 @@ _list_tags = AthenaBackend.list_tags_for_resource
 _create = AthenaBackend.create_work_group
 
 
-def _create_work_group(backend: Any, name: str, configuration: dict[str, Any] | None, *more: Any) -> Any:
+def _create_work_group(backend: Any, name: str, configuration: dict[str, Any] | None, *more: Any, **named: Any) -> Any:
     """Publish metrics by default, as the provider expects of a work group without a configuration."""
-    return _create(backend, name, {"PublishCloudWatchMetricsEnabled": True, **(configuration or {})}, *more)
+    return _create(backend, name, {"PublishCloudWatchMetricsEnabled": True, **(configuration or {})}, *more, **named)
 
 
 def _list_tags_for_resource(backend: Any, resource_arn: str) -> Any:

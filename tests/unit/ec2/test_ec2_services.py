@@ -262,7 +262,9 @@ def test_a_work_group_without_tags_exists(lab: Lab) -> None:
     # Not by boto3, which may speak another protocol with Athena than moto and the AWS provider do.
     assert later_services.load("athena", "athena")
     athena = get_backend("athena")["123456789012"][lab.region]
-    arn = athena.create_work_group("logs", {}, "", []).arn
+    group = athena.create_work_group("logs", {}, "", None)
+    assert group.configuration["PublishCloudWatchMetricsEnabled"]
+    arn = group.arn
     assert (athena.list_tags_for_resource(arn), athena.list_tags_for_resource(f"{arn}2")) == ({"Tags": []}, None)
 
 
