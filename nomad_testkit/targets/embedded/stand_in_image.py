@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shutil
@@ -15,13 +16,16 @@ from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 _OWN_LOGIN = "admin"
 _ACCOUNTS = ("passwd", "shadow", "group", "gshadow", "subuid", "subgid")
 _CONFIG = "etc/cloud/cloud.cfg.d/91_stand_in_login.cfg"
+_LISTS = "etc/cloud/cloud.cfg.d/92_stand_in_package_lists.cfg"
+_GET_LISTS = f"bootcmd: ['rm /{_LISTS}; timeout 120 apt-get -qq -o Acquire::Retries=0 update || true']\n"
+"""Ubuntu's images come with package lists, so templates install without an update. This runs once, before SSH works."""
 
 
 def stand_in_image(cache: Cache, below: LocalImage, *, name: str, owner: str, login: str) -> LocalImage:
     """Return an image that only the lookup for which it was made finds; it is never stored. Raise CacheError."""
     layers = below.layers
     if login != _OWN_LOGIN:
-        key = {"base": below.image_id, "login": login}
+        key = {"base": below.image_id, "login": login, "lists": hashlib.sha256(_GET_LISTS.encode()).hexdigest()[:8]}
         layers = (cache.get("stand-in-login", key, lambda layer: _add_login(layer, below.layers[0], login)), *layers)
     identity = image_id({"base": below.image_id, "name": name, "owner": owner, "login": login})
     return LocalImage(
@@ -42,6 +46,8 @@ def _add_login(layer: Path, root: Path, login: str) -> None:
     _make_folders(layer, root, "etc", "etc/cloud", "etc/cloud/cloud.cfg.d", "home")
     (layer / _CONFIG).write_text(f'system_info:\n  default_user:\n    name: "{login}"\n')
     (layer / _CONFIG).chmod(0o644)
+    if login == "ubuntu":
+        (layer / _LISTS).write_text(_GET_LISTS)
     if any(re.search(rf"^{login}:", (root / "etc" / name).read_text(), re.MULTILINE) for name in ("passwd", "group")):
         return  # such as root, which cloud-init only has to give the key
     for source in filter(Path.exists, (root / "etc" / name for name in _ACCOUNTS)):
