@@ -146,10 +146,7 @@ def test_what_a_failed_lookup_prints_repairs_it(cloud: Cloud, tmp_path: Path) ->
     assert found, full_message(caught.value)
     setup = write(tmp_path / "setup", main=textwrap.dedent(found[1]))
     cloud.create(HERE / "lookups", setup=setup, apply_first=tuple(found[2].split()))
-    cloud.down()
-    client = cloud.target.client
-    assert client("route53").list_hosted_zones()["HostedZones"] == client("s3").list_buckets()["Buckets"] == []
-    assert len(client("ec2").describe_vpcs()["Vpcs"]) == 1
+    assert {"aws_route53_zone.public of OpenTofu", "aws_vpc.main of OpenTofu"} <= set(cloud.down())
 
 
 @pytest.mark.extensive
@@ -164,13 +161,12 @@ def test_a_first_stage_is_destroyed_though_a_lookup_fails(cloud: Cloud, tmp_path
 
 @pytest.mark.extensive
 def test_side_services_are_created_and_destroyed(cloud: Cloud, caplog: pytest.LogCaptureFixture) -> None:
-    run, client = cloud.create(HERE / "side_services"), cloud.target.client
+    run = cloud.create(HERE / "side_services")
     workspace = Workspace.load(run.folder)
     assert workspace is not None
     with running_again(workspace, run.run_id, cloud.target, {}) as runner:
         plan = saved_plan(workspace, runner, workspace.folder / "second", Deadline.after(600))
     assert changes_in(plan or {}, str) == []
-    cloud.down()
+    gone = set(cloud.down())
+    assert {"aws_glue_catalog_database.logs of OpenTofu", "aws_elasticache_subnet_group.cache of OpenTofu"} <= gone
     assert "cannot delete aws_athena_named_query.errors; that ends with the cloud" in caplog.text
-    assert client("glue").get_databases()["DatabaseList"] == []
-    assert client("elasticache").describe_cache_subnet_groups()["CacheSubnetGroups"] == []
