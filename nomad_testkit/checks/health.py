@@ -10,7 +10,7 @@ from nomad_testkit.agents.agent import AgentName, serf_status
 from nomad_testkit.checks.per_agent import AgentView, PerAgentCheck, all_of, is_sized, relied_on, servers_of
 from nomad_testkit.cluster.check import ClusterView, Verdict, ask_every, host_refs, is_shared, merged
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.cluster.matching import HostIndex, gone_ids
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.wait import Ok, Pending
@@ -139,7 +139,7 @@ def _retired(cluster: ClusterView, agent: AgentName, failed: Collection[str]) ->
     """
     former: Mapping[str, Host] = {} if is_shared(cluster) else getattr(cluster, "former_hosts", {})
     may_return = {one.instance_id for one in getattr(cluster, "stopped", ())}
-    gone = (former.keys() & failed) - may_return - {host.instance_id for host in cluster.hosts}
+    gone = (former.keys() & failed & gone_ids(cluster)) - may_return
     if not gone:
         return set()
     servers = servers_of(cluster, agent)

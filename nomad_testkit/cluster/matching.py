@@ -129,3 +129,8 @@ class HostIndex:
 
 def _ref(host: Host | HostRef) -> HostRef:
     return host if isinstance(host, HostRef) else HostRef.of(host)
+
+
+def gone_ids(cluster: Any) -> set[str]:
+    """Return the instance ids of the hosts that a cluster has lost; one that was stopped and runs again is not lost."""
+    return set(getattr(cluster, "former_hosts", ())) - {host.instance_id for host in cluster.hosts}

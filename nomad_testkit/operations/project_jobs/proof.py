@@ -19,7 +19,7 @@ from nomad_testkit.checks.listeners import host_of, why_refused
 from nomad_testkit.checks.reachability import CloudRules
 from nomad_testkit.checks.scheduling import judge_state, why_no_place
 from nomad_testkit.cluster.answers import FORBIDDEN
-from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.operations.project_jobs.calls import call_job
@@ -192,7 +192,7 @@ class Proof:
         """Name the allocations that Nomad takes for running only because it has not missed their hosts yet."""
         index = HostIndex.of(self.cluster)
         hosts = {client["ID"]: index.find(Listed.of(client)) for client in state.clients}
-        former = self.cluster.former_hosts.keys() - {host.instance_id for host in self.cluster.hosts}
+        former = gone_ids(self.cluster)
         stale = [alloc for alloc in state.running if (host := hosts.get(alloc.node_id)) and host.instance_id in former]
         return "; ".join(f"{alloc.name} is on {alloc.node}, which is terminated" for alloc in stale)
 

@@ -17,7 +17,7 @@ from nomad_testkit.checks.scheduling import JobView
 from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.cluster.matching import HostIndex, gone_ids
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import step
@@ -209,7 +209,7 @@ def _drivers(alloc: Mapping[str, Any]) -> list[str]:
 
 def _noticed_by_gossip(cluster: Cluster, agents: Iterable[AgentName]) -> Ok[None] | Pending:
     """Name the former hosts that a server still takes for reachable; force-leave only marks them as leaving."""
-    index, gone = HostIndex.of(cluster), cluster.former_hosts.keys() - {host.instance_id for host in cluster.hosts}
+    index, gone = HostIndex.of(cluster), gone_ids(cluster)
     listed: set[str] = set()
     for agent in agents:
         for server in servers_of(cluster, agent):
