@@ -253,7 +253,7 @@ def test_runs_that_were_left_up_can_be_used(state: Path) -> None:
     assert len(described) + len(images) == 2  # a cluster and an AMI, which up to 0.3 was a run too
     for image in images:
         facts = json.loads((image.folder / "ami.json").read_text())
-        assert {"format": 1, "release": facts["release"], **dataclasses.asdict(image)} == facts
+        assert {"format": 1, "release": facts["release"], **dataclasses.asdict(image)} == {"build": {}, **facts}
     ((run, description),) = [(run, facts) for run, facts in described.items() if run.name == "kept"]
     assert {"IAM role", "auto scaling group", "key pair"} <= {entry.kind for entry in run.journal.left()}
     example = Example.from_description(description["example"])
