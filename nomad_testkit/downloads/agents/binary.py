@@ -76,7 +76,7 @@ def reported_version(path: Path) -> tuple[str, str]:
     """
     # The user's CONSUL_* and NOMAD_* variables are for another cluster.
     said = version_of(path, without=("CONSUL_", "NOMAD_"), error=AgentSourceError)
-    match = re.match(r"(\w+) v(\S+)", said)
+    match = re.match(r"(\w+) v([^\s,]+)", said)  # Vault's may be followed by a comma and its build date
     if match is None:
         raise AgentSourceError(f"`{path} version` printed {said[:300]!r}; expected for example 'Consul v1.14.0'")
     return match[1].lower(), match[2]
