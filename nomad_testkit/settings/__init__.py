@@ -423,7 +423,7 @@ class Settings:
             text = f"{row['name']}={row['value']}"
             if row["source"] != "default":
                 chosen.append(f"{text} ({row['source']})")
-            elif row["name"] in (*of_binaries, "audit_strict", *(() if self.jobs else JOBS)):
+            elif row["name"] in (*of_binaries, "audit_strict", *SOURCES, *(() if self.jobs else JOBS)):
                 continue  # a binary has its own version; few runs audit
             elif row["value"] != "none" and (self.target == "aws" or not text.startswith("aws_")):
                 defaults.append(text)
