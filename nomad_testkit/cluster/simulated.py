@@ -28,11 +28,6 @@ _HEADINGS = {
 _SHOWN = 12
 
 
-def simulated(target: Source, run_id: str) -> list[str]:
-    """Return one line for each kind of simulation, over all hosts that a run has had; none on AWS. Never raises."""
-    return _lines(_by_kind(target, lambda instance_id, run: run == run_id))
-
-
 class Simulated:
     """States what the hosts of a run have simulated, each thing once.
 

@@ -7,7 +7,7 @@ import pytest
 
 from nomad_testkit import substitutions
 from nomad_testkit.cluster.container_units import excused_on, needs_a_machine
-from nomad_testkit.cluster.simulated import Simulated, simulated
+from nomad_testkit.cluster.simulated import Simulated
 from nomad_testkit.errors import Ec2Error
 from nomad_testkit.runs.tags import RUN_TAG
 
@@ -19,6 +19,12 @@ def target(hosts: dict[str, dict[str, list[str]]]) -> Any:
     pages = SimpleNamespace(paginate=lambda **_: [{"Reservations": [{"Instances": listed}]}])
     api = SimpleNamespace(get_paginator=lambda name: pages)
     return SimpleNamespace(ec2=SimpleNamespace(simulated=lambda: hosts), client=lambda service: api)
+
+
+def simulated(source: Any, run_id: str) -> list[str]:
+    printed: list[str] = []
+    Simulated(source, printed.append).state(run_id)
+    return printed
 
 
 def test_each_kind_gets_one_line_for_the_runs_own_hosts() -> None:
