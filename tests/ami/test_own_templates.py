@@ -18,7 +18,6 @@ from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.imported import images_path
-from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 log = logging.getLogger(__name__)
 
@@ -61,8 +60,6 @@ build {
 }
 """
 LICENCE = "LIC-4711-0815"
-UNRESTRICTED = {name: getattr(EmbeddedTarget, name) for name in ("client", "credentials")}
-"""As they are before least_policy limits them to the permissions of the bundled template."""
 
 
 def import_golden(root: Path) -> str:
@@ -73,12 +70,11 @@ def import_golden(root: Path) -> str:
     return str(json_answer("ami", "import", str(root), "--name", "golden", "--user", "ops")["ami"])
 
 
+@pytest.mark.usefixtures("unrestricted")
 def test_a_running_cloud_gets_what_is_imported_and_built(
     nomad_settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "state"))
-    for name, member in UNRESTRICTED.items():
-        monkeypatch.setattr(EmbeddedTarget, name, member)
     settings = replace(nomad_settings, artifacts=tmp_path / "artifacts")
     (template := tmp_path / "node.pkr.hcl").write_text(TEMPLATE)
     # In the built layer these are a whiteout, and a file without its content.

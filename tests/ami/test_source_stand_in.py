@@ -10,18 +10,13 @@ from nomad_testkit import substitutions
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.imported import imported_images
-from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
-UNRESTRICTED = {name: getattr(EmbeddedTarget, name) for name in ("client", "credentials")}
-"""As they are before least_policy limits them to the permissions of the bundled template."""
 
 
+@pytest.mark.usefixtures("unrestricted")
 def test_a_stand_in_has_the_templates_login(
     nomad_settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "state"))
-    for name, member in UNRESTRICTED.items():
-        monkeypatch.setattr(EmbeddedTarget, name, member)
     settings = replace(nomad_settings, source_stand_in=True)
     with (
         substitutions.collected() as lines,
