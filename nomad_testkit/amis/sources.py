@@ -37,6 +37,7 @@ T = TypeVar("T")
 
 _NOT_FOUND = re.compile(r"No AMI was found matching|InvalidAMIID\.NotFound|ParameterNotFound")
 """Packer also looks for AMIs that it hopes not to find, such as one with the name of the new one."""
+_NOT_IN_CATALOGUE = f"the embedded EC2 downloads only the vendors' AMIs of {catalogue.SUMMARY}"
 _SETTINGS = (
     "With nomad_source_stand_in = true (--nomad-source-stand-in), the build starts from Debian 12 under that name "
     "instead. nomad_source_mirror (--nomad-source-mirror) names a mirror of the vendors' sites."
@@ -92,7 +93,7 @@ class SourceImages:
         if image := _imported(lookup):
             cloud.add_image(image.local())
             return image.ami_id, ""
-        why = f"the embedded EC2 downloads only the vendors' AMIs of {catalogue.SUMMARY}"
+        why = _NOT_IN_CATALOGUE
         if wanted := catalogue.find(lookup):
             try:
                 found = vendor_image(wanted, self._settings.source_mirror, self._progress)
@@ -123,7 +124,7 @@ def source_obstacle(lookup: Lookup, login: str = "") -> str:
     """Return why a build will not get its source AMI, and what to do; empty if it will. No site is asked."""
     if _imported(lookup) or _finds_base_image(lookup):
         return ""
-    why = f"the embedded EC2 downloads only the vendors' AMIs of {catalogue.SUMMARY}"
+    why = _NOT_IN_CATALOGUE
     if wanted := catalogue.find(lookup):
         if wanted.release.architecture == machine_architecture():
             return ""

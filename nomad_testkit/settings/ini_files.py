@@ -16,7 +16,7 @@ from nomad_testkit.settings import Setting, Settings, table
 
 logger = logging.getLogger(__name__)
 
-_WAIVERS = "nomad_audit_waivers"
+WAIVERS = "nomad_audit_waivers"
 _WAIVER_KEY = re.compile(r"^((?:nomad|audit)[\w-]*waivers?|waivers)\s*[=:]", re.MULTILINE)
 OWN_INI = "nomad-testkit.ini"
 _ALWAYS = ("pytest.toml", ".pytest.toml", "pytest.ini", ".pytest.ini")
@@ -61,7 +61,7 @@ class IniFiles:
             lines += mistyped_keys(keys.keys() - KEYS.keys(), file.name)
             written = _WAIVER_KEY.findall(file.read_text(errors="replace"))
             lines += [
-                f"found {key} in {file.name}, which is ignored; expected {_WAIVERS} in pytest's section"
+                f"found {key} in {file.name}, which is ignored; expected {WAIVERS} in pytest's section"
                 for key in dict.fromkeys(written)
                 if key not in keys
             ]
@@ -177,8 +177,8 @@ def mistyped_keys(unknown: Iterable[str], file: str) -> Iterator[str]:
     """
     for key in sorted(unknown):
         plain = key.lower().lstrip("-").replace("-", "_").replace("nomad_testkit_", "nomad_")
-        if plain != _WAIVERS and re.search(r"wa[iy]?ve?r|wiave", plain):
-            yield f"found {key} in {file}, which is ignored; did you mean {_WAIVERS}?"
+        if plain != WAIVERS and re.search(r"wa[iy]?ve?r|wiave", plain):
+            yield f"found {key} in {file}, which is ignored; did you mean {WAIVERS}?"
         elif plain.startswith("nomad"):
             hint = f"; did you mean {plain}?" if plain in KEYS else did_you_mean(plain, KEYS)
             yield f"found {key} in {file}, which is ignored{hint}"

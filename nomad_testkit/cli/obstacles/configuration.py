@@ -23,7 +23,7 @@ from nomad_testkit.provision.terraform.config import configuration
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope, UnknownError
 from nomad_testkit.provision.terraform.config.module_tree import Block, Module, blocks_in
 from nomad_testkit.provision.terraform.config.origins import ANY, origins
-from nomad_testkit.provision.terraform.config.regions import wishes
+from nomad_testkit.provision.terraform.config.regions import unmet
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import missing_variables, outside, preflight
 from nomad_testkit.provision.terraform.variables.inputs import ZONE, uses, variables_of
@@ -178,15 +178,11 @@ def _check_regions(review: Review, values: Values) -> None:
     settings = values.settings
     if values.upstream or not (values.embedded or settings.source("region") != "default"):
         return
-    region, found = (
-        settings.region,
-        wishes(values.root, {**values.example.variables, **values.regions(settings.region)}),
-    )
-    for group in ([wish for wish in found if wish.is_zone == is_zone] for is_zone in (False, True)):
-        if group and not any(region in wish.regions for wish in group):
-            what = f"{review.name(values.example.folder)} has {group[0].found}, but the night runs in {region}"
-            review.add("region", what, review.setting("nomad_region", group[0].regions[0]))
-            return
+    region = settings.region
+    if wish := unmet(values.root, {**values.example.variables, **values.regions(region)}, region):
+        what = f"{review.name(values.example.folder)} has {wish.found}, but the night runs in {region}"
+        review.add("region", what, review.setting("nomad_region", wish.regions[0]))
+        return
     if values.embedded:
         _check_other_regions(review, values, region)
 

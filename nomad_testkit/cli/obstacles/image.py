@@ -18,8 +18,8 @@ from nomad_testkit.cli.repository.files import LARGEST, folders, text_of
 from nomad_testkit.cli.repository.reading import ReadTemplate
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.ini_files import WAIVERS
 
-WAIVERS = "nomad_audit_waivers"
 _NO_AGENT = "ami-no-agent"
 _FOUND = {
     PACKER_KEY: "Packer's temporary SSH key stays authorized",

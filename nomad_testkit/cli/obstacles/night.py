@@ -10,7 +10,6 @@ from nomad_testkit.amis.inspection.defects import RULES
 from nomad_testkit.audit import rules
 from nomad_testkit.audit.waivers import parse_waivers
 from nomad_testkit.cli.obstacles.configuration import check_configuration
-from nomad_testkit.cli.obstacles.image import WAIVERS
 from nomad_testkit.cli.obstacles.review import Remedy, Review
 from nomad_testkit.cli.obstacles.template import check_template
 from nomad_testkit.cli.project_needs import project_needs
@@ -18,7 +17,7 @@ from nomad_testkit.ec2 import handle
 from nomad_testkit.errors import MISSING, Requirement, TestkitError
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 from nomad_testkit.settings import Settings
-from nomad_testkit.settings.ini_files import IniFiles, conftests, refuse_foreign
+from nomad_testkit.settings.ini_files import WAIVERS, IniFiles, conftests, refuse_foreign
 
 
 def review_night(root: Path) -> Review:

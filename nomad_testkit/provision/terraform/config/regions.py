@@ -45,6 +45,15 @@ def wishes(root: Module, values: Mapping[str, Any]) -> list[Wish]:
     return [wish for wish in found if wish is not None]
 
 
+def unmet(root: Module, values: Mapping[str, Any], region: str) -> Wish | None:
+    """Return a wish for another region, if no provider, or else no zone, asks for this one."""
+    found = wishes(root, values)
+    for group in ([wish for wish in found if wish.is_zone == is_zone] for is_zone in (False, True)):
+        if group and not any(region in wish.regions for wish in group):
+            return group[0]
+    return None
+
+
 def _wish(use: Use, values: Mapping[str, Any], pattern: re.Pattern[str]) -> Wish | None:
     variables = [origin for origin in use.origins if origin.variable]
     if UNKNOWN in use.origins or any(origin.variable not in values for origin in variables):

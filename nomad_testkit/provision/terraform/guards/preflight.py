@@ -18,7 +18,7 @@ from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.config.configuration import Declared
 from nomad_testkit.provision.terraform.config.module_tree import Block, Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
-from nomad_testkit.provision.terraform.config.regions import wishes
+from nomad_testkit.provision.terraform.config.regions import unmet, wishes
 from nomad_testkit.provision.terraform.environment import other_workspace
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment, in_file
@@ -132,13 +132,11 @@ def _missing(values: Values, *, is_setup: bool) -> str:
 def _other_region(values: Values, region: str | None) -> str:
     if region is None:
         return ""
-    found = wishes(values.root, {**values.example.variables, **values.regions(region)})
-    for group in ([wish for wish in found if wish.is_zone == is_zone] for is_zone in (False, True)):
-        if group and not any(region in wish.regions for wish in group):
-            return (
-                f"found {group[0].found}; expected {region}, the region of the target. "
-                f"--nomad-region {group[0].regions[0]} deploys there"
-            )
+    if wish := unmet(values.root, {**values.example.variables, **values.regions(region)}, region):
+        return (
+            f"found {wish.found}; expected {region}, the region of the target. "
+            f"--nomad-region {wish.regions[0]} deploys there"
+        )
     return ""
 
 
