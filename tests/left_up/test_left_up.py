@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from own_packer import get_packer
 from plain_agents import PlainCluster, call, network
 
 CHECKOUT = Path(__file__).parents[2]
@@ -67,7 +68,8 @@ def installed(release: str, folder: Path) -> Release:
     subprocess.run(["tar", "--extract", "--directory", source], input=packed.stdout, check=True)
     uv("venv", "--quiet", "--python", sys.executable, venv)
     uv("pip", "install", "--quiet", "--python", venv, source)
-    return Release(venv / "bin", empty, {**os.environ, "NOMAD_TESTKIT_STATE": str(folder / "state")})
+    path = f"{os.environ['PATH']}:{get_packer().parent}"  # these releases do not download a Packer
+    return Release(venv / "bin", empty, {**os.environ, "NOMAD_TESTKIT_STATE": str(folder / "state"), "PATH": path})
 
 
 @pytest.fixture(scope="module", params=RELEASES)
