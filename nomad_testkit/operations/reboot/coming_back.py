@@ -87,6 +87,8 @@ def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pendin
     if why := _other_identity(host, expected) or _crashing(cluster, host):
         return Broken(why)
     response = response_of(cluster, nodes_of(cluster), host)
+    if isinstance(response, Broken):  # systemd has given the agent up since it was asked above
+        return Broken(_crashing(cluster, host) or response.reason)
     if isinstance(response, Pending) and not has_booted(host):
         return Pending(f"{_awaited(host)}; {response.seen}")
     if not isinstance(response, Ok):

@@ -1,11 +1,13 @@
-"""Which servers may be rebooted."""
+"""Which servers may be rebooted, and what is said of one that stays down."""
 
 from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
 
+from nomad_testkit.operations.reboot import coming_back
 from nomad_testkit.operations.reboot.hosts import spared
+from nomad_testkit.wait import Broken
 
 
 @pytest.mark.parametrize(
@@ -28,3 +30,15 @@ def test_no_reboot_costs_the_quorum(votes: list[bool], dedicated: bool, why: str
 
 def test_a_consul_server_that_other_teams_may_use_is_spared() -> None:
     assert "other teams" in spared(MagicMock(own_hosts=[]), MagicMock())
+
+
+@pytest.mark.parametrize("looks_before", [0, 1])
+def test_an_agent_does_not_start_whenever_systemd_gives_it_up(
+    looks_before: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host, cluster = MagicMock(), MagicMock(agents=("consul",), nomad_clients=[])
+    host.unit_states.side_effect = [*[[MagicMock(failed=False, restarts=0)]] * looks_before, [MagicMock(failed=True)]]
+    monkeypatch.setattr(coming_back, "response_of", lambda *_: Broken("consul is failed"))
+    monkeypatch.setattr(coming_back, "last_errors", lambda *_: ["raft.db: permission denied"])
+    said = coming_back.failure_of(cluster, host, coming_back.Expected(frozenset()), within=600)
+    assert said == "consul does not start: raft.db: permission denied"
