@@ -17,6 +17,7 @@ from nomad_testkit.checks import NodesReady
 from nomad_testkit.cli.lookup import chosen_run, opened_cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.state import state_of
+from nomad_testkit.targets.connected import credentials
 from nomad_testkit.wait import Ok
 
 Change = Callable[[MockCluster], object]
@@ -198,6 +199,7 @@ def work_of(command: str, monkeypatch: pytest.MonkeyPatch) -> int:
 @pytest.mark.parametrize("command", ["check --within 0", "status"])
 def test_each_further_client_costs_the_same(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(state_of.__kwdefaults__ or {}, "within", 600)  # counting calls makes them slow
+    monkeypatch.setattr(credentials, "VALID_SECONDS", 3600)  # or a slow machine verifies the addresses more often
     work, requests = [], []
     for clients in (1, 1, 51, 201):  # the first run imports modules
         with mock_cluster(monkeypatch, clients) as cluster:
@@ -208,4 +210,4 @@ def test_each_further_client_costs_the_same(command: str, monkeypatch: pytest.Mo
             assert not cluster.requests["allocations"]
     _, one, some, many = work
     assert (many - some) / 150 < 1.2 * (some - one) / 50
-    assert requests[-1] < 50
+    assert requests[1] == requests[-1] < 50
