@@ -18,7 +18,7 @@ from nomad_testkit.cli.options import settings_options
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.settings import DEPLOYING, Settings
-from nomad_testkit.substitutions import closing_lines, collected
+from nomad_testkit.substitutions import closing_lines, collected, unused_image
 
 if TYPE_CHECKING:
     from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis
@@ -83,13 +83,13 @@ def nightly(
     forget_substitutions(settings.artifacts)
     if settings.ami:
         say(f"no build: {settings.source('ami')} names the AMI to test")
-        new, passed = settings.ami, run_suites(options, quiet=as_json)
+        new, passed = settings.ami, _passes(settings.ami, options, settings.artifacts, quiet=as_json)
         outcome = new
     else:
         with collected() as of_build:
             built = amis.build(recipe.built)
         store_substitutions(settings.artifacts, of_build)
-        new, passed = built.ami_id, _judge(amis, built, options, quiet=as_json)
+        new, passed = built.ami_id, _judge(amis, built, options, settings.artifacts, quiet=as_json)
         narrowed = any(config.getoption(option, None) for option in _NARROWING)
         partial = bool(suites) or narrowed or any(option.startswith("-m") for option in pytest_options)
         outcome = f"{new} is kept until the next night" + (", since only some tests ran" if passed else "")
@@ -133,16 +133,27 @@ def _marks(settings: Settings, *, has_cluster: bool) -> list[str]:
     return ["ami", "rollout", "audit", mark_for(example) if example.security.lacking else "encrypted", "reboot"]
 
 
-def _judge(amis: NightlyAmis, new: NightlyAmi, options: Sequence[str], *, quiet: bool) -> bool:
+def _judge(amis: NightlyAmis, new: NightlyAmi, options: Sequence[str], artifacts: Path, *, quiet: bool) -> bool:
     """Return whether the suites pass on a new AMI; delete it if they come to no verdict."""
     from nomad_testkit.interrupts import deferred
 
     try:
-        return run_suites([f"--nomad-ami={new.ami_id}", *options], quiet=quiet)
+        return _passes(new.ami_id, [f"--nomad-ami={new.ami_id}", *options], artifacts, quiet=quiet)
     except BaseException:
         with deferred(say):
             amis.delete(new)
         raise
+
+
+def _passes(ami: str, options: Sequence[str], artifacts: Path, *, quiet: bool) -> bool:
+    """Run the suites, and return whether they pass on clusters that have the AMI."""
+    from nomad_testkit.runs.substituted import stored_substitutions
+
+    passed = run_suites(options, quiet=quiet)
+    if passed and unused_image(ami) in stored_substitutions(artifacts):
+        say(f"the night fails, since no host of the cluster has {ami}; give the hosts their AMI from a variable")
+        return False
+    return passed
 
 
 def run_suites(options: Sequence[str], *, quiet: bool) -> bool:

@@ -137,11 +137,10 @@ def reporting_stand_in(workspace: Workspace, target: Target, run_id: str, progre
 def report_unused_image(state: State, context: Context) -> None:
     """Report an image under test that no resource uses, as when a lookup finds the imported image it was built from."""
     ami, target = context.settings.ami, context.target
-    if not ami or not target.own_image or any(ami in str(resource.values) for resource in state.resources):
+    if not ami or any(ami in str(resource.values) for resource in state.resources):
         return
-    if all(image["ImageId"] != ami for image in _replaced(target, context.run.run_id) or ()):
-        line = f"the image under test, {ami}, is not tested: the configuration chose other AMIs for all its resources"
-        substitutions.state(line, context.progress)
+    if all(image["ImageId"] != ami for image in (target.own_image and _replaced(target, context.run.run_id)) or ()):
+        substitutions.state(substitutions.unused_image(ami), context.progress)
 
 
 def _replaced(target: Target, run_id: str) -> list[dict[str, str]] | None:

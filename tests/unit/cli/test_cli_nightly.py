@@ -17,7 +17,8 @@ from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.cli import nightly
 from nomad_testkit.runs.run import Run
-from nomad_testkit.substitutions import record
+from nomad_testkit.runs.substituted import store_substitutions
+from nomad_testkit.substitutions import record, unused_image
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.aws import patience
 
@@ -128,6 +129,23 @@ def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
     assert "--nomad-substitutions=nomad-artifacts" in nights.options
     nights.substituted = []
     assert nights.night(True)["substitutions"] == []
+
+
+@pytest.mark.parametrize("options", [(), ("--ami", "ami-0123abcd")])
+def test_a_night_fails_if_its_cluster_has_other_amis(
+    options: tuple[str, ...], nights: Nights, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run_suites(given: Sequence[str], *, quiet: bool) -> bool:
+        (ami,) = (one.removeprefix("--nomad-ami=") for one in given if one.startswith("--nomad-ami="))
+        store_substitutions(Path("nomad-artifacts"), [unused_image(ami)])
+        return True
+
+    good = nights.night(True)["ami"]
+    with monkeypatch.context() as patched:
+        patched.setattr(nightly, "run_suites", run_suites)
+        result = call("nightly", "--target", "aws", *options)
+    assert (result.exit_code, "no host of the cluster has ami-" in result.stderr) == (1, True)
+    assert nights.night(True)["from_ami"] == good
 
 
 def test_a_wrong_waiver_is_refused_before_the_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:

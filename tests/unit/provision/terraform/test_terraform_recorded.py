@@ -35,11 +35,23 @@ def test_a_run_reports_what_had_no_effect(target: str, resources: tuple[Resource
     assert reported == lines
 
 
-@pytest.mark.parametrize(("ami", "is_reported"), [(None, False), ("ami-1", False), ("ami-2", False), ("ami-3", True)])
-def test_a_run_reports_an_image_under_test_that_nothing_uses(ami: str | None, is_reported: bool) -> None:
+@pytest.mark.parametrize(
+    ("own_image", "ami", "is_reported"),
+    [
+        ("ami-0", None, False),
+        ("ami-0", "ami-1", False),
+        ("ami-0", "ami-2", False),
+        ("ami-0", "ami-3", True),
+        (None, "ami-1", False),
+        (None, "ami-2", True),  # nothing stands in on AWS
+    ],
+)
+def test_a_run_reports_an_image_under_test_that_nothing_uses(
+    own_image: str | None, ami: str | None, is_reported: bool
+) -> None:
     state = State((Resource("", "aws_launch_template", "one", None, {"image_id": "ami-1"}),))
     ec2 = SimpleNamespace(describe_images=lambda **_: {"Images": [{"ImageId": "ami-2"}]})  # it stood in for an id
-    target, reported = SimpleNamespace(own_image="ami-0", client=lambda _: ec2), list[str]()
+    target, reported = SimpleNamespace(own_image=own_image, client=lambda _: ec2), list[str]()
     run, settings = SimpleNamespace(run_id="nt-1"), SimpleNamespace(ami=ami)
     context: Any = SimpleNamespace(target=target, run=run, settings=settings, progress=reported.append)
     report_unused_image(state, context)
