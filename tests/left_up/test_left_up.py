@@ -66,6 +66,8 @@ def installed(release: str, folder: Path) -> Release:
     packed = subprocess.run(["git", "-C", CHECKOUT, "archive", commit], capture_output=True, check=False)
     assert packed.returncode == 0, f"expected a clone with the whole history: {packed.stderr.decode()}"
     subprocess.run(["tar", "--extract", "--directory", source], input=packed.stdout, check=True)
+    # With this file these releases ask GitHub for a plugin that the tests' Packer has built in.
+    (source / "examples/nomad-consul-ami/plugins.pkr.hcl").unlink()
     uv("venv", "--quiet", "--python", sys.executable, venv)
     uv("pip", "install", "--quiet", "--python", venv, source)
     path = f"{os.environ['PATH']}:{get_packer().parent}"  # these releases do not download a Packer
