@@ -200,7 +200,7 @@ class Example:
         for name, text in settings.var.items():
             source = settings.source(f"var {name}")
             value = self.declarations[name].read(text) if name in self.declarations else text
-            if name in given and given[name][0] != value:
+            if name in given and str(given[name][0]) != str(value):  # Terraform's numbers are still text
                 other, where = given[name]
                 raise SettingsError(
                     f"{name} is set twice: {other} by {where}, and {text} by {source}; leave one of them out"

@@ -9,8 +9,10 @@ from __future__ import annotations
 import re
 import warnings
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.errors import ExampleError
 from nomad_testkit.settings import AGENTS, EC2_OPTIONS, Settings
 
 if TYPE_CHECKING:
@@ -51,7 +53,7 @@ def ignored_options(fixture: str, value: Any, settings: Settings, where: str, ar
     chosen = {name: source for name, source in settings.sources.items() if source.startswith(_FOR_THIS_RUN)}
     wrong = [
         f"{chosen[name]}: asked for {asked}, but {fixture}, overridden at {where}, gives {found}"
-        for name, asked, found in _differing(fixture, value, settings)
+        for name, asked, found in _without_secrets(_differing(fixture, value, settings), settings)
         if name in chosen
     ]
     if fixture in _APPLIED_BY and not {fixture, "nomad_settings", "pytestconfig", "request"} & set(arguments):
@@ -64,6 +66,17 @@ def ignored_options(fixture: str, value: Any, settings: Settings, where: str, ar
         return None
     remedy = f"Leave the option out, or let {fixture} take the original {fixture} as an argument and change that."
     return "\n".join([*wrong, remedy])
+
+
+def _without_secrets(
+    differences: Iterator[tuple[str, object, object]], settings: Settings
+) -> Iterator[tuple[str, object, object]]:
+    from nomad_testkit.redaction import is_secret_name
+
+    for name, asked, found in differences:
+        setting, _, key = name.partition(" ")
+        secret = setting == "var" and (key in settings.sensitive or is_secret_name(key))
+        yield (name, "a sensitive value", "another") if secret else (name, asked, found)
 
 
 def _differing(fixture: str, value: Any, settings: Settings) -> Iterator[tuple[str, object, object]]:
@@ -118,10 +131,11 @@ def _of_cluster(cluster: Any, settings: Settings) -> Iterator[tuple[str, object,
         yield from _of_example(cluster.example, settings)
         for name, text in settings.var.items():
             found = cluster.example.variables.get(name)
-            if found is not None and name in cluster.example.declarations:
-                asked_value = cluster.example.declarations[name].read(text)
-                if found != asked_value:
-                    yield f"var {name}", text, found
+            if found is not None and (declared := cluster.example.declarations.get(name)):
+                with suppress(ExampleError):
+                    if found == declared.checked(cluster.example.file, declared.read(text)):
+                        continue
+                yield f"var {name}", text, found
     images = {host.instance.image_id for host in cluster.hosts}
     if settings.ami and images and images.isdisjoint((settings.ami, settings.from_ami)):
         yield "ami", settings.ami, ", ".join(sorted(images))

@@ -112,6 +112,11 @@ def test_what_is_refused_names_all_its_sources(given: dict[str, Any], told: str)
         Example.load(COLOCATED).with_settings(Settings.load(**given))
 
 
+def test_a_size_and_its_terraform_variable_may_agree(tmp_path: Path) -> None:
+    (tmp_path / "main.tf").write_text('variable "num_servers" { default = 1 }')
+    assert Example.load(tmp_path).with_settings(given("num_servers=3", servers="3")).variables["num_servers"] == 3
+
+
 def test_one_variable_by_two_settings_is_refused() -> None:
     settings = Settings.load(options={"nomad_var": ["num_servers=3"]}, ini={"nomad_servers": "1"}, ini_file="tox.ini")
     with pytest.raises(SettingsError, match=r"set twice: 1 by nomad_servers in tox\.ini, and 3 by option --nomad-var"):

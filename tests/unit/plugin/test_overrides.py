@@ -1,5 +1,6 @@
 """Options that an overridden fixture ignores are told, and refused if they limit an AWS account."""
 
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -115,3 +116,38 @@ def test_every_test_is_refused_that_ignores_a_limit_of_an_account(
     result.assert_outcomes(errors=1, failed=1) if "request" in test else result.assert_outcomes(errors=2)
     result.stdout.fnmatch_lines(["*--nomad-aws-budget: nomad_target, overridden at *conftest.py:*, ignores it"])
     assert "Traceback" not in result.stdout.str()
+
+
+TYPED = """
+variable "num_clients" { default = 1 }
+variable "ratio" { type = number }
+variable "spot" { type = bool }
+variable "pin" { sensitive = true }
+"""
+
+
+def told_of_variable(example: Example, asked: str, deployed_with: str) -> str | None:
+    example = example.with_settings(given(var=[deployed_with]))
+    cluster = Cluster("nt-1", cast("Any", None), HOSTS, ROLES, "admin", Path("key"), example)
+    settings = replace(given(var=[asked]), sensitive=frozenset({"pin"}))
+    return ignored_options("nomad_cluster", cluster, settings, "x:1", ())
+
+
+@pytest.mark.parametrize(
+    ("asked", "other"), [("num_clients=2", "num_clients=3"), ("ratio=0.50", "ratio=1"), ("spot=true", "spot=false")]
+)
+def test_a_variable_is_compared_in_its_type(tmp_path: Path, asked: str, other: str) -> None:
+    (tmp_path / "main.tf").write_text(TYPED)
+    assert told_of_variable(Example.load(tmp_path), asked, asked) is None
+    assert "asked for" in str(told_of_variable(Example.load(tmp_path), asked, other))
+
+
+def test_a_value_that_the_deployed_example_would_refuse_is_told(tmp_path: Path) -> None:
+    (tmp_path / "main.tf").write_text(TYPED)
+    assert "asked for half, " in str(told_of_variable(Example.load(tmp_path), "ratio=half", "ratio=1"))
+
+
+def test_an_ignored_sensitive_variable_is_told_without_its_values(tmp_path: Path) -> None:
+    (tmp_path / "main.tf").write_text(TYPED)
+    told = str(told_of_variable(Example.load(tmp_path), "pin=4711", "pin=9812"))
+    assert "asked for a sensitive value, but nomad_cluster, overridden at x:1, gives another" in told
