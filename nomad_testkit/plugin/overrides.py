@@ -71,11 +71,9 @@ def ignored_options(fixture: str, value: Any, settings: Settings, where: str, ar
 def _without_secrets(
     differences: Iterator[tuple[str, object, object]], settings: Settings
 ) -> Iterator[tuple[str, object, object]]:
-    from nomad_testkit.redaction import is_secret_name
-
     for name, asked, found in differences:
         setting, _, key = name.partition(" ")
-        secret = setting == "var" and (key in settings.sensitive or is_secret_name(key))
+        secret = setting == "var" and settings.is_secret(key)
         yield (name, "a sensitive value", "another") if secret else (name, asked, found)
 
 

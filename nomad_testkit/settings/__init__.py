@@ -326,7 +326,7 @@ class Settings:
         if self.var:
             from nomad_testkit.redaction import remember
 
-            remember(*(value for name, value in self.var.items() if self._is_secret(name)))
+            remember(*(value for name, value in self.var.items() if self.is_secret(name)))
 
     @classmethod
     def load(
@@ -445,7 +445,7 @@ class Settings:
             rows += [{"name": name, "value": text, "source": self.source(name)} for name, text in texts.items()]
         return rows
 
-    def _is_secret(self, name: str) -> bool:
+    def is_secret(self, name: str) -> bool:
         """Whether a variable's value must not be shown: the example says that it is sensitive, or its name does."""
         from nomad_testkit.redaction import is_secret_name
 
@@ -454,7 +454,7 @@ class Settings:
     def _unless_secret(self, name: str, value: str) -> str:
         from nomad_testkit.redaction import HIDDEN
 
-        return HIDDEN if self._is_secret(name) else value
+        return HIDDEN if self.is_secret(name) else value
 
 
 def _seen_from(folder: Path, setting: Setting, text: str) -> str:
