@@ -16,7 +16,7 @@ from own_packer import get_packer
 from plain_agents import PlainCluster, call, network
 
 CHECKOUT = Path(__file__).parents[2]
-RELEASES = {"0.1": "d6973f5", "0.2": "640c02b", "0.3": "9c87e51c", "0.4": "a9a73895"}
+RELEASES = {"0.1": "d6973f5", "0.2": "640c02b", "0.3": "9c87e51c", "0.4": "a9a73895", "0.5": "ae23439a"}
 WITHOUT_CONNECT = ("0.1", "0.2")
 CORRECTED_KEYS = {".variables.AWS_SECRET_ACCESS_KEY"}
 """Keys that `--json` must not print: 0.1 printed this secret, and `env` names its file instead."""
