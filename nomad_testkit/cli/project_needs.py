@@ -43,9 +43,11 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
 def on_demand_in_use(settings: Settings, ini: IniFiles) -> set[str]:
     """Return the packages that are installed at first use, and that the project will use."""
     from nomad_testkit.ec2.registry import store
+    from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
 
     folder = _configuration(ini)
-    used = ["haproxy"] if folder and any(_has(file, _LOAD_BALANCER) for file in folder.rglob("*.tf")) else []
+    sources = [file for suffix in SUFFIXES for file in folder.rglob(f"*{suffix}")] if folder else []
+    used = ["haproxy"] if any(_has(file, _LOAD_BALANCER) for file in sources) else []
     jobs = (file for path in settings.jobs for file in (path.rglob("*") if path.is_dir() else [path]))
     used += store.PROGRAMS if any(_has(file, _CONTAINERS) for file in jobs) else ()
     return {programs.PACKAGES[name] for name in used}

@@ -11,6 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import UsageError, did_you_mean
+from nomad_testkit.hcl import var_files as hcl_files
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.syntax import ParseError, expression_tree, parse_tree, source_of
+from nomad_testkit.hcl.variables import declared_in, names_in
 
 Json = dict[str, Any]
 
@@ -180,12 +184,9 @@ def inline_files(source: JobSource) -> str:
     """
     if not _CALL.search(source.text):
         return source.text
-    import hcl2
-    from lark.exceptions import LarkError
-
     try:
-        tree = hcl2.parses_to_tree(source.text)
-    except LarkError:
+        tree = parse_tree(source.text)
+    except ParseError:
         return source.text  # Nomad reports the syntax error
     spans = sorted(
         (node.meta.start_pos, node.meta.end_pos) for node in tree.iter_subtrees() if node.data == "function_call"
@@ -252,7 +253,6 @@ class Text(str):
 
 
 _ENVIRONMENT = "NOMAD_VAR_"
-_DECLARED = re.compile(r'^\s*variable\s+"?([\w-]+)"?', re.MULTILINE)
 
 
 def variables_of(
@@ -307,14 +307,14 @@ def _plainly_declares(text: str, variables: Mapping[str, Any]) -> bool:
     Looks no further than the first heredoc or block comment, in which a declaration would be none.
     """
     plain = re.split(r"<<|/\*", text, maxsplit=1)[0]
-    return variables.keys() <= set(_DECLARED.findall(plain)) and not any(
+    return variables.keys() <= set(names_in(plain, "variable")) and not any(
         isinstance(value, Text) for value in variables.values()
     )
 
 
 def refuse_unknown(source: JobSource, names: Iterable[str]) -> None:
     """Raise UsageError for names that a job does not declare as variables, with the nearest ones."""
-    _refuse_unknown(source.label, names, dict.fromkeys(_DECLARED.findall(source.text), True))
+    _refuse_unknown(source.label, names, dict.fromkeys(names_in(source.text, "variable"), True))
 
 
 def _refuse_unknown(label: str, names: Iterable[str], declared: Mapping[str, bool]) -> None:
@@ -328,91 +328,44 @@ def _refuse_unknown(label: str, names: Iterable[str], declared: Mapping[str, boo
 
 def _declared(text: str) -> dict[str, bool]:
     """List a job's variables, and whether text given for each is the value itself, not an HCL expression."""
-    import hcl2
-    from lark.exceptions import LarkError
-
     try:
-        job: Json = hcl2.loads(text if text.endswith("\n") else f"{text}\n")
-    except LarkError:
-        return dict.fromkeys(_DECLARED.findall(text), True)  # Nomad reports the syntax error
-    blocks = {
-        _bare(name): body for block in job.get("variable", ()) for name, body in block.items() if name[:2] != "__"
-    }
-    declared = {name: _is_text(body.get("type"), body.get("default")) for name, body in blocks.items()}
-    for block in job.get("variables", ()):
-        declared |= {_bare(name): _is_text(None, value) for name, value in block.items() if name[:2] != "__"}
-    return declared
-
-
-def _is_text(type_: object, default: object) -> bool:
-    """Decide as Nomad does (jobspec2/types.variables.go): by the declared type, else the default's, else a string."""
-    if type_ is not None:
-        return _bare(str(type_)) in ("string", "number")
-    return not isinstance(default, bool | list | dict)
-
-
-def _bare(text: str) -> str:
-    return text[1:-1] if len(text) > 1 and text[0] == text[-1] == '"' else text
+        job = Block.parse(text, is_json=text.lstrip().startswith("{"))
+    except ParseError:
+        return dict.fromkeys(names_in(text, "variable"), True)  # Nomad reports the syntax error
+    # As Nomad decides it (jobspec2/types.variables.go).
+    return {name: one.implied_type in ("string", "number") for name, one in declared_in(job).items()}
 
 
 def _text(name: str, value: Any, declared: Mapping[str, bool]) -> str:
     if not isinstance(value, Text) or declared[name]:
         return literal(str(value) if isinstance(value, Text) else value, name)
-    import hcl2
-    from lark.exceptions import LarkError
-
     try:
-        alone = set(hcl2.loads(f"value = {value}\n")) == {"value"}
-    except LarkError:
-        alone = False
-    if not alone:
+        expression_tree(str(value))
+    except ParseError:
         raise UsageError(
             f'job variable {name}: expected an HCL expression, such as true or ["a", "b"], found {str(value)!r}'
-        )
+        ) from None
     return str(value)
 
 
 def assignments(file: Path) -> dict[str, str]:
     """Read a variables file, HCL or JSON; returns each value's HCL text by name."""
     text = read_text(file)
-    if text.lstrip().startswith("{"):
-        try:
-            return {name: literal(value, name) for name, value in json.loads(text).items()}
-        except ValueError as error:
-            raise UsageError(f"{file}: expected variables in JSON, found {error}") from error
-    import hcl2
-    from lark.exceptions import LarkError
-
-    text = text if text.endswith("\n") else f"{text}\n"
+    is_json = text.lstrip().startswith("{")
     try:
-        tree = hcl2.parses_to_tree(text)
-    except LarkError as error:
-        raise UsageError(f"{file}: expected lines such as count = 3, found {str(error).splitlines()[0]}") from error
-    body = tree.children[0]
-    assigned = {}
-    for node in getattr(body, "children", ()):
-        data = getattr(node, "data", None)
-        if data == "block":
-            raise UsageError(
-                f"{file}: expected lines such as count = 3, found a block; a job declares its variables itself"
-            )
-        if data == "attribute":
-            name, _, value = text[node.meta.start_pos : node.meta.end_pos].partition("=")
-            assigned[name.strip()] = value.strip()
-    return assigned
-
-
-_ESCAPES = {"\\b": "\\u0008", "\\f": "\\u000c", "${": "$${", "%{": "%%{"}
+        return {one.name: one.source for one in hcl_files.assignments(text, is_json=is_json)}
+    except ParseError as error:
+        expected = "variables in JSON" if is_json else "lines such as count = 3"
+        hint = "; a job declares its variables itself" if isinstance(error, hcl_files.BlockError) else ""
+        raise UsageError(f"{file}:{error.line}: expected {expected}, found {error.what}{hint}") from None
 
 
 def literal(value: Any, name: str = "") -> str:
     """Convert a value to an HCL literal. Raises UsageError, with the variable's `name`, if there is none."""
     try:
-        text = json.dumps(value, ensure_ascii=False)
+        return source_of(value)
     except TypeError as error:
         kind = type(value).__name__
         raise UsageError(
             f"job variable {name} is a {kind}; HCL takes strings, numbers, bools, lists and dicts"
         ) from error
-    # JSON is also HCL, except for two escapes and for the two beginnings of a template.
-    return re.sub(r"\\\\|\\b|\\f|\$\{|%\{", lambda match: _ESCAPES.get(match[0], match[0]), text)

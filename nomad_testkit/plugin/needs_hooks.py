@@ -82,7 +82,11 @@ def _has_no_terraform(item: pytest.Item) -> bool:
     ]
     if not all(function.__module__.startswith("nomad_testkit.") for function in chosen):
         return False
-    return not (settings.example and any(Path(settings.example).glob("*.tf*")))
+    if not (settings.example and Path(settings.example).is_dir()):
+        return True
+    from nomad_testkit.provision.terraform.config.module_tree import source_files
+
+    return not source_files(Path(settings.example))
 
 
 def _needs_of(item: pytest.Item) -> list[str]:

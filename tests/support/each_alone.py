@@ -16,7 +16,7 @@ def pytest_collection_finish() -> None:
     from moto.backends import get_backend
     from moto_account import make_client
 
-    from nomad_testkit.files.hcl import parse
+    from nomad_testkit.hcl.syntax import parse
 
     parse("")
     for service in ("autoscaling", "ec2", "iam", "s3", "sts"):

@@ -19,7 +19,7 @@ PACKAGE = Path(nomad_testkit.__file__).parent
 # those may import each other.
 LAYERS = """
     errors extensions programs
-    wait files events redaction
+    wait files hcl events redaction
     old_names interrupts ssh settings substitutions
     runs modules examples
     downloads setup

@@ -9,11 +9,12 @@ from typing import Any
 
 from nomad_testkit.amis.packer import guard
 from nomad_testkit.amis.packer.guard import AMI_BUILDERS, WITHHELD, Refusal
-from nomad_testkit.amis.packer.outline import Build, Outline, Values
+from nomad_testkit.amis.packer.outline import Build, Outline
 from nomad_testkit.amis.packer.private_copy import Changes, private_copy
 from nomad_testkit.amis.packer.program import Template
-from nomad_testkit.amis.packer.syntax import UNKNOWN
+from nomad_testkit.amis.packer.values import Values
 from nomad_testkit.errors import DeployError
+from nomad_testkit.hcl.blocks import UNKNOWN
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error

@@ -11,9 +11,10 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from nomad_testkit.amis.packer.outline import Build, Outline, Step, Values
-from nomad_testkit.amis.packer.syntax import UNKNOWN
+from nomad_testkit.amis.packer.outline import Build, Outline, Step
+from nomad_testkit.amis.packer.values import Values
 from nomad_testkit.errors import UsageError
+from nomad_testkit.hcl.blocks import UNKNOWN
 
 AS_IT_IS = "packer-template"
 """The consent to build a template without reading or changing it."""

@@ -15,7 +15,7 @@ from nomad_testkit.amis.packer.program import Declarations, Template
 from nomad_testkit.downloads.agents import Agent
 from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.events import Progress
-from nomad_testkit.provision.terraform.variables.tfvars import in_file
+from nomad_testkit.hcl.var_files import in_file
 from nomad_testkit.redaction import LEAST, KnownSecrets, is_secret_name, redact, remember
 from nomad_testkit.runs.tags import RUN_TAG, expiry_tags
 from nomad_testkit.settings import Settings

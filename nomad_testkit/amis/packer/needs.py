@@ -9,8 +9,8 @@ from pathlib import Path
 
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template, is_hcl
-from nomad_testkit.amis.packer.syntax import Block
 from nomad_testkit.downloads.agents.versions import PACKER_WITH_PLUGINS, satisfies
+from nomad_testkit.hcl.blocks import Block
 
 OFFICIAL = "github.com/hashicorp/"
 BUILT_IN = {
@@ -123,4 +123,4 @@ def _plugins(outline: Outline) -> Iterator[Plugin]:
 def _types(outline: Outline) -> Iterator[str]:
     yield from (step.type for step in outline.loaded if step.kind == "data source")
     for build in outline.builds:
-        yield from (build.type, *(step.type for step in build.steps if step.block))
+        yield from (build.type, *(step.type for step in build.steps if step.kind != "block"))

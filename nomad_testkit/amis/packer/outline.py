@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -13,8 +13,11 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.amis.packer.program import HCL, USER, Declarations, Template, is_hcl
-from nomad_testkit.amis.packer.syntax import UNKNOWN, Block, File, read_file
-from nomad_testkit.provision.terraform.variables.tfvars import in_file
+from nomad_testkit.amis.packer.values import Values
+from nomad_testkit.hcl.blocks import UNKNOWN, Block
+from nomad_testkit.hcl.syntax import ParseError
+from nomad_testkit.hcl.var_files import in_file
+from nomad_testkit.hcl.variables import Declaration, declared_in
 
 _PASSIVE = {"packer", "variable", "variables", "local", "locals", "source", "data", "build"}
 _PASSIVE_LEGACY = {"description", "min_packer_version", "variables", "sensitive-variables", "builders"}
@@ -22,10 +25,7 @@ _PASSIVE_IN_BUILD = {"name", "description", "sources", "source"}
 _PROVISIONERS = ("provisioner", "error-cleanup-provisioner")
 _LEGACY_STEPS = {"provisioners": "provisioner", "error-cleanup-provisioner": "provisioner"}
 _LEGACY_STEPS |= {"post-processors": "post-processor"}
-_REFERENCE = re.compile(r'\$\{ *(var|local|env)(?:\.|\(")([\w-]+)(?:"\))? *\}')
-_LEGACY_REFERENCE = re.compile(r'\{\{ *(user|env) +[`"]([\w-]+)[`"] *\}\}')
 _COMPUTED = re.compile(r"[$%{]\{")
-_MOST_REFERENCES = 20
 
 
 @dataclass(frozen=True)
@@ -70,7 +70,7 @@ class Outline:
 
     argument: Path
     """The file or directory that Packer reads."""
-    files: dict[Path, File] = field(default_factory=dict)
+    files: dict[Path, Block] = field(default_factory=dict)
     builds: list[Build] = field(default_factory=list)
     loaded: list[Step] = field(default_factory=list)
     """What runs whichever build is chosen."""
@@ -86,7 +86,7 @@ class Outline:
         paths = [path for path in sorted(argument.iterdir()) if path.name.endswith(HCL)] if argument.is_dir() else []
         for path in paths or [argument]:
             try:
-                outline.files[path] = read_file(path)
+                outline.files[path] = _read_file(path)
             except ValueError as error:
                 outline.unread.append(str(error))
         try:
@@ -117,9 +117,20 @@ class Outline:
         return [build for build in builds if build.type.startswith("amazon-")]
 
     @property
+    def declared(self) -> dict[str, Declaration]:
+        """The variables of a template in HCL."""
+        files = self.files.values() if is_hcl(self.argument) else ()
+        return {name: one for file in files for name, one in declared_in(file).items()}
+
+    @property
+    def folder(self) -> Path:
+        """The folder of its files."""
+        return self.argument if self.argument.is_dir() else self.argument.parent
+
+    @property
     def sensitive(self) -> frozenset[str]:
         """The variables whose values Packer hides."""
-        names = [block.labels[0] for block in self.readable("variable", 1) if block.value("sensitive")]
+        names = [name for name, one in self.declared.items() if one.sensitive]
         listed = (file.value("sensitive-variables") for file in self.files.values())
         names += [str(name) for one in listed if isinstance(one, list) for name in one]
         return frozenset(names).intersection(self.defaults)
@@ -128,6 +139,7 @@ class Outline:
         self.defaults = {block.labels[0]: block.value("default") for block in self._blocks("variable", 1)}
         self.defaults |= _values(self._blocks("variables"))
         self.locals = _values(self._blocks("locals"))
+        self.locals |= {block.labels[0]: block.value("expression") for block in self.readable("local", 1)}
         self.loaded += [step for file in self.files.values() for step in _others(file, _PASSIVE)]
         self.loaded += [Step("data source", block.labels[0], block.place, block) for block in self._blocks("data", 2)]
         for block in (one for packer in self._blocks("packer") for one in packer.blocks("required_plugins")):
@@ -148,15 +160,11 @@ class Outline:
                 names += [f"{build.value('name')}.{one}" for one in names if build.value("name")]
                 self.builds.append(Build(kind, (source, *more), tuple(names), steps))
 
-    def _read_legacy(self, file: File) -> None:
+    def _read_legacy(self, file: Block) -> None:
         used = USER.findall("".join(map(file.text, file.keys())))
         self.defaults = dict.fromkeys(used, "") | _values(file.blocks("variables"))
         self.loaded += [one for one in _others(file, {*_PASSIVE_LEGACY, *_LEGACY_STEPS}) if one.type[:1] != "_"]
-        steps = tuple(
-            Step(kind, str(block.value("type")), block.place, block)
-            for key, kind in _LEGACY_STEPS.items()
-            for block in file.blocks(key)
-        )
+        steps = tuple(step for key, kind in _LEGACY_STEPS.items() for step in _legacy_steps(file, key, kind))
         for block in file.blocks("builders"):
             kind = str(block.value("type"))
             self.builds.append(Build(kind, (block,), (str(block.value("name") or kind),), steps))
@@ -169,7 +177,9 @@ class Outline:
         automatic = sorted(self.argument.glob("*.auto.pkrvars.*")) if self.argument.is_dir() else []
         for file in (*(path for path in automatic if path.suffix in (".hcl", ".json")), *template.var_files):
             given |= {one.name: one.value if one.parsed else UNKNOWN for one in in_file(file, self.defaults)}
-        return Values({**self.defaults, **given, **template.variables}, self.locals, is_hcl(self.argument))
+        variables = {**self.defaults, **given, **template.variables}
+        types = {name: one.implied_type for name, one in self.declared.items() if one.type or not one.required}
+        return Values(variables, self.locals, is_hcl(self.argument), types, self.folder, Path.cwd())
 
     def declarations(self) -> Declarations:
         """Return what `packer.inspect` would."""
@@ -180,42 +190,28 @@ class Outline:
         return Declarations(texts, builds, list(self.files), self.sensitive)
 
 
-@dataclass(frozen=True)
-class Values:
-    """Evaluates literals and plain references, and nothing else."""
+def _read_file(path: Path) -> Block:
+    """Parse a file. Raise ValueError with the position, and without any of the text."""
+    try:
+        text = path.read_bytes().decode("utf-8-sig")  # strictly, since a run builds an edited copy of it
+    except (OSError, UnicodeError) as error:
+        raise ValueError(f"{path.name}: cannot be read ({type(error).__name__})") from None
+    try:
+        return Block.parse(text, path.name, is_json=not path.name.endswith(".pkr.hcl"), unique=True)
+    except ParseError as error:
+        raise ValueError(f"{path.name}:{error.line}: {error.what}") from None
+    except ValueError as error:
+        raise ValueError(f"{path.name}: {error}") from None
 
-    variables: Mapping[str, Any] = field(repr=False)
-    locals: Mapping[str, Any] = field(repr=False)
-    is_hcl: bool
 
-    def of(self, value: Any, depth: int = 0) -> Any:
-        """Return the value, or UNKNOWN."""
-        if isinstance(value, list):
-            items = [self.of(item, depth) for item in value]
-            return UNKNOWN if UNKNOWN in items else items
-        if not isinstance(value, str):
-            return value
-        reference = (_REFERENCE if self.is_hcl else _LEGACY_REFERENCE).fullmatch(value)
-        if reference and depth < _MOST_REFERENCES:
-            scope, name = reference.groups()
-            if scope == "env":
-                return os.environ.get(name, "")
-            return self.of((self.locals if scope == "local" else self.variables).get(name, UNKNOWN), depth + 1)
-        if _COMPUTED.search(value):
-            return UNKNOWN
-        if depth and self.is_hcl and value.startswith("["):  # a list from the command line or the environment
-            try:
-                return json.loads(value)
-            except ValueError:
-                return UNKNOWN
-        return value
-
-    def texts(self, value: Any) -> list[str]:
-        """Return a value as a list without empty items; UNKNOWN is one item."""
-        found = self.of(value)
-        if isinstance(found, str):
-            found = found.split(",")
-        return [str(item) for item in (found if isinstance(found, list) else [found]) if item and item != "false"]
+def _legacy_steps(file: Block, key: str, kind: str) -> Iterator[Step]:
+    """Yield the steps of a legacy template. A post-processor may be just its type, also within a chain."""
+    yield from (Step(kind, str(block.value("type")), block.place, block) for block in file.nested(key))
+    chains = file.value(key)
+    for chain in chains if isinstance(chains, list) else [chains]:
+        for step in chain if isinstance(chain, list) else [chain]:
+            if step is not None and not isinstance(step, dict):
+                yield Step(kind, str(step), f"{file.place} {key}")
 
 
 def _values(blocks: list[Block]) -> dict[str, Any]:

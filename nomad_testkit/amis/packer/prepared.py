@@ -15,9 +15,9 @@ from nomad_testkit.amis.packer.inputs import TemplateInputs
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 from nomad_testkit.amis.packer.substitutes import open_variables
-from nomad_testkit.amis.packer.syntax import UNKNOWN
 from nomad_testkit.downloads.agents import Agent, get_agents
 from nomad_testkit.events import Progress
+from nomad_testkit.hcl.blocks import UNKNOWN
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import Target

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 import tempfile
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -11,9 +13,11 @@ from pathlib import Path
 from nomad_testkit.amis.packer.guard import ACCESS, AMI_BUILDERS, AS_IT_IS, WITHHELD, is_outside
 from nomad_testkit.amis.packer.needs import required_plugins
 from nomad_testkit.amis.packer.outline import Build, Outline
-from nomad_testkit.amis.packer.syntax import Block
 from nomad_testkit.errors import PackerError
+from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.sweep.packer_leftovers import BUILDER_TAG, ami_name, key_pair_name
+
+_TEMPLATE_DIR = re.compile(r"\{\{ *template_dir *\}\}")
 
 
 @dataclass(frozen=True)
@@ -80,24 +84,29 @@ def private_copy(argument: Path, changes: Changes) -> Iterator[Path]:
 @contextmanager
 def written(outline: Outline) -> Iterator[Path]:
     """Yield a temporary copy of an edited template for Packer's command line; errors name the user's own files."""
-    argument = outline.argument
-    folder = argument if argument.is_dir() else argument.parent
+    argument, folder = outline.argument, outline.folder
     with tempfile.TemporaryDirectory(prefix="nomad-testkit-packer-") as root:
         inside = _mirror(folder.resolve(), Path(root), {path.name for path in outline.files})
         for path, file in outline.files.items():
             with (inside / path.name).open("xb") as copy:  # never through a link
-                copy.write(file.edited(folder).encode())
+                copy.write(_edited(file, folder).encode())
         try:
             yield inside if argument.is_dir() else inside / argument.name
         except PackerError as error:
             raise PackerError(str(error).replace(root, "")) from None
 
 
+def _edited(file: Block, folder: Path) -> str:
+    """Return the text of a file with all edits, in which the template's own directory is still the user's."""
+    text = file.source.edited({"path.root": str(folder)})
+    return _TEMPLATE_DIR.sub(lambda _: json.dumps(str(folder))[1:-1], text) if text.startswith("{") else text
+
+
 def drop_plugins(outline: Outline, names: Collection[str]) -> None:
     """Take plugins out of `required_plugins`, so that Packer uses its built-in ones."""
     for block in required_plugins(outline):
         for name in names:
-            block.remove(name)
+            block.source.remove(name)
 
 
 def _numbered(outline: Outline) -> Iterator[tuple[Build, int]]:
@@ -117,19 +126,19 @@ def _edit(outline: Outline, changes: Changes) -> None:
         for block in build.blocks[0 if is_first else 1 :]:
             for key in list(block.keys()):
                 if key in own or changes.removes(build, key):
-                    block.remove(key)
+                    block.source.remove(key)
         if is_first:
             for key, value in own.items():
-                build.blocks[0].add(key, value)
+                build.blocks[0].source.add(key, value)
             for key, tag in changes.tag_blocks(build):
-                build.blocks[0].add(key, tag)
+                build.blocks[0].source.add(key, tag)
     for step in outline.loaded:
         if step.type == "amazon-ami" and step.block:
             own = changes.endpoint(step.block.keys())
             for key in {*own, *(key for key in ACCESS if key not in changes.allowed)}:
-                step.block.remove(key)
+                step.block.source.remove(key)
             for key, value in own.items():
-                step.block.add(key, value)
+                step.block.source.add(key, value)
 
 
 def _unlike(copy: Outline, changes: Changes, builds: int) -> Iterator[str]:

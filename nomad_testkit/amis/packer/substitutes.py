@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from nomad_testkit.amis.packer.guard import ACCESS
-from nomad_testkit.amis.packer.outline import Build, Outline, Values
-from nomad_testkit.amis.packer.syntax import UNKNOWN, Block
+from nomad_testkit.amis.packer.outline import Build, Outline
+from nomad_testkit.amis.packer.values import Values
+from nomad_testkit.hcl.blocks import UNKNOWN, Block
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import Target
 
@@ -178,11 +179,11 @@ class _Editor:
     def edit(self, blocks: Sequence[Block], without: Sequence[str], new: Mapping[str, str] | None = None) -> None:
         for block in blocks:
             for key in without:
-                block.remove(key)
+                block.source.remove(key)
         for key, value in (new or {}).items():
             if (blocks[-1], key) not in self.added:  # two builds may share a source
                 self.added.append((blocks[-1], key))
-                blocks[-1].add(key, value)
+                blocks[-1].source.add(key, value)
 
 
 def _nested(blocks: Sequence[Block], key: str) -> Iterator[Block]:

@@ -16,12 +16,14 @@ from nomad_testkit.cli.repository.var_files import TERRAFORM
 from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION, named_versions, satisfies
 from nomad_testkit.errors import PreflightError, TestkitError
 from nomad_testkit.examples.settings import chosen_example
-from nomad_testkit.files.hcl import expression, unquoted
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.evaluation import UnknownError
+from nomad_testkit.hcl.syntax import expression, unquoted
 from nomad_testkit.provision.terraform import tool
 from nomad_testkit.provision.terraform.account.lookups import MissingLookup, missing_lookups
 from nomad_testkit.provision.terraform.config import configuration
-from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope, UnknownError
-from nomad_testkit.provision.terraform.config.module_tree import Block, Module, blocks_in
+from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope
+from nomad_testkit.provision.terraform.config.module_tree import Module, blocks_in
 from nomad_testkit.provision.terraform.config.origins import ANY, origins
 from nomad_testkit.provision.terraform.config.regions import unmet
 from nomad_testkit.provision.terraform.example import TerraformExample

@@ -68,16 +68,8 @@ def _missing_variables(read: ReadTemplate) -> list[Declared]:
     unset -= set() if "aws_region" in read.outline.defaults else {"region"}
     if not read.values.is_hcl:
         return [Declared(name) for name in read.values.variables if name in unset]
-    return [
-        Declared(
-            block.labels[0],
-            block.text("type").partition("=")[2].strip(),
-            sensitive=block.value("sensitive") is True,
-            purpose=str(block.value("description") or ""),
-        )
-        for block in read.outline.readable("variable", 1)
-        if block.labels[0] in unset and "default" not in block.keys()  # noqa: SIM118
-    ]
+    required = [one for one in read.outline.declared.values() if one.required and one.name in unset]
+    return [Declared(one.name, one.type, sensitive=one.sensitive, purpose=one.description) for one in required]
 
 
 def _check_packer(review: Review, path: Path) -> None:

@@ -11,7 +11,8 @@ from nomad_testkit.cli.repository.environments import Environment, environment_o
 from nomad_testkit.cli.repository.files import folders, text_of
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.folders import FILE
-from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope, UnknownError
+from nomad_testkit.hcl.evaluation import UnknownError
+from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample
 

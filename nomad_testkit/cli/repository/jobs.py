@@ -10,6 +10,7 @@ from pathlib import Path
 
 from nomad_testkit.cli.repository.files import folders, text_of
 from nomad_testkit.jobs.files import is_template
+from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
 from nomad_testkit.settings.job_files import is_job_file
 
 _JOB_VARIABLES = re.compile(r"(^|[._-])(vars?|variables)(\.hcl|\.json)?$")
@@ -34,7 +35,7 @@ class FoundJobs:
                 files += [path for path in sorted(folder.iterdir()) if path.is_file() and path.name[0] != "."]
         files = [path for path in files if os.access(path, os.R_OK) and str(path.relative_to(root)).isprintable()]
         every = list(filter(is_job_file, files))
-        terraform = "\n".join(text_of(path) for path in files if path.suffix == ".tf") if every else ""
+        terraform = "\n".join(text_of(path) for path in files if path.name.endswith(SUFFIXES)) if every else ""
         rendered = {Path(path).name for path in re.findall(r'templatefile\(\s*"([^"\n]+)"', terraform)}
         templates = [path for path in every if path.name in rendered or is_template(text_of(path))]
         jobs = [path for path in every if path not in templates]

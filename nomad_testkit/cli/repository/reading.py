@@ -7,22 +7,21 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.amis.packer.outline import Build, Outline, Step, Values
+from nomad_testkit.amis.packer.outline import Build, Outline, Step
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
-from nomad_testkit.amis.packer.syntax import UNKNOWN, Block
+from nomad_testkit.amis.packer.values import Values
 from nomad_testkit.amis.sources import source_note, source_obstacle
 from nomad_testkit.downloads.architecture import ON_EC2, SUPPORTED
 from nomad_testkit.downloads.source_images.lookup import Lookup
+from nomad_testkit.hcl.blocks import UNKNOWN, Block
 
-_PART = re.compile(r"\$\{ *([^{}]*?) *\}|\{\{ *([^{}]*?) *\}\}")
 _DATA = re.compile(r"\$\{ *data\.(amazon-ami|amazon-parameterstore)\.([\w-]+)\.\w+ *\}")
-_MOST_NESTED = 20
 
 
 class Effort(IntEnum):
@@ -41,18 +40,26 @@ class ReadTemplate:
 
     outline: Outline
     values: Values
-    cwd: Path
 
     @classmethod
     def of(cls, path: Path, var_files: Sequence[Path] = (), cwd: Path | None = None) -> ReadTemplate:
         """Read a file or directory. Raise TestkitError if there is no template, or a file of variables is damaged."""
         outline = Outline.read(Template(path).argument(FIRST_WITH_PLUGINS))
-        return cls(outline, outline.values(Template(path, var_files=var_files)), cwd or Path.cwd())
+        values = outline.values(Template(path, var_files=var_files))
+        variables = dict(values.variables)
+        if variables.get("host_scripts") == "":  # a run gives it a folder of its own
+            variables["host_scripts"] = UNKNOWN
+        return cls(outline, replace(values, variables=variables, cwd=cwd or Path.cwd()))
+
+    @property
+    def cwd(self) -> Path:
+        """The folder in which Packer runs."""
+        return self.values.cwd
 
     @property
     def folder(self) -> Path:
         """The folder of its files."""
-        return self.outline.argument if self.outline.argument.is_dir() else self.outline.argument.parent
+        return self.outline.folder
 
     @property
     def builds(self) -> dict[str, Build]:
@@ -69,19 +76,14 @@ class ReadTemplate:
         """Return what it takes to start each build."""
         return {glob: self._effort(build) for glob, build in self.builds.items()}
 
-    def text(self, value: Any, depth: int = 0) -> str | None:
-        """Return a value as text, with variables and the template's directory filled in; None if that is not all."""
-        if not isinstance(value, str | int) or depth > _MOST_NESTED:
-            return None
-        parts = [self._part(match[1] or match[2] or "", depth) for match in _PART.finditer(str(value))]
-        if None in parts or re.search(r"[$%{]\{", _PART.sub("", str(value))):
-            return None
-        return _PART.sub(lambda _: str(parts.pop(0)), str(value))
+    def text(self, value: Any) -> str | None:
+        """Return a value as text; None if only Packer can compute it."""
+        return self.values.text(value)
 
     def texts(self, value: Any) -> list[str | None]:
         """Return the items of a list as `text` does; any other value is one item."""
-        if isinstance(value, str) and isinstance(items := self._referred(value), list):
-            value = items
+        lists = (one for one in (self.values.of(value), self.values.referred(value)) if isinstance(one, list))
+        value = next(lists, value)
         return [self.text(item) for item in (value if isinstance(value, list) else [value]) if item is not None]
 
     def steps(self, build: Build) -> list[tuple[Step, Block]]:
@@ -101,7 +103,7 @@ class ReadTemplate:
     def source(self, build: Build) -> Lookup | None:
         """Return how a build looks its source image up; None if only Packer can tell."""
         given = build.value("source_ami")
-        if data := _DATA.fullmatch(str(self._referred(given))):
+        if data := _DATA.fullmatch(str(self.values.referred(given))):
             for block in (one for one in self.outline.readable("data", 2) if one.labels == data.groups()):
                 return self.looked_up(block)
         if given and (image_id := self.text(given)) != "":
@@ -143,7 +145,7 @@ class ReadTemplate:
         return Effort.DOWNLOAD if source_note(lookup) else Effort.NONE
 
     def _filtered(self, block: Block) -> Lookup | None:
-        filters = self._referred(block.value("filters"))
+        filters = self.values.referred(block.value("filters"))
         if not isinstance(filters, dict):
             return None
         owners = self.texts(block.value("owners") or filters.get("owner-id") or filters.get("owner-alias"))
@@ -156,23 +158,3 @@ class ReadTemplate:
             image_id=image_id or "",
             architecture=self.text(filters.get("architecture")) or "",
         )
-
-    def _referred(self, value: Any) -> Any:
-        """Follow a plain reference to a variable or local, to its value as it is written."""
-        for _ in range(_MOST_NESTED):
-            if not (isinstance(value, str) and (name := re.fullmatch(r"\$\{ *(var|local)\.([\w-]+) *\}", value))):
-                return value
-            value = (self.values.locals if name[1] == "local" else self.values.variables).get(name[2], UNKNOWN)
-        return UNKNOWN
-
-    def _part(self, expression: str, depth: int) -> str | None:
-        if expression in ("path.root", "abspath(path.root)", "template_dir"):
-            return str(self.folder)
-        if expression in ("path.cwd", "pwd"):
-            return str(self.cwd)
-        if name := re.fullmatch(r"""(var|local)\.([\w-]+)|user +[`"]([\w-]+)[`"]""", expression):
-            scope = self.values.locals if name[1] == "local" else self.values.variables
-            return self.text(scope.get(name[2] or name[3]), depth + 1)
-        if name := re.fullmatch(r"""env[ (]+[`"]([\w-]+)[`"]\)?""", expression):
-            return os.environ.get(name[1], "")
-        return None

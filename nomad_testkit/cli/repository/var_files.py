@@ -10,8 +10,8 @@ from pathlib import Path
 from nomad_testkit.cli.repository.environments import Environment, environment_of
 from nomad_testkit.cli.repository.files import folders
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.hcl.var_files import in_file
 from nomad_testkit.provision.terraform.config.module_tree import source_files
-from nomad_testkit.provision.terraform.variables.tfvars import in_file
 
 TERRAFORM = re.compile(r".*\.tfvars(\.json)?")
 PACKER = re.compile(r".*\.pkrvars\.(hcl|json)")

@@ -17,7 +17,8 @@ from nomad_testkit.examples.example import Example, Group
 from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES, GroupOutputs, find_groups, size_variables
-from nomad_testkit.provision.terraform.config.configuration import Configuration, Declared, files
+from nomad_testkit.provision.terraform.config.configuration import Configuration, Declared
+from nomad_testkit.provision.terraform.config.module_tree import source_files
 from nomad_testkit.provision.terraform.tool import find_tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.redaction import remember
@@ -49,7 +50,7 @@ class TerraformExample(Example):
     ami_variable: ClassVar[str | None] = "ami_id"
     sizing: ClassVar[str] = 'a variable with upstream\'s name, such as variable "num_clients" {}, or --nomad-var'
 
-    files_in = staticmethod(files)
+    files_in = staticmethod(source_files)
 
     @classmethod
     def of(cls, folder: Path, var_files: Sequence[Path] = ()) -> Self:

@@ -11,7 +11,8 @@ import json
 from pathlib import Path
 
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.provision.terraform.config.configuration import Configuration, files
+from nomad_testkit.provision.terraform.config.configuration import Configuration
+from nomad_testkit.provision.terraform.config.module_tree import source_files
 from nomad_testkit.provision.terraform.variables.tfvars import tfvars_files
 from nomad_testkit.redaction import remember
 
@@ -38,6 +39,6 @@ def remember_secrets(run_folder: Path) -> list[str]:
 @functools.cache
 def _in_tfvars(directory: Path) -> tuple[str, ...]:
     # Parsing takes a second, which every command would spend.
-    if not tfvars_files(directory) or not any(b"sensitive" in file.read_bytes() for file in files(directory)):
+    if not tfvars_files(directory) or not any(b"sensitive" in file.read_bytes() for file in source_files(directory)):
         return ()
     return tuple(Configuration.read(directory).secrets({}))

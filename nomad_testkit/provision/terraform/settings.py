@@ -14,10 +14,10 @@ def with_region(settings: Settings) -> Settings:
     """Put an embedded EC2 into the region that a folder of ``*.tf`` asks for, unless one is set. Never raise."""
     if settings.target != "embedded" or settings.source("region") != "default" or not settings.example:
         return settings
-    from nomad_testkit.provision.terraform.config.configuration import files
+    from nomad_testkit.provision.terraform.config.module_tree import source_files
 
     try:
-        if not (Path(settings.example).is_dir() and files(Path(settings.example))):
+        if not (Path(settings.example).is_dir() and source_files(Path(settings.example))):
             return settings
         from nomad_testkit.provision.terraform.config.regions import preferred
         from nomad_testkit.provision.terraform.example import TerraformExample
@@ -33,11 +33,12 @@ def with_region(settings: Settings) -> Settings:
 
 def with_sensitive(settings: Settings) -> Settings:
     """Mark the settings' variables that a folder of ``*.tf`` declares as sensitive, or may declare so. Never raise."""
-    from nomad_testkit.provision.terraform.config.configuration import Configuration, files
+    from nomad_testkit.provision.terraform.config.configuration import Configuration
+    from nomad_testkit.provision.terraform.config.module_tree import source_files
 
     try:
         folder = Path(settings.example or "")
-        if not (settings.var and settings.example and folder.is_dir() and files(folder)):
+        if not (settings.var and settings.example and folder.is_dir() and source_files(folder)):
             return settings
         configuration = Configuration.read(folder)
     except (ExampleError, OSError):  # loading the example reports it

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from nomad_testkit import substitutions
 from nomad_testkit.downloads.source_images import catalogue
@@ -18,9 +18,9 @@ from nomad_testkit.ec2.aws_services import only_recorded
 from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, StandIn
 from nomad_testkit.errors import DeployError, ExampleError, TerraformError, TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.files.hcl import parse, unquoted
 from nomad_testkit.files.private import write_private
-from nomad_testkit.provision.terraform.config.configuration import files
+from nomad_testkit.hcl.syntax import expression
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.config.providers import PREFIX, aws_providers
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import STATE, Workspace, saved_plan
@@ -100,7 +100,7 @@ def _may_look_up(workspace: Workspace) -> bool:
     texts = (
         file.read_text(errors="replace")
         for folder, _, _ in aws_providers(workspace.directory)
-        for file in files(folder)
+        for file in source_files(folder)
     )
     return any(map(_MAY_LOOK_UP.search, texts))
 
@@ -158,13 +158,10 @@ def regex_override(folder: Path) -> str:
     The provider would apply the pattern itself: the cloud could not tell that a lookup finds nothing, and the provider
     would drop the stand-in.
     """
-    lookups: dict[tuple[str, str], dict[str, str]] = {}
-    for file in files(folder):
-        text = file.read_text(encoding="utf-8-sig", errors="replace")
-        if "name_regex" in text and not file.name.startswith(PREFIX):
-            with suppress(ValueError):  # Terraform decides whether it is valid
-                for kind, name, arguments in _data_sources(text, native=file.suffix == ".tf"):
-                    lookups.setdefault((kind, name), {}).update(arguments)
+    lookups: dict[tuple[str, ...], dict[str, str]] = {}
+    for block in Module.alone(folder).of_kind("data"):
+        given = {key: expression(block.body[key]) for key in ("name_regex", "executable_users") if block.body.get(key)}
+        lookups.setdefault(block.labels, {}).update(given)
     return "".join(
         f'data "{kind}" "{name}" {{\n'
         "  name_regex = null\n"
@@ -174,30 +171,6 @@ def regex_override(folder: Path) -> str:
         for (kind, name), arguments in lookups.items()
         if kind in _LOOKUPS and "name_regex" in arguments
     )
-
-
-def _data_sources(text: str, *, native: bool) -> Iterator[tuple[str, str, dict[str, str]]]:
-    """Yield the type and name of each data source, and the arguments to override as expressions."""
-    for kinds in _listed((parse(text) if native else json.loads(text)).get("data", [])):
-        for kind, blocks in kinds.items():
-            for name, bodies in (pair for block in _listed(blocks) for pair in block.items()):
-                for body in _listed(bodies):
-                    given = {key: body[key] for key in ("name_regex", "executable_users") if body.get(key)}
-                    yield unquoted(kind), unquoted(name), {key: _source(one, native) for key, one in given.items()}
-
-
-def _listed(blocks: Any) -> list[dict[str, Any]]:
-    return [block for block in (blocks if isinstance(blocks, list) else [blocks]) if isinstance(block, dict)]
-
-
-def _source(value: Any, native: bool) -> str:
-    """Write a value of a parsed file in the native syntax; python-hcl2 keeps quotes, and wraps other expressions."""
-    if isinstance(value, list):
-        return f"[{', '.join(_source(item, native) for item in value)}]"
-    text = str(value)
-    if text.startswith("${") and text.endswith("}") and (native or text.count("${") == 1):
-        return text[2:-1]
-    return text if native else json.dumps(text)
 
 
 def recorded(state: State) -> list[str]:

@@ -21,6 +21,8 @@ from nomad_testkit.downloads.agents.tools import ToolUnavailable, cached_tool, g
 from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION, named_versions, satisfies
 from nomad_testkit.errors import LATER, PreflightError, Requirement, TerraformError
 from nomad_testkit.events import Progress
+from nomad_testkit.hcl.syntax import read_text
+from nomad_testkit.provision.terraform.config.module_tree import is_override, source_files
 
 OPTION = "--nomad-terraform FILE"
 LOCK_FILE = ".terraform.lock.hcl"
@@ -147,10 +149,13 @@ def _in_path(folder: Path) -> tuple[Tool | None, str, str]:
 def _required_version(folder: Path) -> str:
     """Return the root module's constraints as one; those of an override file replace the others."""
     found: dict[bool, list[str]] = {True: [], False: []}
-    for file in sorted([*folder.glob("*.tf"), *folder.glob("*.tf.json")]):
-        with suppress(OSError):
-            text = re.sub(r"(?ms)^\s*/\*.*?\*/", "", file.read_text(errors="replace"))
-            found[file.name.partition(".")[0].endswith("override")] += _REQUIRED.findall(text)
+    with suppress(OSError):
+        files = source_files(folder)
+        # OpenTofu ignores versions.tf beside versions.tofu.
+        replaced = {file.name.replace(".tofu", ".tf") for file in files if ".tofu" in file.suffixes}
+        for file in (file for file in files if file.name not in replaced):
+            text = re.sub(r"(?ms)^\s*/\*.*?\*/", "", read_text(file))
+            found[is_override(file)] += _REQUIRED.findall(text)
     return ", ".join(found[True][-1:] or found[False])
 
 

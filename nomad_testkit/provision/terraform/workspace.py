@@ -17,7 +17,9 @@ from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private, write_private
+from nomad_testkit.hcl.var_files import in_file, is_json, read_text
 from nomad_testkit.provision.terraform.config.configuration import Configuration, reach, root
+from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
 from nomad_testkit.provision.terraform.environment import variable_text
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import require_own_backend, yield_to_overrides
@@ -25,7 +27,7 @@ from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.tool import Tool
-from nomad_testkit.provision.terraform.variables.tfvars import in_environment, in_file, is_json, read_text
+from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.redaction import remember
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -161,7 +163,7 @@ class Workspace:
         copied, found = (self.directory / _OVERRIDE).stat().st_mtime, []
         for place, folders, names in os.walk(self.directory):
             folders[:] = [name for name in folders if name != ".terraform"]
-            paths = (Path(place, name) for name in names if not name.endswith((".tf", ".tfvars", ".tf.json")))
+            paths = (Path(place, name) for name in names if not name.endswith((*SUFFIXES, ".tfvars")))
             found += [path for path in paths if path.is_file() and path.stat().st_mtime >= copied]
         return [path.relative_to(self.directory) for path in found]
 

@@ -81,7 +81,7 @@ def test_all_refusals_come_at_once(syntax: str, tmp_path: Path) -> None:
         ("ami_users = var.users", "", 'variable "users" { default = [] }', ""),
         ("ami_users = var.users", "", 'variable "users" { default = ["1"] }', "ami_users"),
         ("profile = var.p", "", 'variable "p" { default = null }', ""),
-        ("ami_users = concat([])", "", "", "ami_users"),
+        ("ami_users = setunion([])", "", "", "ami_users"),
         ("profile = local.a", "", "locals { a = local.a }", "profile"),
         ('profile = "${var.p}"', "", 'variable "p" { default = env("AWS_PROFILE") }', ""),
         ('ami_regions = ["us-east-1"]', "", "", ""),

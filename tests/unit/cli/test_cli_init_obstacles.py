@@ -218,7 +218,7 @@ SOUND = {
     "uploaded script": template(upload("up") + shell("/tmp/up/a.sh"), clean=False)
     | {"up/a.sh": ". lib/c.sh", "up/lib/c.sh": CLEAN},
     "renamed script": template(upload("c.sh") + shell("sh /tmp/up"), clean=False) | {"c.sh": CLEAN},
-    "computed script": template('provisioner "shell" { script = lower("C.SH") }', clean=False),
+    "computed script": template('provisioner "shell" { script = md5("c.sh") }', clean=False),
     "generated upload": template(upload("later", "generated = true")),
     "upload of another build": template(upload("gone", 'only = ["docker.a"]')),
     "template's values": template(head='variable "a" {}\nvariable "given" {}\nvariable "region" {}')

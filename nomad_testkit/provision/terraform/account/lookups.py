@@ -15,10 +15,11 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any
 
-from nomad_testkit.files.hcl import expression
+from nomad_testkit.hcl.evaluation import UnknownError
+from nomad_testkit.hcl.syntax import expression
 from nomad_testkit.provision.terraform.account.first_stage import covers
 from nomad_testkit.provision.terraform.account.resources import KINDS, TO_FILL_IN, Wanted, Writer
-from nomad_testkit.provision.terraform.config.evaluation import ComputedError, Inputs, Instance, Scope, UnknownError
+from nomad_testkit.provision.terraform.config.evaluation import ComputedError, Inputs, Instance, Scope
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import ANY, Origin, origins
 from nomad_testkit.provision.terraform.example import TerraformExample

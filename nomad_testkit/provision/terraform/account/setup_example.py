@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from nomad_testkit.errors import ExampleError, SettingsError
-from nomad_testkit.provision.terraform.config.configuration import files
-from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
@@ -20,7 +19,7 @@ def read_setup(example: TerraformExample, settings: Settings) -> Values | None:
     try:
         if not folder.is_dir():
             raise SettingsError(f"{source}: found {folder}, which does not exist; expected {expected}")
-        if not files(folder):
+        if not source_files(folder):
             raise SettingsError(f"{source}: found no *.tf in {folder}; expected {expected}")
         if folder.samefile(example.folder):
             raise SettingsError(

@@ -1,7 +1,7 @@
 """What a folder of ``*.tf`` declares: variables and their values, outputs, and files that it refers to outside of it.
 
-python-hcl2 reads the files without running anything. In a file that it cannot parse, only names are searched: Terraform
-decides whether it is valid. Every variable of such a file counts as sensitive, except upstream's.
+In a file that cannot be parsed, only names are searched: Terraform decides whether it is valid. Every variable of
+such a file counts as sensitive, except upstream's.
 """
 
 from __future__ import annotations
@@ -18,14 +18,13 @@ from typing import Any
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.examples.tables import example_error, toml_type
 from nomad_testkit.examples.variables import TYPES, Variable
-from nomad_testkit.files.hcl import literal, parse, unquoted
-from nomad_testkit.provision.terraform.variables.tfvars import Assignment, expression, in_environment, in_file, in_files
+from nomad_testkit.hcl.var_files import Assignment, expression, in_file
+from nomad_testkit.hcl.variables import Declaration, declarations, names_in
+from nomad_testkit.provision.terraform.config.module_tree import LOCAL_SOURCE, Module, source_files
+from nomad_testkit.provision.terraform.variables.tfvars import in_environment, in_files
 
 logger = logging.getLogger(__name__)
 
-SUFFIXES = (".tf", ".tf.json")
-_BLOCK = re.compile(r"""^\s*(variable|output)\s+"?([\w-]+)"?\s*\{""", re.MULTILINE)
-_LOCAL_SOURCE = re.compile(r"""\bsource"?\s*[=:]\s*"(\.\.?/[^"?]*)(?:\?[^"]*)?\"""")
 _DISCOVERY = re.compile(
     r"""^\s*"?(\w*)cluster_tag_(key|value)"?\s*[=:]\s*("[^"$%\n]+"|var\.\w+|"\$\{var\.\w+\}")""", re.MULTILINE
 )
@@ -134,22 +133,18 @@ class Configuration:
     @classmethod
     def read(cls, folder: Path) -> Configuration:
         """Read a folder. Raise ExampleError for a file that cannot be opened, and for tfvars in invalid JSON."""
-        variables: dict[str, Declared] = {}
-        outputs: list[str] = []
-        unread: dict[str, str] = {}
-        for file in files(folder):
-            text = _text(file)
-            try:
-                blocks = dict(_json_blocks(text) if file.name.endswith(".json") else _blocks(text))
-            except ValueError as error:
-                unread[file.name] = str(error)
-                blocks = _names(text)
-                logger.info("%s cannot be parsed, and is only searched for names: %s", file, error)
-            # An override file changes earlier declarations.
-            for name, body in blocks.get("variable", {}).items():
-                variables[name] = _declared(body, variables.get(name) or Declared(name, required=True))
-            outputs += [name for name in blocks.get("output", {}) if name not in outputs]
-        return cls(folder, variables, tuple(outputs), unread, tuple(in_files(folder, variables)))
+        for source in source_files(folder):
+            _text(source)  # a module is read leniently; the root gets a clear error
+        module = Module.alone(folder)
+        variables = {name: _declared(one) for name, one in declarations(module.of_kind("variable")).items()}
+        outputs = [block.labels[0] for block in module.of_kind("output")]
+        for file, text in module.unread.items():
+            logger.info("%s cannot be parsed, and is only searched for names: %s", folder / file, module.errors[file])
+            outputs += names_in(text, "output")
+            for name in names_in(text, "variable"):
+                known = variables.get(name) or Declared(name, required=True)
+                variables[name] = replace(known, sensitive=known.sensitive or name not in _KNOWN, parsed=False)
+        return cls(folder, variables, tuple(dict.fromkeys(outputs)), module.errors, tuple(in_files(folder, variables)))
 
     def with_var_files(self, var_files: Sequence[Path]) -> Configuration:
         """Return it with the values of more files, also those of undeclared variables. Raise as `read`."""
@@ -188,15 +183,6 @@ class Configuration:
         ]
 
 
-def files(folder: Path) -> list[Path]:
-    """List the files of a configuration in Terraform's order, override files last."""
-    paths = [path for path in folder.iterdir() if path.name.endswith(SUFFIXES) and not path.name.startswith(".")]
-    return sorted(
-        (path for path in paths if path.is_file()),
-        key=lambda path: (bool(re.search(r"(^|_)override\.tf", path.name)), path.name),
-    )
-
-
 def discovery_arguments(folder: Path) -> list[tuple[str, str]]:
     """List the pairs of ``cluster_tag_key`` and ``cluster_tag_value`` among the arguments of a configuration's modules.
 
@@ -204,7 +190,7 @@ def discovery_arguments(folder: Path) -> list[tuple[str, str]]:
     prefix, such as ``nomad_``.
     """
     arguments = []
-    for file in files(folder):
+    for file in source_files(folder):
         for block in re.split(r"^}", _text(file), flags=re.MULTILINE):
             given = {(prefix, which): value for prefix, which, value in _DISCOVERY.findall(block)}
             keys = {prefix: value for (prefix, which), value in given.items() if which == "key"}
@@ -241,12 +227,12 @@ def _places(folder: Path) -> Iterator[tuple[Path, bool]]:
         if here in seen or not here.is_dir():
             continue
         seen.add(here)
-        for file in files(here):
+        for file in source_files(here):
             text = _text(file)
-            modules = [(here / source).resolve() for source in _LOCAL_SOURCE.findall(text)]
+            modules = [(here / source).resolve() for source in LOCAL_SOURCE.findall(text)]
             todo += modules
             yield from ((module, True) for module in modules)
-            for base, up, rest in _ABOVE.findall(_LOCAL_SOURCE.sub("", text)):
+            for base, up, rest in _ABOVE.findall(LOCAL_SOURCE.sub("", text)):
                 place = ((here if base == "module" else folder) / up).resolve()
                 # A bare "../x" may be any text, or a file to write.
                 known = bool(rest.strip("/")) and os.path.exists(f"{place}{rest}")  # noqa: PTH110 - it never raises
@@ -260,46 +246,9 @@ def _text(file: Path) -> str:
         raise ExampleError(f"{file} cannot be read: {error}") from error
 
 
-def _blocks(text: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    document = parse(text)
-    for kind in ("variable", "output"):
-        blocks = document.get(kind, [])
-        named = [(name, body) for block in blocks for name, body in block.items() if name[:2] != "__"]
-        yield kind, {unquoted(name): {**literal(body), "type": body.get("type")} for name, body in named}
-
-
-def _json_blocks(text: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    document = json.loads(text)
-    for kind in ("variable", "output"):
-        blocks = document.get(kind, {}) if isinstance(document, dict) else {}
-        blocks = blocks if isinstance(blocks, list) else [blocks]
-        yield kind, {name: _first(body) for block in blocks for name, body in block.items()}
-
-
-def _first(body: Any) -> dict[str, Any]:
-    """Return a block's body, which may be in a list."""
-    body = body[0] if isinstance(body, list) and body else body
-    return body if isinstance(body, dict) else {}
-
-
-def _names(text: str) -> dict[str, dict[str, Any]]:
-    blocks: dict[str, dict[str, Any]] = {"variable": {}, "output": {}}
-    for kind, name in _BLOCK.findall(text):
-        blocks[kind][name] = {"sensitive": name not in _KNOWN, "unparsed": True}
-    return blocks
-
-
-def _declared(body: Mapping[str, Any], before: Declared) -> Declared:
-    """Return a variable with what a block declares of it."""
-    type_ = str(body.get("type") or before.type)
-    # Before 0.12, types were quoted, and list and map meant those of strings.
-    type_ = type_[2:-1] if type_.startswith("${") and type_.endswith("}") else unquoted(type_)
-    default = body.get("default", before.default)
-    sensitive = str(body.get("sensitive", before.sensitive)).lower() == "true"
-    required = before.required and "default" not in body
-    purpose = " ".join(str(body.get("description") or before.purpose).split())
-    validated = before.validated or "validation" in body
-    return Declared(before.name, type_, default, required, sensitive, purpose, validated, "unparsed" not in body)
+def _declared(one: Declaration) -> Declared:
+    validated = "validation" in one.body
+    return Declared(one.name, one.type, one.default, one.required, one.sensitive, one.description, validated)
 
 
 def _texts(value: Any) -> Iterable[str]:

@@ -9,33 +9,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.files.hcl import parse, unquoted
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.syntax import is_metadata, read_text, unquoted
 
 GENERATED = "zzz_nomad_testkit_"
 """The prefix of the override files that a run writes; Terraform merges them in the order of their names."""
-_SUFFIXES = (".tf", ".tf.json", ".tofu", ".tofu.json")
+SUFFIXES = (".tf", ".tf.json", ".tofu", ".tofu.json")
 _LABELS = {"resource": 2, "data": 2, "ephemeral": 2, "action": 2}
 _LABELS |= dict.fromkeys(("module", "provider", "variable", "output", "check"), 1)
-_LOCAL_SOURCE = re.compile(r"""\bsource"?\s*[=:]\s*"(\.\.?/[^"?]*)""")
+LOCAL_SOURCE = re.compile(r"""\bsource"?\s*[=:]\s*"(\.\.?/[^"?]*)""")
 _MOST_NESTED = 20
-
-
-@dataclass(frozen=True, slots=True)
-class Block:
-    """A block; its values are python-hcl2's, in either syntax: ``"text"`` with its quotes, or ``${expression}``."""
-
-    kind: str
-    labels: tuple[str, ...]
-    body: Mapping[str, Any] = field(repr=False)
-
-    @property
-    def address(self) -> str:
-        """Its address within its module."""
-        return ".".join(self.labels if self.kind == "resource" else (self.kind, *self.labels))
-
-    def nested(self, kind: str, labels: int = 0) -> list[Block]:
-        """List the blocks of a kind in this one, each of which has that many labels."""
-        return [Block(kind, names, body) for names, body in _labelled(self.body.get(kind, []), labels)]
 
 
 @dataclass(eq=False)
@@ -51,6 +34,8 @@ class Module:
     blocks: list[Block] = field(default_factory=list, repr=False)
     unread: dict[str, str] = field(default_factory=dict, repr=False)
     """The text of each file that cannot be parsed."""
+    errors: dict[str, str] = field(default_factory=dict, repr=False)
+    """Why each of those cannot be parsed."""
     children: dict[str, Module] = field(default_factory=dict, repr=False)
     installed: bool = False
     """Of the root: whether `init` has just installed its modules and providers."""
@@ -104,11 +89,11 @@ class Module:
 
     def _read_files(self) -> Module:
         for file in source_files(self.folder):
-            text = file.read_text(encoding="utf-8-sig", errors="replace")
+            text = read_text(file).replace("\r\n", "\n")
             try:
-                self.blocks += blocks_in(text, is_json=file.suffix == ".json")
-            except ValueError:
-                self.unread[file.name] = text
+                self.blocks += blocks_in(text, file.name)
+            except ValueError as error:
+                self.unread[file.name], self.errors[file.name] = text, str(error)
         return self
 
     def _read(self, key: str, installed: Mapping[str, Path]) -> Module:
@@ -116,7 +101,7 @@ class Module:
         names = [block.labels[0] for block in self.of_kind("module")]
         sources = {name: unquoted(str(self.merged("module", name).get("source"))) for name in names}
         if not installed:  # the calls in a file that cannot be parsed are known only by their sources
-            sources |= {Path(path).name: path for text in self.unread.values() for path in _LOCAL_SOURCE.findall(text)}
+            sources |= {Path(path).name: path for text in self.unread.values() for path in LOCAL_SOURCE.findall(text)}
         folders = {name: self.folder / path for name, path in sources.items() if path.startswith(("./", "../"))}
         below = {name.removeprefix(key): folder for name, folder in installed.items() if name.startswith(key)}
         folders |= {name: folder for name, folder in below.items() if "." not in name}
@@ -130,20 +115,15 @@ class Module:
         return self.folder == folder or (self.parent is not None and self.parent._is_called_by(folder))
 
 
-def blocks_in(text: str, *, is_json: bool = False) -> list[Block]:
-    """List the blocks of a file. Raise ValueError if it cannot be parsed."""
-    read = _native(json.loads(text, object_pairs_hook=_all_of)) if is_json else parse(text)
-    return [
-        Block(kind, labels, body)
-        for _, document in _labelled(read, 0)
-        for kind, value in document.items()
-        for labels, body in _labelled(value, _LABELS.get(kind, 0))
-    ]
+def blocks_in(text: str, name: str = "") -> list[Block]:
+    """List the blocks in the text of the file `name`. Raise ValueError if it cannot be parsed."""
+    file = Block.parse(text, name, is_json=name.endswith(".json"))
+    return [block for kind in file.body if not is_metadata(kind) for block in file.nested(kind, _LABELS.get(kind, 0))]
 
 
 def source_files(folder: Path) -> list[Path]:
     """List the user's files that Terraform or OpenTofu reads, override files last."""
-    paths = [path for path in folder.iterdir() if path.name.endswith(_SUFFIXES) and path.is_file()]
+    paths = [path for path in folder.iterdir() if path.name.endswith(SUFFIXES) and path.is_file()]
     own = [path for path in paths if not path.name.startswith((".", GENERATED))]
     return sorted(own, key=lambda path: (is_override(path), path.name))
 
@@ -151,33 +131,3 @@ def source_files(folder: Path) -> list[Path]:
 def is_override(path: Path) -> bool:
     """Return whether Terraform merges a file's blocks into those of the others."""
     return bool(re.search(r"(^|_)override\.", path.name))
-
-
-def _labelled(value: Any, labels: int) -> Iterator[tuple[tuple[str, ...], dict[str, Any]]]:
-    """Yield the labels and the body of each block; both syntaxes may have a list at any level."""
-    if isinstance(value, list):
-        yield from (block for item in value for block in _labelled(item, labels))
-    elif isinstance(value, dict) and not labels:
-        yield (), value
-    elif isinstance(value, dict):
-        for name, inner in value.items():
-            yield from (((unquoted(name), *rest), body) for rest, body in _labelled(inner, labels - 1))
-
-
-def _all_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Keep all values of a repeated key: in the JSON syntax, each is a block."""
-    merged: dict[str, Any] = {}
-    for key, value in pairs:
-        merged[key] = [merged[key], value] if key in merged else value
-    return merged
-
-
-def _native(value: Any) -> Any:
-    """Write the strings of the JSON syntax as python-hcl2 does."""
-    if isinstance(value, dict):
-        return {name: _native(item) for name, item in value.items()}
-    if isinstance(value, list):
-        return [_native(item) for item in value]
-    if isinstance(value, str):
-        return f'"{value}"' if "${" in value else json.dumps(value)
-    return value

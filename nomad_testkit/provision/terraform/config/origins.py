@@ -12,8 +12,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from nomad_testkit.files.hcl import expression_tree, unquoted
-from nomad_testkit.provision.terraform.config.module_tree import Block, Module
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.syntax import expression_tree, subtrees, unquoted
+from nomad_testkit.provision.terraform.config.module_tree import Module
 
 ANY = "*"
 """In a path, every item of a list or map."""
@@ -94,7 +95,7 @@ class _Scope:
             yield Origin(literal=str(value))
 
     def _node(self, node: Any, path: Path) -> Iterator[Origin]:
-        kind, below = node.data, _below(node)
+        kind, below = node.data, subtrees(node)
         if kind in ("expr_term", "interpolation", "string_part") and below:
             yield from self._node(below[0], path)
         elif kind == "conditional":
@@ -102,18 +103,18 @@ class _Scope:
         elif kind in _STEPS:
             yield from self._node(below[0], (_key(below[1]), *path))
         elif kind.endswith("splat_expr_term") and path:
-            yield from self._node(below[0], (ANY, *map(_key, _below(below[1])), *path[1:]))
+            yield from self._node(below[0], (ANY, *map(_key, subtrees(below[1])), *path[1:]))
         elif kind == "identifier":
             yield from self._reference(str(node.children[0]), path)
         elif kind == "function_call":
             yield from self._call(str(below[0].children[0]), below[-1], path)
         elif kind in ("tuple", "object") and path:
             for item in below:
-                key, value = _below(item) if kind == "object" else (None, item)
+                key, value = subtrees(item) if kind == "object" else (None, item)
                 if key is None or ANY in (path[0], _key(key)) or _key(key) == path[0]:
                     yield from self._node(value, path[1:])
         elif kind.startswith("for_") and path:
-            *_, name, collection = _below(below[0])
+            *_, name, collection = subtrees(below[0])
             bound = {**self.bound, str(name.children[0]): (self, collection)}
             body = below[2 if kind == "for_object_expr" else 1]
             yield from _Scope(self.module, self.owner, self.seen, bound)._node(body, path[1:])
@@ -125,7 +126,7 @@ class _Scope:
             yield UNKNOWN
 
     def _call(self, function: str, node: Any, path: Path) -> Iterator[Origin]:
-        arguments = _below(node) if node.data == "arguments" else []
+        arguments = subtrees(node) if node.data == "arguments" else []
         if function in _ITEM and arguments:
             key = _text(arguments[1]) if function == "lookup" and len(arguments) > 1 else None
             yield from self._node(arguments[0], (key or ANY, *path))
@@ -176,26 +177,21 @@ class _Scope:
             yield UNKNOWN
 
 
-def _below(node: Any) -> list[Any]:
-    """List the subtrees of a node, without tokens and comments."""
-    return [child for child in node.children if getattr(child, "data", "new_line_or_comment") != "new_line_or_comment"]
-
-
 def _text(node: Any) -> str | None:
     """Return the text of a literal string or whole number, or None for any other node."""
-    below = _below(node)
+    below = subtrees(node)
     if node.data == "expr_term":
         return _text(below[0])
-    if node.data == "string" and not any(map(_below, below)):
+    if node.data == "string" and not any(map(subtrees, below)):
         return "".join(str(part.children[0]) for part in below)
     return str(node.children[0]) if node.data == "int_lit" else None
 
 
 def _key(node: Any) -> str:
     """Return the name in an attribute, index or object key; ANY if it is computed or a number."""
-    inner = next(iter(_below(node)), None)
+    inner = next(iter(subtrees(node)), None)
     if inner is not None and node.data == "object_elem_key" and inner.data == "expr_term" and "(" not in inner.children:
-        inner = _below(inner)[0]
+        inner = subtrees(inner)[0]
     if inner is None:
         return ANY
     text = str(inner.children[0]) if inner.data in ("identifier", "keyword") else _text(inner)

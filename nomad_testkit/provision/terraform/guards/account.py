@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.files.hcl import expression, literal
 from nomad_testkit.files.private import write_private
+from nomad_testkit.hcl.syntax import expression, literal
 from nomad_testkit.provision.terraform.config.providers import PREFIX, Provider, configured_providers
 
 OVERRIDE = f"{PREFIX}account_override.tf.json"

@@ -16,7 +16,7 @@ from typing import Any
 from nomad_testkit.provision.apply import DiscoveryTag
 from nomad_testkit.provision.join_tags import ANY, JoinTag, join_tags
 from nomad_testkit.provision.terraform.config.configuration import discovery_arguments
-from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.planned import UNKNOWN, Planned, strings_in
 
@@ -24,7 +24,7 @@ _HOSTS = (
     *("aws_instance", "aws_spot_instance_request", "aws_launch_template", "aws_launch_configuration"),
     "aws_autoscaling_group",
 )
-_NOT_FOR_HOSTS = (".tf", ".tf.json", ".tofu", ".tfvars", ".tfvars.json", ".md", ".rst", ".tfstate", ".backup")
+_NOT_FOR_HOSTS = (*SUFFIXES, ".tfvars", ".tfvars.json", ".md", ".rst", ".tfstate", ".backup")
 _MOST_BYTES = 2**20
 
 

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from nomad_testkit.provision.terraform.config.module_tree import Block, Module
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import IMPURE, LITERAL, UNREADABLE, references
 from nomad_testkit.provision.terraform.guards.resource_types import is_any, parents_of
 from nomad_testkit.provision.terraform.planned import UNKNOWN, Planned, strings_in

@@ -10,13 +10,14 @@ from functools import cache, cached_property
 from typing import Any
 
 from nomad_testkit.errors import DeployError, ExampleError
-from nomad_testkit.files.hcl import unquoted
 from nomad_testkit.files.private import write_private
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.syntax import unquoted
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.join_tags import JoinTag
 from nomad_testkit.provision.tag_in_use import AUTO_JOIN, bearers_of, others_bearing
 from nomad_testkit.provision.terraform.account.first_stage import applied_so_far
-from nomad_testkit.provision.terraform.config.module_tree import Block, Module
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.providers import PREFIX
 from nomad_testkit.provision.terraform.example import TerraformExample

@@ -12,16 +12,18 @@ from typing import Any
 
 from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean
 from nomad_testkit.examples.example import Example
-from nomad_testkit.files.hcl import unquoted
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.syntax import unquoted
+from nomad_testkit.hcl.var_files import in_file
 from nomad_testkit.provision.terraform.account.first_stage import refuse_undeclared
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.config.configuration import Declared
-from nomad_testkit.provision.terraform.config.module_tree import Block, Module
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.regions import unmet, wishes
 from nomad_testkit.provision.terraform.environment import other_workspace
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.provision.terraform.variables.tfvars import in_environment, in_file
+from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.files.private import write_private
-from nomad_testkit.provision.terraform.config.module_tree import Block
+from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.provision.terraform.config.providers import PREFIX, Provider, aws_providers
 
 OVERRIDE = f"{PREFIX}proxy_override.tf.json"

@@ -10,8 +10,8 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from nomad_testkit.files.hcl import expression
 from nomad_testkit.files.private import write_private
+from nomad_testkit.hcl.syntax import expression
 from nomad_testkit.provision.terraform.config.providers import (
     PREFIX,
     Provider,

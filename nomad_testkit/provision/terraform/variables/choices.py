@@ -11,10 +11,11 @@ from typing import Any
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.private import write_private
-from nomad_testkit.provision.terraform.config.configuration import Configuration, files
-from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.hcl.var_files import in_file
+from nomad_testkit.provision.terraform.config.configuration import Configuration
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE, in_environment, in_file
+from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE, in_environment
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import Settings
@@ -68,7 +69,7 @@ def next_example(
     earlier: Workspace, folder: Path, variables: Mapping[str, Any], var_files: Sequence[Path], scratch: Path
 ) -> TerraformExample:
     """Read a configuration, with the values of the earlier apply and then these. Raise UsageError."""
-    if not (folder.is_dir() and files(folder)):
+    if not (folder.is_dir() and source_files(folder)):
         raise UsageError(f"{folder}: found no *.tf there; expected the folder of a Terraform configuration")
     kept = [*earlier.users_var_files(), *var_files]
     configuration = Configuration.read(folder).with_var_files(kept)

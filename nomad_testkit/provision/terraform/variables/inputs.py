@@ -7,9 +7,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES, find_groups
 from nomad_testkit.provision.terraform.config.configuration import Configuration
-from nomad_testkit.provision.terraform.config.module_tree import Block, Module
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import ANY, Origin, Path, origins
 
 _HOSTS = "aws_(instance|spot_instance_request|launch_template|launch_configuration)"

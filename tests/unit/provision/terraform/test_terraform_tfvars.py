@@ -100,7 +100,10 @@ def test_a_sensitive_value_is_masked(
 
 @pytest.mark.parametrize(
     ("text", "found"),
-    [('{"phrase":\n @}', "line 2, column 2: found invalid JSON"), ('"@"', "found JSON of another type")],
+    [
+        ('{"phrase":\n @}', "line 2, column 2: found invalid JSON"),
+        ('"@"', "line 1, column 1: found JSON of another type"),
+    ],
 )
 def test_invalid_json_is_refused_without_its_text(text: str, found: str, secret: str, folder: Path) -> None:
     write(folder, **{"terraform.tfvars.json": text.replace("@", secret)})
