@@ -1,6 +1,7 @@
 """Check the signatures of SHA256SUMS with the real gpgv."""
 
 import hashlib
+from datetime import UTC, datetime
 from pathlib import Path
 
 import host_signature
@@ -113,3 +114,15 @@ def test_the_key_that_is_brought_along_is_the_pinned_one() -> None:
 def test_a_missing_gpgv_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert "install the package gpgv" in host_signature.signature_fault(tmp_path / "sums", tmp_path / "sums.sig")
+
+
+@pytest.mark.parametrize("subkey", ["B0B441097685B676", "C820C6D5CD27AB87"])
+def test_gpgv_checks_a_signature_of_each_signing_subkey(subkey: str, tmp_path: Path) -> None:
+    """A made-up signature (RFC 4880, 5.2.3) does not match a key that gpgv has; of any other, it names the issuer."""
+    created = b"\x05\x02" + int(datetime(2021, 5, 1, tzinfo=UTC).timestamp()).to_bytes(4, "big")
+    issuer = b"\x09\x10" + bytes.fromhex(subkey)
+    packet = b"\x04\x00\x01\x08" + b"\x00\x06" + created + b"\x00\x0a" + issuer + b"\x00\x00" + b"\x00\x01\x01"
+    (tmp_path / "sums").write_bytes(SUMS)
+    (tmp_path / "sig").write_bytes(bytes([0x88, len(packet)]) + packet)
+    fault = host_signature.signature_fault(tmp_path / "sums", tmp_path / "sig")
+    assert fault == f"the signature, by the key {subkey}, does not match the file"
