@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import wraps
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nomad_testkit.agents.agent import Agent, AgentName
@@ -15,6 +17,8 @@ from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
 from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess, did_you_mean
 from nomad_testkit.modules.ports import Port
+from nomad_testkit.old_names import warn_of_input
+from nomad_testkit.redaction import redact
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import find_image, find_instances
@@ -42,6 +46,12 @@ def known(observed: T | NotChecked) -> T:
     if isinstance(observed, NotChecked):
         raise NotChecked(str(observed))
     return observed
+
+
+def _warn_of_typo(text: str) -> None:
+    """Warn in the name of the rule that has called the caller. Its result stands, or the rule could never fail."""
+    rule = inspect.stack(context=0)[2]
+    warn_of_input(Path(rule.filename), redact(f"line {rule.lineno} of an audit rule: {text}"))
 
 
 def at(document: Any, path: str, default: Any = None) -> Any:
@@ -87,13 +97,20 @@ class AgentFacts:
     def setting(self, path: str, default: Any = _REQUIRED) -> Any:
         """Return a setting in effect, by its path in Nomad's ``config`` or Consul's ``DebugConfig``.
 
-        Without a default, a path that the agent does not report raises NotChecked.
+        Without a default, a path that the agent does not report is None, with a warning.
         """
-        config = known(self.observed).get("config" if self.name == "nomad" else "DebugConfig")
-        if not config:
-            raise NotChecked(f"needs a token that may read the configuration of {self.name.title()}'s agents")
+        config = self._config()
         if default is not _REQUIRED:
             return at(config, path, default)
+        try:
+            return self.required_setting(path)
+        except NotChecked as why:
+            _warn_of_typo(f"{why}. Give a default if it may be missing")
+            return None
+
+    def required_setting(self, path: str) -> Any:
+        """Return a setting as `setting` does. Raise NotChecked if the agent does not report it."""
+        config = self._config()
         for key in path.split("."):
             if config is None:  # a block that is not set
                 break
@@ -101,6 +118,12 @@ class AgentFacts:
                 hint = did_you_mean(key, list(config)) if isinstance(config, Mapping) else ""
                 raise NotChecked(f"{self.name} reports no setting {path}{hint}")
             config = config[key]
+        return config
+
+    def _config(self) -> Any:
+        config = known(self.observed).get("config" if self.name == "nomad" else "DebugConfig")
+        if not config:
+            raise NotChecked(f"needs a token that may read the configuration of {self.name.title()}'s agents")
         return config
 
     @property
@@ -171,16 +194,17 @@ class HostFacts:
     def run(self, command: str) -> str:
         """Run a command as root and return its output, whatever its status; for rules of your own.
 
-        Raise NotChecked if the command does not exist, or if the shell or the program rejects its syntax.
+        Warn if the shell or the program rejects the command: that may be a typo, or the defect that the rule looks for.
         """
         known(self.sections)
         try:
             result = self.host.run(command, sudo=True, check=False)
         except (HostError, CommandFailed, NeedsAccess) as error:
             raise NotChecked(str(error)) from error
-        if (rejected := _MISTYPED.search(result.stderr)) or result.status in _CANNOT_RUN:
-            why = rejected[0] if rejected else result.stderr.strip() or f"exit status {result.status}"
-            raise NotChecked(f"cannot run `{command}`: {why[:200]}")
+        if rejected := _MISTYPED.search(result.stderr):
+            _warn_of_typo(f"`{command}` may be mistyped: {rejected[0][:200]}")
+        elif result.status in _CANNOT_RUN and result.stderr.strip():  # `command -v` exits with 127 silently
+            _warn_of_typo(f"`{command}` may be mistyped: {result.stderr.strip()[:200]}")
         return result.stdout.strip()
 
 

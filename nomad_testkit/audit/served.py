@@ -35,12 +35,12 @@ def served_certificates(agent: AgentFacts) -> dict[int, bytes | NotChecked]:
 def _listeners(agent: AgentFacts) -> Iterator[tuple[str, bytes]]:
     if agent.name == "nomad":
         if agent.setting("TLSConfig.EnableHTTP", False):
-            yield f"{agent.setting('Addresses.HTTP', '').partition(' ')[0]}:{agent.setting('Ports.HTTP')}", b""
+            yield f"{agent.setting('Addresses.HTTP', '').partition(' ')[0]}:{agent.required_setting('Ports.HTTP')}", b""
         elif agent.is_server and agent.setting("TLSConfig.EnableRPC", False):  # both ports have one certificate
-            yield f"{agent.setting('Addresses.RPC', '')}:{agent.setting('Ports.RPC')}", _START_TLS["nomad"]
+            yield f"{agent.setting('Addresses.RPC', '')}:{agent.required_setting('Ports.RPC')}", _START_TLS["nomad"]
         return
     # Without a file, a server presents a certificate of three days for gRPC, which it renews itself.
     for name in ("HTTPSAddrs", *["GRPCTLSAddrs"] * bool(agent.setting("TLS.GRPC.CertFile", ""))):
         yield from [(one, b"") for one in agent.setting(name, ()) if one.startswith("tcp://")][:1]
     if agent.is_server and (agent.setting("TLS.InternalRPC.CertFile", "") or agent.setting("CertFile", "")):
-        yield agent.setting("RPCBindAddr"), _START_TLS["consul"]
+        yield agent.required_setting("RPCBindAddr"), _START_TLS["consul"]

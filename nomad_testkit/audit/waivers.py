@@ -6,9 +6,11 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import date
+from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import SettingsError, did_you_mean
+from nomad_testkit.old_names import warn_of_input
 
 SYNTAX = "RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
 _HEAD = re.compile(r"(?P<rule>\S+)(?:\s+on\s+(?P<hosts>[^\s,]+(?:\s*,\s*[^\s,]+)*))?(?:\s+until\s+(?P<until>\S+))?")
@@ -24,6 +26,8 @@ _ON = re.compile(
     r"(?=(?P<names>[\w.-]+(?:(?:, ?| and )[\w.-]+)*))"
 )
 """A clause of a reason that begins as a list of hosts does. It may also be "on purpose"."""
+_NAME = re.compile(r"(?P<name>[\w-]+(?:\.[\w-]+)*)(?P<ends>(?=$|[,;.:)\]]| (?:and|only|untill?|till?)\b| [(\[]))?")
+"""A name in such a list. If the sentence goes on after it, as in "on servers of the lab", it is no list of hosts."""
 _HOST = re.compile(r"[a-z][\w-]*-\d+|i-[0-9a-f]{8,}|([a-z]+[_-])?(servers|clients)")
 """The names of hosts and groups that are known without a cluster."""
 
@@ -49,8 +53,8 @@ class Waiver:
         Only a cluster can tell "on gpu" from "on purpose". A waiver must not cover more than its author meant.
         """
         known = {*groups, *groups.values()}
-        listed = (name.rstrip(".") for on in _ON.finditer(self.reason) for name in re.split(", ?| and ", on["names"]))
-        hosts = tuple(dict.fromkeys(name for name in listed if name in known or _HOST.fullmatch(name)))
+        named = [one for one in _names_after_on(self.reason) if one["name"] in known or _HOST.fullmatch(one["name"])]
+        hosts = tuple(dict.fromkeys(one["name"] for one in named if one["ends"] is not None))
         if self.hosts or not hosts:
             return self
         return replace(self, hosts=hosts, reason=_with_advice(self.reason, f"on {','.join(hosts)}"))
@@ -70,7 +74,7 @@ def parse_waivers(lines: Iterable[object], rules: Collection[str], source: str) 
     waivers, wrong = [], []
     for line in lines:
         try:
-            waivers.append(_parse(line, rules))
+            waivers.append(_with_limits(_parse(line, rules), source))
         except ValueError as error:
             wrong.append(f"\n  - {line!r}: {error}")
     if wrong:
@@ -92,15 +96,46 @@ def _parse(line: object, rules: Collection[str]) -> Waiver:
     except ValueError:
         raise ValueError(f"found until {match['until']}, expected a date such as 2030-12-31") from None
     hosts = tuple(name.strip() for name in match["hosts"].split(",")) if match["hosts"] else ()
-    reason = " ".join(reason.split())
-    if until is None and (misplaced := _UNTIL.search(reason)):
-        try:
-            until = date.fromisoformat(misplaced["date"])
-        except ValueError:
-            expected = f"a date such as 2030-12-31 before the colon: {SYNTAX}"
-            raise ValueError(f"found {misplaced[0]!r} in the reason, expected {expected}") from None
-        reason = _with_advice(reason, f"until {until}")
-    return Waiver(rule, reason, hosts, until).limited({})
+    return Waiver(rule, " ".join(reason.split()), hosts, until)
+
+
+def _with_limits(waiver: Waiver, source: str) -> Waiver:
+    """Apply the limits that were written after the colon. A reason is free text, so anything unclear only warns."""
+
+    def warn(phrase: str) -> None:
+        text = (
+            f"the reason for {waiver.rule} has {phrase!r}, which does not limit the waiver; to limit it, write {SYNTAX}"
+        )
+        warn_of_input(Path(source), text)
+
+    if waiver.until is None and (phrase := _UNTIL.search(waiver.reason)):
+        if until := _as_limit(phrase):
+            waiver = replace(waiver, until=until, reason=_with_advice(waiver.reason, f"until {until}"))
+        else:
+            warn(phrase[0])
+    waiver = waiver.limited({})
+    for name in _names_after_on(waiver.reason) if not waiver.hosts else ():
+        if _HOST.fullmatch(name["name"]):
+            warn(f"on {name['name']}")
+    return waiver
+
+
+def _as_limit(phrase: re.Match[str]) -> date | None:
+    """Return the date of a phrase that opens a clause or ends the reason. Within a sentence it may be history."""
+    before, after = phrase.string[: phrase.start()], phrase.string[phrase.end() :]
+    opens = re.search(r"(?i)(^|[,;.:(\[]|\bonly|^on [\w.,-]+( and [\w.-]+)*) ?$", before)
+    if not opens and after.strip(".)] "):
+        return None
+    try:
+        return date.fromisoformat(phrase["date"])
+    except ValueError:
+        return None
+
+
+def _names_after_on(reason: str) -> list[re.Match[str]]:
+    """List the words of a reason that may be hosts or groups."""
+    starts = [(on.start("names"), on.end("names")) for on in _ON.finditer(reason)]
+    return [name for name in _NAME.finditer(reason) if any(start <= name.start() < end for start, end in starts)]
 
 
 def _with_advice(reason: str, limit: str) -> str:

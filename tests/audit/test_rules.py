@@ -16,7 +16,7 @@ from audit_rows import FROM_THE_START, LEAVING, LOOK_ALIKES, PLANTED, SCRIPTS, S
 from eventually import eventually
 
 from nomad_testkit import Cluster, Deadline, Example, Host, Settings, deployed, wait_until
-from nomad_testkit.audit import HostFacts, NotChecked, Report, audit, rules
+from nomad_testkit.audit import HostFacts, Report, audit, rules
 from nomad_testkit.audit.facts import Cloud
 from nomad_testkit.audit.observe import AUTOPILOT
 from nomad_testkit.checks import Leader, Ok, Pending
@@ -166,11 +166,11 @@ def test_no_rule_fails_on_a_broken_cluster(after: Report) -> None:
 
 
 @pytest.mark.parametrize("command", ["swapoon --show", "swapoon | wc -l", "ls --shwo", "systemctl shwo", "if true"])
-def test_a_mistyped_command_is_not_checked(command: str, hosts: dict[str, Host]) -> None:
+def test_a_mistyped_command_warns(command: str, hosts: dict[str, Host]) -> None:
     facts = HostFacts(hosts["servers-0"], "servers-0", frozenset(), Cloud())
-    assert facts.run("ls /missing; grep missing /etc/hostname") == ""
-    with pytest.raises(NotChecked, match="cannot run"):
-        facts.run(command)
+    assert facts.run("ls /missing; grep missing /etc/hostname") == facts.run("command -v vector") == ""
+    with pytest.warns(UserWarning, match="may be mistyped"):
+        assert facts.run(command) in ("", "0")
 
 
 def test_no_finding_has_the_token(after: Report) -> None:

@@ -72,7 +72,7 @@ def disk_space(host: HostFacts) -> Iterator[str]:
 def logs_unbounded(agent: AgentFacts) -> Iterator[Text]:
     """The agent's logs fill the disk, or push everything else out of the journal."""
     prefix, file = ("Logging.", "LogFilePath") if agent.name == "consul" else ("", "LogFile")
-    if (path := agent.setting(prefix + file)) and not agent.setting(f"{prefix}LogRotateMaxFiles"):
+    if (path := agent.required_setting(prefix + file)) and not agent.required_setting(f"{prefix}LogRotateMaxFiles"):
         yield f"{agent.name} keeps every file of {path} (log_rotate_max_files)"
     if (level := agent.setting(f"{prefix}LogLevel", "").upper()) in ("DEBUG", "TRACE"):
         yield f"{agent.name} has log_level {level}"
@@ -111,7 +111,7 @@ def certificate_expires(agent: AgentFacts) -> Iterator[Text]:
     A short-lived certificate does not count while a timer or a cron job names its file, or while Vault,
     consul-template, step or certbot runs on the host.
     """
-    agent.setting("DataDir")  # the paths come from its configuration
+    agent.required_setting("DataDir")  # the paths come from its configuration
     parts = re.split(r"^file ", agent.section("certificates"), flags=re.MULTILINE)[1:]
     files = {part.splitlines()[0]: _newest(part) for part in parts}
     served = {port: x509.load_der_x509_certificate(der) for port, der in agent.served.items() if isinstance(der, bytes)}

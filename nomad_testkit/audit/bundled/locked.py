@@ -57,7 +57,7 @@ def _open_apis(agent: AgentFacts) -> list[int]:
     if agent.name == "nomad":
         verifies = agent.setting("TLSConfig.EnableHTTP", None) and agent.setting("TLSConfig.VerifyHTTPSClient", None)
         is_local = all(address.startswith("127.") for address in agent.setting("Addresses.HTTP", "").split() or [""])
-        return [] if verifies or is_local else [agent.setting("Ports.HTTP")]
+        return [] if verifies or is_local else [agent.required_setting("Ports.HTTP")]
     https = () if _tls(agent, "HTTPS", "VerifyIncoming") else agent.setting("HTTPSAddrs", ())
     addresses = [one for one in (*agent.setting("HTTPAddrs", ()), *https) if one.startswith("tcp://")]
     return [int(one.rpartition(":")[2]) for one in addresses if not one.startswith(("tcp://127.", "tcp://[::1]"))]
@@ -254,12 +254,12 @@ def remote_execution(agent: AgentFacts) -> Iterator[Text]:
     rights = agent.tokenless
     if not why and not isinstance(rights, NotChecked) and ("service", "") in (*rights.by_default, *rights.by_anonymous):
         why = "requests without a token may register services"
-    if why and agent.setting("EnableRemoteScriptChecks"):
+    if why and agent.required_setting("EnableRemoteScriptChecks"):
         writers = agent.setting("AllowWriteHTTPFrom", ())
         if not writers or any(str(one).endswith("/0") for one in writers):
             doubt = "" if _open_apis(agent) else "that an untrusted program reaches its API, which other hosts do not"
             yield unless(doubt, f"consul has enable_script_checks = true, and {why}")
-    if _without_acls(agent) and agent.setting("DisableRemoteExec") is False:
+    if _without_acls(agent) and agent.required_setting("DisableRemoteExec") is False:
         yield f"consul has disable_remote_exec = false, and {why}"
 
 

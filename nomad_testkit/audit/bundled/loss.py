@@ -269,8 +269,8 @@ def _leaves(agent: AgentFacts) -> str:
         return "ExecStop runs `consul leave`"
     signal = "Int" if _interrupts(agent) else agent.stop_signal
     if agent.name == "consul" and signal == "Int":
-        return "" if agent.setting("SkipLeaveOnInt") else "SkipLeaveOnInt = false"
-    return f"LeaveOn{signal} = true" if agent.setting(f"LeaveOn{signal}") else ""
+        return "" if agent.required_setting("SkipLeaveOnInt") else "SkipLeaveOnInt = false"
+    return f"LeaveOn{signal} = true" if agent.required_setting(f"LeaveOn{signal}") else ""
 
 
 def _interrupts(agent: AgentFacts) -> bool:
@@ -285,7 +285,7 @@ def no_drain(agent: AgentFacts) -> Iterator[Text]:
     drain, host = agent.setting("Client.Drain", None), agent.host
     # ExecStop may choose the signal, so that a mere restart does not drain.
     signals = ("Int", "Term") if _interrupts(agent) else (agent.stop_signal,)
-    if drain is not None and any(agent.setting(f"LeaveOn{signal}") for signal in signals):
+    if drain is not None and any(agent.required_setting(f"LeaveOn{signal}") for signal in signals):
         deadline, stop = at(drain, "Deadline", "1h"), agent.unit.get("TimeoutStopUSec", "infinity")
         if seconds(deadline) > seconds(stop):
             yield f"the drain may take {deadline}, but systemd kills nomad after {stop} (TimeoutStopSec)"

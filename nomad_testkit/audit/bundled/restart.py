@@ -270,7 +270,7 @@ def data_not_durable(agent: AgentFacts) -> Iterator[Text]:
 @per_agent
 def dev_mode(agent: AgentFacts) -> Iterator[str]:
     """An agent in development mode keeps its state in memory."""
-    if agent.setting("DevMode"):
+    if agent.required_setting("DevMode"):
         yield f"{agent.name} runs with -dev"
 
 

@@ -173,9 +173,9 @@ def resources_implausible(agent: AgentFacts) -> Iterator[str]:
         yield f"{reserved[unit]} of {offered[unit]} {unit} are reserved"
     # On an embedded EC2 the speed that Nomad detects is the machine's.
     is_odd = cores and not _MHZ[0] <= offered["MHz"] / cores <= _MHZ[1]
-    if is_odd and (agent.setting("Client.CpuCompute") or not host.is_embedded):
+    if is_odd and (agent.required_setting("Client.CpuCompute") or not host.is_embedded):
         yield f"cpu.totalcompute is {offered['MHz']} MHz for {cores} cores"
-    memory = int(host.section("memory").split()[0]) // 1024 if agent.setting("Client.MemoryMB") else 0
+    memory = int(host.section("memory").split()[0]) // 1024 if agent.required_setting("Client.MemoryMB") else 0
     if memory and not 0.5 <= offered["MiB"] / memory <= 1.1:
         yield f"the node offers {offered['MiB']} MiB of memory, and the host has {memory} MiB"
     first, last = agent.setting("Client.MinDynamicPort", 0), agent.setting("Client.MaxDynamicPort", 0)
@@ -277,7 +277,7 @@ def _closed(cluster: ClusterFacts, *, of_jobs: bool) -> Found:
 
     yield from each([one for one in connections(cluster) if (one.port.purpose == JOBS) == of_jobs], judge)
     for agent in (agent for host in cluster.hosts for agent in host.agents.values()):
-        agent.setting("DataDir")  # without its configuration, its ports were unknown
+        agent.required_setting("DataDir")  # without its configuration, its ports were unknown
 
 
 @rule(

@@ -15,6 +15,7 @@ from nomad_testkit.audit.judge import judge
 from nomad_testkit.audit.rule import Suspicion
 from nomad_testkit.errors import UsageError
 from nomad_testkit.modules.ports import Port
+from nomad_testkit.ssh import CommandResult
 
 UNIT = "Id=agent.service\nLoadState=loaded\n"
 EMBEDDED = {"container": "systemd-nspawn"}
@@ -178,11 +179,25 @@ def test_a_rule_that_raises_fails_alone_with_its_line():
     assert (found.not_checked, found.passed) == ({"broken": said}, ())
 
 
-def test_a_mistyped_setting_is_not_checked():
+def test_a_mistyped_setting_is_none_with_a_warning():
     agent = host(config={"Telemetry": {"PrometheusMetrics": False}, "Drain": None}).agents["nomad"]
     assert [agent.setting("Drain.Deadline"), agent.setting("Other", None)] == [None, None]
-    with pytest.raises(NotChecked, match=r"no setting Telemetry\.prometheus_metrics.*PrometheusMetrics"):
-        agent.setting("Telemetry.prometheus_metrics")
+    said = r"no setting Telemetry\.prometheus_metrics.*PrometheusMetrics"
+    with pytest.warns(UserWarning, match=said) as warned:
+        assert agent.setting("Telemetry.prometheus_metrics") is None
+    assert warned[0].filename == __file__
+    with pytest.raises(NotChecked, match=said):
+        agent.required_setting("Telemetry.prometheus_metrics")
+
+
+@pytest.mark.parametrize(("stderr", "warnings"), [("", 0), ("sh: 1: vector: not found", 1)])
+def test_a_rule_finds_that_a_binary_is_missing(stderr, warnings, recwarn):
+    facts = host()
+    facts.host.run = lambda command, **_: CommandResult(127, "", stderr)
+    mine = own("mine", lambda host: [] if host.run("command -v vector") else ["vector is not installed"])
+    found = judge(ClusterFacts([facts], Cloud()), [mine])
+    assert ([one.found for one in found.findings], found.not_checked) == (["vector is not installed"], {})
+    assert len([one for one in recwarn if "may be mistyped" in str(one.message)]) == warnings
 
 
 def test_a_suspicion_is_a_warning_of_its_own():

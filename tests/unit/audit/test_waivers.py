@@ -8,6 +8,7 @@ from nomad_testkit.audit import Finding, Report
 from nomad_testkit.audit.result import Result, apply_waivers
 from nomad_testkit.audit.waivers import Waiver, parse_waivers
 from nomad_testkit.errors import SettingsError
+from nomad_testkit.old_names import warn_of_input
 
 RULES = ("swap-on", "one-zone", "sound", "unseen", "half-seen")
 TODAY = date(2030, 6, 15)
@@ -121,7 +122,19 @@ def test_a_limit_after_the_colon_applies(line: str, hosts: tuple[str, ...], unti
     assert ("before the colon" in found["reason"]) == (line.startswith("swap-on:") and bool(hosts or until))
 
 
-@pytest.mark.parametrize("day", ["2030-02-30", "31.12.2030", "2030/1/31", "March 2030", "the end of 2030", "Q3 2030"])
-def test_an_unclear_date_after_the_colon_is_refused(day: str) -> None:
-    with pytest.raises(SettingsError, match=f"found 'until {day}' in the reason, expected a date such as"):
-        waived(f"swap-on: until {day}, then we have disks")
+@pytest.mark.parametrize(
+    ("reason", "phrase"),
+    [
+        *((f"until {day}, then we have disks", f"until {day}") for day in ("2030-02-30", "31.12.2030", "2030/1/31")),
+        ("Staging keeps one server until Q3 2027, see ticket OPS-12.", "until Q3 2027"),
+        ("Accepted until the end of 2027.", "until the end of 2027"),
+        ("The support contract expires March 2028.", "expires March 2028"),
+        ("Was a warning until 2025-06-01; accepted for good since.", "until 2025-06-01"),
+        ("Our decision, on servers of the lab only.", "on servers"),
+    ],
+)
+def test_an_unclear_limit_after_the_colon_only_warns(reason: str, phrase: str) -> None:
+    warn_of_input.cache_clear()
+    with pytest.warns(UserWarning, match=f"the reason for swap-on has '{phrase}.?', which does not limit the waiver"):
+        ((finding, waiver),) = waived(f"swap-on: {reason}").waived
+    assert (finding.hosts, waiver) == (ALL, Waiver("swap-on", reason))
