@@ -120,6 +120,8 @@ def built(
 
     prepared = _validated(prepared, validate, partial(prepare, from_path=False), progress)
     binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
+    if template is None:
+        substitutions.state(f"the bundled template {EXAMPLE} is built, since nomad_template names no other", progress)
     for line in prepared.substitutions():
         substitutions.state(line, progress)
     for source in inputs.ignored(settings):

@@ -12,7 +12,7 @@ import click
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
 from nomad_testkit.cli.lookup import opened_target
-from nomad_testkit.cli.options import SettingValue, repository_files, settings_of, settings_options
+from nomad_testkit.cli.options import SettingValue, not_empty, repository_files, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
@@ -42,7 +42,12 @@ def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, 
     type=click.Path(exists=True, path_type=Path),
     help="A Packer template in HCL2 or JSON, or its directory (default: nomad_template, or else the bundled one).",
 )
-@click.option("--only", metavar="GLOB", help="The build to run, if the template has several (default: *.debian-12).")
+@click.option(
+    "--only",
+    metavar="GLOB",
+    callback=not_empty,
+    help="The build to run, if the template has several (default: *.debian-12).",
+)
 @click.option(
     "--var",
     "variables",

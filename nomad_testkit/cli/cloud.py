@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
-from nomad_testkit.cli.options import settings_of, settings_options
+from nomad_testkit.cli.options import not_empty, settings_of, settings_options
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.runs.run import Run
@@ -78,7 +78,9 @@ def _names() -> list[str]:
     return [folder.name for folder in running()]
 
 
-_name_argument = click.argument("name", metavar="[CLOUD]", required=False, shell_complete=completing(_names))
+_name_argument = click.argument(
+    "name", metavar="[CLOUD]", required=False, callback=not_empty, shell_complete=completing(_names)
+)
 
 
 @cloud.command("env", short_help="Print environment variables for aws, boto3 and other tools.")

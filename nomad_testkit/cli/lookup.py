@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from nomad_testkit.cli.options import not_empty
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.errors import DeployError, Ec2Error, TestkitError, UsageError, did_you_mean
 from nomad_testkit.runs.run import Run
@@ -50,6 +51,7 @@ def complete_hosts(ctx: click.Context, param: click.Parameter, incomplete: str) 
 name_option = click.option(
     "--name",
     metavar="NAME",
+    callback=not_empty,
     shell_complete=complete_runs,
     help="The run's name or id; optional if only one is up.",
 )
@@ -64,9 +66,9 @@ def named_run(command: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError(f"expected one run, found two: {run_name} and --name {name}")
         return command(*arguments, name=run_name or name, **given)
 
-    return click.argument("run_name", metavar="[NAME]", required=False, shell_complete=complete_runs)(
-        name_option(merged)
-    )
+    return click.argument(
+        "run_name", metavar="[NAME]", required=False, callback=not_empty, shell_complete=complete_runs
+    )(name_option(merged))
 
 
 def chosen_run(name: str | None) -> Run:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import FAILED, answer, json_option, main, say
-from nomad_testkit.cli.options import settings_options
+from nomad_testkit.cli.options import not_empty, settings_options
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.settings import DEPLOYING, Settings
@@ -34,7 +34,9 @@ _NARROWING = ("keyword", "lf", "collectonly", "setuponly", "setupplan")
 @main.command(short_help="Build the AMI, test it, and rehearse its rollout.")
 @click.argument("pytest_options", nargs=-1, metavar="[-- PYTEST_OPTION...]")
 @click.option("--name", help="The name under which AMIs are kept (default: the current directory's name).")
-@click.option("--suite", "suites", multiple=True, metavar="MARK", help="Run only this suite; can be repeated.")
+@click.option(
+    "--suite", "suites", multiple=True, metavar="MARK", callback=not_empty, help="Run only this suite; can be repeated."
+)
 @settings_options(*DEPLOYING, "example", "timeout", "artifacts")
 @json_option
 def nightly(

@@ -15,7 +15,16 @@ import click
 from nomad_testkit.cli.group import say, with_own_options
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import AGENTS as AGENTS
-from nomad_testkit.settings import ENV_PREFIX, OF_EXAMPLE, Setting, Settings, table
+from nomad_testkit.settings import (
+    ENV_PREFIX,
+    OF_EXAMPLE,
+    SUBJECTS,
+    Setting,
+    Settings,
+    empty_subject,
+    empty_variables,
+    table,
+)
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
 from nomad_testkit.settings.values import shown
 
@@ -30,11 +39,20 @@ class SettingValue(click.ParamType):  # type: ignore[type-arg]
         self.setting, self.name = setting, setting.name
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if self.setting.name in SUBJECTS and not str(value).strip():
+            self.fail(empty_subject(self.setting.metavar), param, ctx)
         try:
             self.setting.parse(str(value))
         except ValueError as expected:
             self.fail(f"found {shown(str(value))}, expected {expected}", param, ctx)
         return str(value)
+
+
+def not_empty(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+    """Refuse an empty value of a parameter whose default would choose something else to work on."""
+    if any(isinstance(one, str) and not one.strip() for one in (value if isinstance(value, tuple) else [value])):
+        raise click.BadParameter(empty_subject(str(param.metavar).strip("[]")), ctx, param)
+    return value
 
 
 def settings_options(*names: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -79,6 +97,8 @@ def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFi
     options = {f"nomad_{name}": "true" if value is True else value or None for name, value in given.items()}
     options["nomad_example"] = example
     environ = {name: value for name, value in os.environ.items() if name.removeprefix(ENV_PREFIX) not in _NOT_HERE}
+    for line in empty_variables(environ):
+        say(line)
     # A file alone never sends a command to an AWS account, and its settings for one do not fit the embedded target.
     targets, file = ini.get("nomad_target")
     if "aws" in targets and (given.get("target") or environ.get(f"{ENV_PREFIX}TARGET")) != "aws":

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import base64
+import inspect
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import sysconfig
+import traceback
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -15,10 +19,11 @@ from nomad_testkit.hcl import var_files as hcl_files
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError, expression_tree, parse_tree, source_of
 from nomad_testkit.hcl.variables import declared_in, names_in
+from nomad_testkit.old_names import warn_of_input
 
 Json = dict[str, Any]
 
-_MARKS = {b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16", b"\xef\xbb\xbf": "UTF-8"}
+_MARKS = {b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
 LARGEST = 4 << 20
 """The largest job that is read, in characters; parsers need some 200 times as much memory."""
 _TEMPLATED = re.compile(r"\[\[-?\s*(\.|\$\w+ :=|(var|template|range|if|or|meta|env|consulKey|define) )")
@@ -38,6 +43,8 @@ class JobSource:
     text: str
     folder: Path
     """The base of relative paths in `file("...")` and similar functions."""
+    is_bundled: bool = False
+    """Whether it is one of the package's jobs, because the user has no file of that name."""
 
     def json(self) -> Json | None:
         """Parse a job in JSON, with or without an outer "Job"; None if the text is HCL. Raises UsageError.
@@ -112,15 +119,16 @@ def is_template(text: str) -> bool:
 
 def _read_source(source: str | Path) -> JobSource:
     if isinstance(source, str) and ("{" in source or "\n" in source):
-        return JobSource("the given HCL", source, Path())
+        return JobSource("the given HCL", source.removeprefix("\ufeff"), Path())
     from nomad_testkit.modules.bundle import fixtures_dir
 
-    looked = [Path(source)]
+    looked, bundled = [Path(source)], fixtures_dir() / "jobs" / source
     if not looked[0].is_absolute():
-        looked.append(fixtures_dir() / "jobs" / source)
+        looked += [folder / source for folder in _callers_folders() if folder != Path.cwd()]
+        looked.append(bundled)
     for place in looked:
         if place.is_file():
-            return JobSource(str(place), read_text(place), place.parent)
+            return JobSource(str(place), read_text(place), place.parent, place is bundled)
     places = " or ".join(str(place.absolute()) for place in looked)
     meant = did_you_mean(looked[0].name, (file for place in looked for file in _files(place.parent)))
     if not looked[0].parent.is_dir():
@@ -128,6 +136,15 @@ def _read_source(source: str | Path) -> JobSource:
         meant = did_you_mean(looked[0].parent.name, folders) or meant
     kind = ", which is a folder" if looked[0].is_dir() else ""
     raise UsageError(f"no job file {source}{kind}: expected a file at {places}, or the HCL text itself{meant}")
+
+
+def _callers_folders() -> list[Path]:
+    """List the folders of the user's code that has led here, such as a helper, and the test that has called it."""
+    installed = [Path(sysconfig.get_path(name)) for name in ("stdlib", "purelib", "platlib", "scripts")]
+    foreign = [Path(__file__).parents[1], *installed]
+    files = [Path(frame.f_code.co_filename) for frame, _ in traceback.walk_stack(inspect.currentframe())]
+    own = [file for file in files if file.is_absolute() and not any(map(file.is_relative_to, foreign))]
+    return list(dict.fromkeys(file.parent for file in own if "site-packages" not in file.parts))
 
 
 def _files(folder: Path, *, folders: bool = False) -> list[str]:
@@ -138,21 +155,19 @@ def _files(folder: Path, *, folders: bool = False) -> list[str]:
 
 
 def read_text(path: Path) -> str:
-    """Read a file in UTF-8. Raises UsageError that names the encoding or the byte order mark it found instead."""
+    """Read a file in UTF-8, with or without a byte order mark, as Nomad does. Raises UsageError for any other."""
     try:
         data = path.read_bytes()
     except OSError as error:
         raise UsageError(f"{path} cannot be read: {error.strerror}") from error
-    remedy = f"expected UTF-8 without a byte order mark; `iconv -f {{}} -t UTF-8 {path}` converts it"
+    remedy = f"expected UTF-8; `iconv -f {{}} -t UTF-8 {path}` converts it"
     for mark, encoding in _MARKS.items():
         if data.startswith(mark):
-            if encoding == "UTF-8":
-                remedy = f"expected none; `sed -i '1s/^\\xEF\\xBB\\xBF//' {path}` removes it"
             raise UsageError(f"{path} begins with the byte order mark of {encoding}: {remedy.format(encoding)}")
     if b"\0" in data:
         raise UsageError(f"{path} has zero bytes, as UTF-16 has: {remedy.format('UTF-16LE')}")
     try:
-        return data.decode()
+        return data.decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         found = f"byte 0x{data[error.start]:02x} at offset {error.start}"
         raise UsageError(f"{path} is not UTF-8: found {found}; {remedy.format('ISO-8859-1')}") from error
@@ -286,19 +301,32 @@ def shared_variables(job: Path, var_files: Sequence[Path], jobs: Sequence[Path])
     """Return the text of a variables file with what a job declares of the files that several `jobs` share.
 
     A file that is named after a job, as web.vars.hcl is after web.nomad.hcl, is for that job alone; among several jobs
-    of that name, for those in its own directory. Raises UsageError.
+    of that name, for those in its own directory. Warn of a variable that none of a file's jobs declares.
+    Raises UsageError.
     """
-
-    def applies(file: Path) -> bool:
-        namesakes = [one for one in jobs if one.name.partition(".")[0] == file.name.partition(".")[0]]
-        return job in ([one for one in namesakes if one.parent == file.parent] or namesakes or [job])
-
     source = read_source(job)
     if not var_files or source.json() is not None:
         return ""
-    texts = {name: text for file in filter(applies, var_files) for name, text in assignments(file).items()}
-    declared = _declared(source.text)
+    declared, texts = _declared(source.text), {}
+    for file in var_files:
+        namesakes = [one for one in jobs if one.name.partition(".")[0] == file.name.partition(".")[0]]
+        receivers = [one for one in namesakes if one.parent == file.parent] or namesakes or [job, *jobs]
+        if job in receivers:
+            assigned = assignments(file)
+            _warn_of_undeclared(file, assigned.keys() - declared.keys(), receivers)
+            texts |= assigned
     return "".join(f"{name} = {text}\n" for name, text in texts.items() if name in declared)
+
+
+def _warn_of_undeclared(file: Path, names: Set[str], jobs: Sequence[Path]) -> None:
+    """Warn of those names of a variables file that none of its jobs declares: they run with their defaults."""
+    declared: set[str] = set()
+    for job in jobs if names else ():
+        with suppress(UsageError):  # its own row says so
+            declared.update(_declared(read_source(job).text))
+    for name in sorted(names - declared):
+        who = f"{jobs[0].name} does not declare" if len(set(jobs)) == 1 else "no job declares"
+        warn_of_input(file, f"found {name}, which {who}, so it has no effect{did_you_mean(name, declared)}")
 
 
 def _plainly_declares(text: str, variables: Mapping[str, Any]) -> bool:

@@ -271,9 +271,10 @@ def submitted(
     """Run a job for the duration of a `with` block, then purge it and wait until none of its allocations runs.
 
     `source` is a job file, the file name of a bundled job, or the text itself; HCL, or JSON as printed by
-    `nomad job inspect` and `nomad job run -output`. `file("...")` and similar functions read files relative to the job
-    file. The job's id is `name`, by default the one in the file, with a random suffix. `count` applies to every task
-    group. `datacenters` replace those in the file; without either, Nomad chooses. All other arguments are
+    `nomad job inspect` and `nomad job run -output`. A relative path is looked for in the current directory, then beside
+    the calling code, and last among the bundled jobs. `file("...")` and similar functions read files relative to the
+    job file. The job's id is `name`, by default the one in the file, with a random suffix. `count` applies to every
+    task group. `datacenters` replace those in the file; without either, Nomad chooses. All other arguments are
     variables of the job. They take precedence over `var_files`, and these over NOMAD_VAR_name in the environment, as
     with Nomad's own command line. `stop_within` is in seconds. The children of a periodic or parameterized job are
     stopped too. On a connected cluster the job is kept apart from those of others; see `job_copies.isolate`.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit import substitutions
 from nomad_testkit.errors import AgentApiError, AgentSourceError, TestkitError, UsageError
 from nomad_testkit.jobs.files import (
     JobSource,
@@ -30,6 +32,7 @@ from nomad_testkit.programs import complete
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
 
+logger = logging.getLogger(__name__)
 
 IN_HCL1 = "it is written in HCL1"
 _SECONDS = 60.0
@@ -38,6 +41,9 @@ _SECONDS = 60.0
 def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str | Path] = (), **variables: Any) -> Json:
     """Let Nomad convert a job to JSON, with its own id. Raises UsageError and AgentApiError, as `submitted`."""
     job_source = read_source(source)
+    if job_source.is_bundled:
+        line = f"the bundled job {source} is used: no such file is in the current directory, or beside the test"
+        substitutions.state(line, logger.warning)
     if (job := job_source.json()) is not None:
         if given := [*variables, *map(str, var_files)]:
             raise UsageError(f"{job_source.label}: a job in JSON takes no variables, found {', '.join(given)}")

@@ -25,7 +25,7 @@ from nomad_testkit.plugin.session import (
     load_settings,
     usable_settings,
 )
-from nomad_testkit.settings import Settings, mistyped_variables, table
+from nomad_testkit.settings import Settings, empty_variables, mistyped_variables, table
 from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
 
 _FIXTURES = "nomad_testkit.plugin.fixtures"
@@ -98,7 +98,8 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
     """Show the settings that the user chose, with their sources."""
     settings = config.stash[SETTINGS]
     lines = settings.in_force()[:-1] if isinstance(settings, Settings) else str(settings).splitlines()
-    return [f"nomad_testkit: {line}" for line in (*lines, *mistyped_variables(os.environ))]
+    ignored = (*mistyped_variables(os.environ), *empty_variables(os.environ))
+    return [f"nomad_testkit: {line}" for line in (*lines, *ignored)]
 
 
 def pytest_report_collectionfinish(config: pytest.Config, items: Sequence[pytest.Item]) -> list[str]:

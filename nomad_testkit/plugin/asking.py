@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit.errors import SettingsError
-from nomad_testkit.plugin.session import ini_files_of, load_settings
-from nomad_testkit.settings import Settings, ini_files, mistyped_variables, table
+from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings
+from nomad_testkit.settings import Settings, empty_variables, ini_files, mistyped_variables, table
 from nomad_testkit.settings.ini_files import mistyped_keys
 
 if TYPE_CHECKING:
@@ -44,9 +44,8 @@ def ask_pytest(config: pytest.Config | None = None) -> tuple[Path | None, Settin
     config = config or configuration()
     file = config.inipath.name if config.inipath else "the ini values"
     ignored = [*mistyped_keys(config._get_unknown_ini_keys(), file), *mistyped_variables(os.environ)]
-    for own in ini_files_of(config).files.keys() - {config.inipath}:
-        ignored += mistyped_keys((ini_files.read_keys(own) or {}).keys() - ini_files.KEYS.keys(), own.name)
-    return config.inipath, load_settings(config), ignored
+    ignored += [*empty_variables(os.environ), *ini_mistakes(config)]
+    return config.inipath, load_settings(config), list(dict.fromkeys(ignored))
 
 
 def configuration(*arguments: str) -> pytest.Config:

@@ -22,7 +22,7 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
-from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_files_of, redacted
+from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, redacted
 from nomad_testkit.settings import Settings
 from nomad_testkit.substitutions import closing_lines
 
@@ -240,7 +240,7 @@ class Reporter:
 
 def _mistyped_keys(config: pytest.Config) -> list[str]:
     try:
-        return ini_files_of(config).mistyped()
+        return ini_mistakes(config)
     except SettingsError:  # the tests have reported it
         return []
 

@@ -48,6 +48,11 @@ def ini_files_of(config: pytest.Config, *, with_own: bool = True) -> IniFiles:
     return IniFiles(files)
 
 
+def ini_mistakes(config: pytest.Config) -> list[str]:
+    """Report what the ini files set in vain; with -c, other files are not meant to be read. Raise SettingsError."""
+    return ini_files_of(config).mistyped(None if config.option.inifilename else config.invocation_params.dir)
+
+
 def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ, *, with_own: bool = True) -> Settings:
     """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
     settings = ini_files_of(config, with_own=with_own).settings(vars(config.option), environ)

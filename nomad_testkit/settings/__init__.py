@@ -339,6 +339,7 @@ class Settings:
     ) -> Settings:
         """Combine options, environment and ini, in this order of precedence; an empty value counts as missing.
 
+        An empty option among the SUBJECTS is an error, since a default would be tested in its place.
         The keys of `options` and `ini` are the user's, such as ``nomad_target``. A relative path in ini is relative to
         the folder of `ini_file`, which may be a function of the key. A repeatable setting is combined key by key.
         Raise SettingsError, with every invalid value, even an overridden one.
@@ -355,6 +356,8 @@ class Settings:
             )
             for rank, (source, texts) in enumerate(given):
                 parsed: dict[str, Any] = {}
+                if rank == 0 and setting.name in SUBJECTS and _has_empty(texts):
+                    wrong.append(f"{source}: {empty_subject(setting.metavar)}")
                 for text in setting.texts(texts):
                     try:
                         if source == given[-1][0]:
@@ -457,6 +460,16 @@ class Settings:
         return HIDDEN if self.is_secret(name) else value
 
 
+def _has_empty(given: str | Sequence[str] | None) -> bool:
+    texts = [given] if isinstance(given, str) else given or ()
+    return any(not text.strip() for text in texts)
+
+
+def empty_subject(metavar: str | None) -> str:
+    """Return the error for an empty option that says what is tested."""
+    return f"found an empty value, expected {metavar}; if it comes from a command or a variable, that may have failed"
+
+
 def _seen_from(folder: Path, setting: Setting, text: str) -> str:
     """Resolve a path setting against a folder; return any other text unchanged."""
     path = folder / Path(text).expanduser()
@@ -494,6 +507,8 @@ DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AG
 """How an example is deployed."""
 JOBS = ("jobs", "job_var_file", "job_settle_time")
 """Which of the project's jobs the suites run, and how."""
+SUBJECTS = ("target", "example", "ami", "from_ami", "attach", "var_file", "setup", "jobs", "job_var_file", *AGENTS)
+"""The settings that say what is tested."""
 
 
 OTHERS = frozenset(
@@ -523,3 +538,10 @@ def mistyped_variables(names: Iterable[str]) -> Iterator[str]:
         if name.startswith(ENV_PREFIX) and (rest := name.removeprefix(ENV_PREFIX)) not in known:
             hint = re.sub(" mean | or ", rf"\g<0>{ENV_PREFIX}", did_you_mean(rest, known))
             yield f"found {name}, which is ignored{hint}"
+
+
+def empty_variables(environ: Mapping[str, str]) -> Iterator[str]:
+    """Report the environment variables of SUBJECTS that are empty. CI systems leave them so on purpose, too."""
+    for setting in table():
+        if setting.name in SUBJECTS and _has_empty(environ.get(setting.variable)):
+            yield f"found {setting.variable} without a value, which is ignored"

@@ -17,7 +17,10 @@ from nomad_testkit.settings import Setting, Settings, table
 logger = logging.getLogger(__name__)
 
 WAIVERS = "nomad_audit_waivers"
-_WAIVER_KEY = re.compile(r"^((?:nomad|audit)[\w-]*waivers?|waivers)\s*[=:]", re.MULTILINE)
+_LINE = re.compile(r"""^[ \t]*\[(?P<section>[^\n"']+)\][ \t]*(?:[#;].*)?$|^(?P<key>[\w-]+)\s*[=:]""", re.MULTILINE)
+_WAIVER_KEY = re.compile(r"(nomad|audit)[\w-]*waivers?|waivers")
+_COMMENT = re.compile(r"\s[#;]")
+_QUOTED = re.compile(r"""(["']).*\1""")
 OWN_INI = "nomad-testkit.ini"
 _ALWAYS = ("pytest.toml", ".pytest.toml", "pytest.ini", ".pytest.ini")
 """The files that pytest chooses even if they have no section for it."""
@@ -49,22 +52,26 @@ class IniFiles:
         """Read the files that apply in a folder, without running any of its code. Raise SettingsError."""
         found = next(filter(None, map(pytest_file, (folder, *folder.parents))), None)
         files = cls({file: (read_keys(file) or {}).get for file in (found, own_ini(folder, found)) if file})
-        for line in files.mistyped():
+        for line in files.mistyped(folder):
             logger.warning("%s", line)
         return files
 
-    def mistyped(self) -> list[str]:
-        """Report the keys that look like settings and are ignored, and waivers in another section."""
+    def mistyped(self, folder: Path | None = None) -> list[str]:
+        """Report keys that look like settings and are ignored, and values with a comment or quotes.
+
+        With a `folder`, files that pytest does not choose are searched too: those in it, and beside the chosen ones.
+        """
         lines: list[str] = []
-        for file in filter(os.path.isfile, self.files):
+        chosen = list(filter(os.path.isfile, self.files))
+        for file in chosen:
             keys = read_keys(file) or {}
             lines += mistyped_keys(keys.keys() - KEYS.keys(), file.name)
-            written = _WAIVER_KEY.findall(file.read_text(errors="replace"))
-            lines += [
-                f"found {key} in {file.name}, which is ignored; expected {WAIVERS} in pytest's section"
-                for key in dict.fromkeys(written)
-                if key not in keys
-            ]
+            lines += _odd_values(keys, file)
+            lines += _unread_keys(file, None)
+        places = dict.fromkeys([*(file.parent for file in chosen), folder] if folder else [])
+        for file in (place / name for place in places for name in _PYTEST):
+            if file not in chosen and os.path.isfile(file):  # noqa: PTH113 - never raises
+                lines += _unread_keys(file, next((one for one in chosen if one.name != OWN_INI), None))
         return lines
 
     def get(self, key: str) -> tuple[list[str], Path]:
@@ -149,6 +156,45 @@ def read_keys(file: Path) -> dict[str, object] | None:
             why = f"line {error.lineno + 1}: {error.msg}" if isinstance(error, iniconfig.ParseError) else error
             raise SettingsError(f"cannot read {file}: {why}") from error
     return None
+
+
+def _sections_of(file: Path) -> tuple[str, ...]:
+    """Return the sections that pytest reads in a file."""
+    if file.suffix == ".toml" and file.name not in _ALWAYS:
+        return "tool.pytest.ini_options", "tool.pytest"
+    return ("tool:pytest",) if file.suffix == ".cfg" else ("pytest",)
+
+
+def _unread_keys(file: Path, instead: Path | None) -> Iterator[str]:
+    """Report the settings in other sections than pytest's; all of them if pytest reads another file `instead`."""
+    try:
+        text = file.read_text(encoding="utf-8-sig", errors="replace")
+    except OSError:
+        return
+    section, read = "", _sections_of(file)
+    for line in _LINE.finditer(text):
+        section, key = (line["section"] or section).strip(), line["key"]
+        if key and (key in KEYS or _WAIVER_KEY.fullmatch(key)):
+            found = f"found {key} in {file.name}, which is ignored"
+            if instead:
+                yield f"{found}; pytest reads only {instead}"
+            elif section not in read:
+                yield f"{found}; expected {key if key in KEYS else WAIVERS} in [{read[0]}], not in [{section}]"
+
+
+def _odd_values(keys: Mapping[str, object], file: Path) -> Iterator[str]:
+    """Report comments and quotes that an ini file keeps as part of a value, without the value: it may be secret."""
+    if file.suffix == ".toml":
+        return
+    for key in (key for key in keys if key in KEYS and key != WAIVERS):
+        for text in filter(None, str(keys[key]).splitlines()):
+            name, value = key, text
+            if KEYS[key].repeatable and not KEYS[key].listed and (pair := re.match(r"([\w:-]+)\s*=\s*(.*)", text)):
+                name, value = f"{pair[1]} of {key}", pair[2]
+            if _COMMENT.search(value):
+                yield f"found a comment after {name} in {file.name}, which is part of the value; give it its own line"
+            elif _QUOTED.fullmatch(value):
+                yield f"found quotes around {name} in {file.name}, which are part of the value; ini files need none"
 
 
 def conftests(root: Path, here: Path) -> list[Path]:

@@ -21,6 +21,7 @@ from nomad_testkit.downloads.agents import get_agents
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.modules.bundle import fixtures_dir
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -129,7 +130,7 @@ def measure(
             # The cloud outlives its deployments, and its threads count on.
             measured.cpu.append(since(cpu_before, target.cpu_by_owner()))
             submitted = time.monotonic()
-            with cluster.submitted("web.nomad.hcl") as job:
+            with cluster.submitted(fixtures_dir() / "jobs/web.nomad.hcl") as job:
                 cluster.require(AllocationsRunning(job), within=60)
                 first_job = time.monotonic() - submitted
             measured.memory.append(target.memory_bytes())

@@ -2,9 +2,11 @@
 
 import json
 import re
+import runpy
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,14 +19,14 @@ from nomad_testkit.jobs.files import (
     read_source,
     variables_of,
 )
-
-MARKED = b"\xef\xbb\xbfjob"
+from nomad_testkit.jobs.parsing import parse
+from nomad_testkit.modules.bundle import fixtures_dir
+from nomad_testkit.substitutions import collected
 
 
 @pytest.mark.parametrize(
     ("data", "reasons"),
     [
-        (MARKED, ["begins with the byte order mark of UTF-8", "expected none"]),
         ('job "x" {}'.encode("utf-16"), ["byte order mark of UTF-16", "iconv -f UTF-16 -t UTF-8"]),
         (b"\xfe\xff" + 'job "x" {}'.encode("utf-16-be"), ["byte order mark of UTF-16"]),
         ('job "x" {}'.encode("utf-16-le"), ["has zero bytes, as UTF-16 has"]),
@@ -70,6 +72,31 @@ def test_a_job_file_that_is_nearly_right(tmp_path: Path, monkeypatch: pytest.Mon
         (tmp_path / file).touch()
     with pytest.raises(UsageError, match=re.escape(hint)):
         read_source(name)
+
+
+def test_a_job_beside_the_calling_code_comes_before_the_bundled_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tests := tmp_path / "tests").mkdir()
+    (tests / "test_web.py").write_text('found = read_source("web.nomad.hcl")')
+
+    def found() -> JobSource:
+        source: JobSource = runpy.run_path(str(tests / "test_web.py"), {"read_source": read_source})["found"]
+        return source
+
+    assert found().is_bundled
+    (tests / "web.nomad.hcl").write_text("beside")
+    assert (found().text, found().is_bundled) == ("beside", False)
+    (tmp_path / "web.nomad.hcl").write_text("here")
+    assert found().text == "here"
+
+
+@pytest.mark.parametrize(("source", "stated"), [("web.nomad.hcl", 1), (fixtures_dir() / "jobs/web.nomad.hcl", 0)])
+def test_a_bundled_job_is_stated_unless_its_path_is_given(source: str | Path, stated: int) -> None:
+    with collected() as lines:
+        parse(Mock(parse=lambda *_, **__: {"ID": "web"}), source)
+    assert [line.startswith("the bundled job web.nomad.hcl is used") for line in lines] == [True] * stated
 
 
 # -- JSON

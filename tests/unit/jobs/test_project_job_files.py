@@ -75,8 +75,28 @@ def test_the_option_replaces_the_jobs_of_the_ini_file(tmp_path: Path) -> None:
 def test_a_job_gets_the_variables_that_it_declares_and_not_those_of_another(tmp_path: Path) -> None:
     declares = 'variable "tag" {}\n' + JOB
     jobs = write(tmp_path, {"web.nomad": declares, "db.nomad": declares, "plain.nomad": JOB, "eu/web.nomad": declares})
-    files = write(tmp_path, {"all.hcl": 'tag = "1"\nother = 2', "web.vars.hcl": 'tag = "2"'})
+    files = write(tmp_path, {"all.hcl": 'tag = "1"', "web.vars.hcl": 'tag = "2"'})
     assert [shared_variables(job, files, jobs) for job in jobs] == ['tag = "2"\n', 'tag = "1"\n', "", 'tag = "1"\n']
+
+
+@pytest.mark.parametrize(
+    ("file", "warnings"),
+    [
+        ("all.hcl", ["found tga, which no job declares, so it has no effect; did you mean tag?"]),
+        ("web.vars.hcl", ["found size, which web.nomad does not declare", "found tga, which web.nomad does not"]),
+    ],
+)
+def test_a_variable_that_no_job_gets_is_reported(tmp_path: Path, file: str, warnings: list[str]) -> None:
+    jobs = write(tmp_path, {"web.nomad": 'variable "tag" {}\n' + JOB, "db.nomad": 'variable "size" {}\n' + JOB})
+    with pytest.warns(UserWarning, match="has no effect") as warned:
+        assert shared_variables(jobs[0], write(tmp_path, {file: "tga = 1\nsize = 2"}), jobs) == ""
+    assert all(text in str(one.message) for text, one in zip(warnings, warned, strict=True))
+
+
+@pytest.mark.parametrize("values", ['tag = "1"', '{"tag": "1"}'])
+def test_a_job_and_its_variables_may_have_a_byte_order_mark(tmp_path: Path, values: str) -> None:
+    job, file = write(tmp_path, {"web.nomad": '\ufeffvariable "tag" {}\n' + JOB, "all.vars": f"\ufeff{values}"})
+    assert shared_variables(job, [file], [job]) == 'tag = "1"\n'
 
 
 @pytest.mark.parametrize("cluster", [{"main.tf": HOSTS}, {}], ids=["terraform", "jobs alone"])
