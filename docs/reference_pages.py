@@ -183,6 +183,9 @@ def _settings() -> str:
         "the same environment variables and ini keys. A key comes from pytest's configuration file, or else from "
         "`nomad-testkit.ini`. If that file sets `nomad_target = aws`, these commands use its settings only with "
         "`--target aws`.",
+        "An empty value counts as none. But an empty option that says what is tested, such as `--nomad-ami`, is a "
+        "usage error, and such an environment variable gets a warning. So does a key in a section or file that pytest "
+        "does not read, and an ini value with a comment or quotes, which stay part of it.",
         _table(["option, ini key, environment variable", "default", "description"], rows),
         "The `nomad_template` keys exist only in the ini file; see [nightly runs](../how-to/nightly.md).",
         "## Other environment variables",

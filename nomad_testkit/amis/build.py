@@ -103,7 +103,7 @@ def built(
         endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
     )
     path, allowed = template or default_template(), settings.allow_outside or ()
-    if "hcp_packer_registry" not in allowed and not (target.time_limit is not None and AS_IT_IS in allowed):
+    if "hcp_packer_registry" not in allowed and not (target.is_real_account and AS_IT_IS in allowed):
         environment["HCP_PACKER_REGISTRY"] = "off"  # environment variables alone make Packer publish a build
     given = Template(path, variables or {}, only or "", var_files)
     is_bundled = path.resolve() == default_template().resolve()
@@ -152,10 +152,10 @@ def built(
             ami = sources.supplied(partial(_build, binary, recipe, {**environment, **more}, target, progress, made))
         run.journal.created(IMAGE, name, ami)
         simulated.state(run.run_id)
-        if template is None and target.time_limit is not None:
+        if template is None and target.is_real_account:
             _support_tokens(target.client("ec2"), ami, progress)
         yield BuiltAmi(ami, run.run_id)
-        if target.time_limit is not None and _is_kept(run, settings):
+        if target.is_real_account and _is_kept(run, settings):
             _keep(run, made, target, progress)
 
 
@@ -345,7 +345,7 @@ def claim(run: Run, made: Made, tags: Mapping[str, str], target: Target) -> None
         ec2 = client("ec2")
         amis = [ami for ami, where in made.images.items() if where == region]
         try:
-            if target.time_limit is not None:
+            if target.is_real_account:
                 amis += _unreported(ec2, run.run_id, tags)
         except AWS_ERRORS as error:
             faults.append(f"{region} cannot be searched for what Packer left: {describe_error(error)}")

@@ -90,7 +90,7 @@ def _deploy(provisioner: Provisioner, request: Request, boot: Boot, hosts: list[
         boot.ended("resources created; hosts are booting")
         make, secrets = partial(_add_host, hosts, machines, request.settings, target), machines.secrets
         deliver_to = partial(deliver, secrets, machines.roles, boot.deadline) if secrets and secrets.for_hosts else None
-        alone = target.time_limit is not None and AUTO_JOIN not in (request.settings.allow_outside or ())
+        alone = target.is_real_account and AUTO_JOIN not in (request.settings.allow_outside or ())
         with Readiness(provisioner, boot, machines.roles, make, deliver_to, alone=alone) as wait:
             machines, booted = provisioner.await_hosts(machines, wait)
             cluster = replace(cluster_of(provisioner, machines, booted), timings=wait.timings, timeline=boot.timeline())

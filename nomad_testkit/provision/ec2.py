@@ -52,11 +52,6 @@ class Ec2Provisioner(Provisioner):
         run, client, deadline = self.run, self.target.client, Deadline.after(self.target.teardown_seconds)
         return sweep(client, run.run_id, run.journal, deadline=deadline, progress=progress, scope=scope, **how)
 
-    @property
-    def is_in_account(self) -> bool:
-        """Whether it deploys to AWS. In an embedded EC2 nothing costs money, and everything ends with the cloud."""
-        return bool(self.target.describe()["name"] == "aws")
-
 
 def login_user(example: Example, settings: Settings, target: Target, ami: str | None) -> str:
     """Return the user of an imported AMI, unless the settings name one; else the example's."""
@@ -66,7 +61,7 @@ def login_user(example: Example, settings: Settings, target: Target, ami: str | 
 
 def jump_host(context: Context) -> str:
     """Return the host through which the user wants to reach an account's hosts; empty for none."""
-    return (context.target.name == "aws" and context.settings.aws_jump_host) or ""
+    return (context.target.is_real_account and context.settings.aws_jump_host) or ""
 
 
 def store_login(

@@ -91,6 +91,11 @@ class Target(Source, Protocol):
         ...
 
     @property
+    def is_real_account(self) -> bool:
+        """Whether it may hold what others rely on, and its resources outlast a run. The guards apply to these."""
+        ...
+
+    @property
     def time_limit(self) -> float | None:
         """Seconds until a run is interrupted and destroyed; None for no limit."""
         ...

@@ -29,6 +29,7 @@ class AccountTarget(OnEc2):
     """moto's account as a target."""
 
     name = "embedded"
+    is_real_account = False
     region = "us-east-1"
     gone = False
     ended = 0

@@ -51,7 +51,7 @@ class Prepared:
         """Create nothing in the target. Raise PreflightError, UsageError and PackerError as `build.built` does."""
         allowed = settings.allow_outside or ()
         embedded = target if isinstance(target, EmbeddedTarget) else None
-        is_guarded = target.time_limit is not None and AS_IT_IS not in allowed
+        is_guarded = target.is_real_account and AS_IT_IS not in allowed
         outline, choice = Outline.read(given.argument(FIRST_WITH_PLUGINS)), None
         get_packer = partial(choose, given.path, progress, from_path=from_path)
         if is_guarded or not outline.unread:

@@ -74,7 +74,7 @@ class Modules(Ec2Provisioner):
 
     def destroy(self, progress: Progress) -> list[str]:
         """Sweep the run's resources. Raise TeardownError if something is left."""
-        if not self.is_in_account:
+        if not self.target.is_real_account:
             return self.sweep(progress)
         try:
             copies = destroy_copies(self.run, self.target, progress)

@@ -69,7 +69,7 @@ class Terraform(Ec2Provisioner):
         self.target.check_capacity(None, progress=context.progress)
         example = with_setup(example, context, deadline, step)
         tags = terraform_tags(example)
-        if self.target.time_limit is None:  # on AWS the plan tells more, and all refusals are reported together
+        if not self.target.is_real_account:  # on AWS the plan tells more, and all refusals are reported together
             refuse_tags_in_use(tags, self.target, self.run.run_id)
         claim_tags(tags, context, deadline)
         failed = partial(self._adopt_partial, example, context)
@@ -127,7 +127,7 @@ class Terraform(Ec2Provisioner):
         return [*gone, *self._sweep(progress), *release_setup(self.run, self.target, progress)]
 
     def _sweep(self, progress: Progress) -> list[str]:
-        if not self.is_in_account:
+        if not self.target.is_real_account:
             return self.sweep(progress)
         home = home_clients(self.target.region, self.target.endpoint_url)
         return self.sweep(progress, Scope.SERVICES, home=home, strict=_may_have_strays(self.run))

@@ -200,5 +200,5 @@ def summary(addresses: Sequence[str]) -> str:
 
 def report_recorded(state: State, target: Target, progress: Progress) -> None:
     """Report the resources of an applied state that were only recorded; on AWS, all are real."""
-    if target.name == "embedded" and (addresses := recorded(state)):
+    if not target.is_real_account and (addresses := recorded(state)):
         substitutions.state(summary(addresses), progress)

@@ -84,7 +84,7 @@ def state_kept(workspace: Workspace, context: Context) -> Iterator[None]:
 
     Raise DeployError, before the block, if AWS fails. Credentials that may not create the bucket only get a warning.
     """
-    bucket = _created(context) if context.target.time_limit is not None else None
+    bucket = _created(context) if context.target.is_real_account else None
     if bucket is None:
         yield
         return

@@ -48,6 +48,7 @@ class AwsTarget(OnEc2):
     """One region of the account that the user named."""
 
     name: ClassVar[str] = "aws"
+    is_real_account: ClassVar[bool] = True
     own_image: ClassVar[None] = None
     teardown_seconds: ClassVar[float] = 600.0
     """AWS takes a minute or two to terminate an instance, and then deletes its network interface."""

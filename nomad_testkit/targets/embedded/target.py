@@ -50,6 +50,7 @@ class EmbeddedTarget(OnEc2):
     """One embedded cloud, with an image of its own that has Consul and Nomad on it."""
 
     name: ClassVar[str] = "embedded"
+    is_real_account: ClassVar[bool] = False
     uploads_agents: ClassVar[bool] = True
     time_limit: ClassVar[None] = None
     """It costs nothing, and ends with this process."""

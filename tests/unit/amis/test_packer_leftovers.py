@@ -27,6 +27,7 @@ TEMPLATE = '{"builders": [{"type": "amazon-ebs", "ami_name": "nomad-prod", "ami_
 
 class Account(AccountTarget):
     endpoint_url = credentials = None
+    is_real_account = True
     time_limit, uploads_agents, inbound_cidrs = 3600.0, False, ("192.0.2.1/32",)
     in_place_of_aws, keep, api_failures = AwsTarget.in_place_of_aws, AwsTarget.keep, AwsTarget.api_failures
 

@@ -117,7 +117,9 @@ def test_required_variables_for_the_account_get_values(target: Any, tmp_path: Pa
 @pytest.mark.parametrize("consent", ["", "packer-template"])
 def test_nothing_is_replaced_on_aws(consent: str, target: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(prepared, "choose", lambda *_, **__: CHOICE)
-    vars(target).update(time_limit=3600.0, uploads_agents=False, endpoint_url=None, inbound_cidrs=())
+    vars(target).update(
+        is_real_account=True, time_limit=3600.0, uploads_agents=False, endpoint_url=None, inbound_cidrs=()
+    )
     settings = Settings.load(options={"nomad_allow_outside": consent or None}, environ={})
     ready = prepared.Prepared.of(
         hcl(tmp_path, 'subnet_id = "subnet-0123"'), settings, target, {}, print, choose_build=True
@@ -130,7 +132,9 @@ def test_no_plugin_is_installed_before_the_guard_has_passed(
     target: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(prepared, "choose", lambda *_, **__: pytest.fail("Packer ran"))
-    vars(target).update(time_limit=3600.0, uploads_agents=False, endpoint_url=None, inbound_cidrs=())
+    vars(target).update(
+        is_real_account=True, time_limit=3600.0, uploads_agents=False, endpoint_url=None, inbound_cidrs=()
+    )
     plugin = 'packer {\n required_plugins {\n x = { source = "github.com/someone/x", version = "1" }\n}\n}'
     with pytest.raises(UsageError, match="third-party plugin x"):
         prepared.Prepared.of(hcl(tmp_path, "", plugin), Settings(), target, {}, print, choose_build=True)

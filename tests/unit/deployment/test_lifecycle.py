@@ -47,6 +47,7 @@ class Stage:
             name="fake",
             region="us-east-1",
             inbound_cidrs=(),
+            is_real_account=False,
             time_limit=None,
             teardown_seconds=120.0,
             address=lambda instance: "127.31.0.4",

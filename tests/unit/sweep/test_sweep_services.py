@@ -248,7 +248,7 @@ def test_a_teardown_without_the_index(
     launch(make_client, of_run(run.run_id))
     facts = {"client": make_client, "region": REGION, "endpoint_url": None, "teardown_seconds": 30}
     provisioner = (Terraform if terraform else Modules)(
-        run, cast("Any", SimpleNamespace(describe=lambda: {"name": target}, **facts))
+        run, cast("Any", SimpleNamespace(is_real_account=target == "aws", **facts))
     )
     with index(DENIED):
         if outcome == "fails":

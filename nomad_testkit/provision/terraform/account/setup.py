@@ -51,7 +51,7 @@ def with_setup(example: TerraformExample, context: Context, deadline: Deadline, 
     Raise SettingsError or ExampleError before anything is created, and TerraformError if the apply fails.
     """
     run, target, settings = context.run, context.target, context.settings
-    if settings.setup and target.time_limit is not None:
+    if settings.setup and target.is_real_account:
         context.progress(f"{settings.setup} is not applied: on AWS, the example uses what the account has")
         return example
     if (setup := read_setup(example, settings)) is None:

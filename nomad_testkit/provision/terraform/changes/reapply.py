@@ -168,7 +168,7 @@ def reapply(
         if ami:
             example = with_new_image(example, settings, target, besides=variables)
         context = Context(run, public_line(run.key_path), target, run_tags(cluster), settings, say)
-        if target.time_limit is None:
+        if not target.is_real_account:
             refuse_tags_in_use(terraform_tags(example), target, run.run_id)
         cluster.refresh()
         with step(cluster, f"plan {folder.name}"):
@@ -192,7 +192,7 @@ def reapply(
         def accept(plan: Mapping[str, Any], applied: Sequence[str] = ()) -> list[Change]:
             changes = changes_in(plan, Output(workspace.secrets).hide)
             say(f"the plan of {folder}: {', '.join(f'{one.action} {one.address}' for one in changes) or 'no changes'}")
-            if target.time_limit is not None:
+            if target.is_real_account:
                 guard_plan(plan, workspace, example, context, applied=applied)
                 inherit_adopted(workspace, earlier)
             _guard_quorum(cluster, plan, state, names, say if allow_quorum_loss else None, applied)
@@ -247,7 +247,7 @@ def _plan(
     try:
         return saved_plan(workspace, runner, workspace.folder / PLAN, deadline, targets) or {}
     except TerraformError as error:
-        if context.target.time_limit is None and runner.failures:
+        if not context.target.is_real_account and runner.failures:
             explain_failure(error, runner, example, context.settings)
         raise
 

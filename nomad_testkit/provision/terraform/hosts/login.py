@@ -79,7 +79,7 @@ def _users(target: Target, images: Iterable[str]) -> dict[str, str]:
     for image_id in images:
         facts: Mapping[str, Any] = {}
         with suppress(*AWS_ERRORS):
-            facts = (target.name == "aws" and find_image(target.client("ec2"), image_id)) or {}
+            facts = (target.is_real_account and find_image(target.client("ec2"), image_id)) or {}
         text = f"{facts.get('Name', '')} {facts.get('Description', '')}".lower()
         if user := next((user for words, user in _USERS.items() if re.search(words, text)), None):
             users[image_id] = user

@@ -90,7 +90,7 @@ def with_new_image(
     example: TerraformExample, settings: Settings, target: Target, *, besides: Collection[str]
 ) -> TerraformExample:
     """Put the AMI of the settings also into the variables that were given by name, which a run would leave alone."""
-    values = Values(replace(example, given={}), Module.read(example.folder), settings, bool(target.own_image))
+    values = Values(replace(example, given={}), Module.read(example.folder), settings, not target.is_real_account)
     images = values.images(target)
     named = {*example.given, "ami_id"} - {*besides}  # as with the setting `ami`, upstream's variable counts as given
     return example.replace(**{name: image for name, image in images.items() if name in named})

@@ -61,6 +61,7 @@ def place(lab: Lab) -> Any:
         own_image=AMI,
         inbound_cidrs=("169.254.253.1/32",),
         credentials=None,
+        is_real_account=False,
         time_limit=None,
         in_place_of_aws=lambda: nullcontext({}),
         client=cache(lab.client),

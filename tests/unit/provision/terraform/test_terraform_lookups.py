@@ -177,7 +177,7 @@ def test_a_setup_that_cannot_be_judged_is_trusted(tmp_path: Path, setup: str) ->
 
 def test_a_setup_is_not_applied_on_aws(tmp_path: Path) -> None:
     example, said = TerraformExample.of(write(tmp_path, main=BUCKET)), list[str]()
-    run, target = Mock(spec=[]), Mock(spec=["time_limit"], time_limit=60)
+    run, target = Mock(spec=[]), Mock(spec=["is_real_account"], is_real_account=True)
     context = Context(run, "", target, {}, Settings(setup=tmp_path / "setup"), said.append)
     assert with_setup(example, context, Deadline.after(1), said.append) is example
     assert said == [f"{tmp_path / 'setup'} is not applied: on AWS, the example uses what the account has"]

@@ -65,6 +65,7 @@ class Preparing:
         settings = Settings.load(options=options)
         target: Any = SimpleNamespace(
             own_image=OWN if settings.target == "embedded" else None,
+            is_real_account=settings.target == "aws",
             region=settings.region,
             inbound_cidrs=("192.0.2.1/32",),
             network=lambda: NETWORK,

@@ -80,6 +80,7 @@ class Deployed:
             own_image=AMI,
             inbound_cidrs=(),
             **dict.fromkeys(("endpoint_url", "credentials", "time_limit")),
+            is_real_account=False,
             in_place_of_aws=lambda: nullcontext({}),
             client=cache(lab.client),
             network=lambda: default_network(lab.ec2),

@@ -30,7 +30,7 @@ RECORDED = (
 def test_a_run_reports_what_had_no_effect(target: str, resources: tuple[Resource, ...], lines: list[str]) -> None:
     state = State((*(Resource("", kind, "one", None, {}) for kind in ACTING), *resources))
     reported: list[str] = []
-    fake: Any = SimpleNamespace(name=target)
+    fake: Any = SimpleNamespace(is_real_account=target == "aws")
     report_recorded(state, fake, reported.append)
     assert reported == lines
 

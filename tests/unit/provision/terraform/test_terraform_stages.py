@@ -54,7 +54,7 @@ def test_no_stage_is_applied_before_its_plan_is_judged(
         target: Any = SimpleNamespace(
             name="aws",
             region=REGION,
-            time_limit=60,
+            is_real_account=True,
             inbound_cidrs=(),
             **dict.fromkeys(("endpoint_url", "credentials", "own_image")),
             in_place_of_aws=lambda: nullcontext({}),

@@ -89,7 +89,7 @@ def test_nothing_is_swept_of_a_run_whose_workspace_a_later_release_wrote(monkeyp
     with pytest.raises(TestkitError, match=r"workspace\.json"):
         teardown.destroy(
             run,
-            target=Mock(lost=lambda: None, describe=lambda: {"name": "embedded"}, teardown_seconds=9),
+            target=Mock(lost=lambda: None, is_real_account=False, teardown_seconds=9),
             progress=print,
         )
     assert not sweep.called
