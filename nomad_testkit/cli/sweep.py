@@ -241,6 +241,7 @@ def _destroy_lost(
     Raises TestkitError if something is left.
     """
     from nomad_testkit.provision.terraform.deploy import made_by_terraform
+    from nomad_testkit.provision.terraform.guards.adopted import adopted_names
     from nomad_testkit.provision.terraform.state_bucket import restored
     from nomad_testkit.sweep.lost_runs import destroy_lost
 
@@ -252,11 +253,12 @@ def _destroy_lost(
     if local is not None and made_by_terraform(local.folder):
         # Only the Terraform state lists all resources, and it ends with the run's folder.
         own = local.description()["target"].get("region")
+        spare = adopted_names(local)
         try:
             return destroy_run(local)
         finally:
             if elsewhere := {region: found for region, found in run.resources.items() if region != own}:
-                destroy_lost(replace(run, resources=elsewhere), regions, progress=say, home=home)
+                destroy_lost(replace(run, resources=elsewhere), regions, progress=say, home=home, spare=spare)
     gone = destroy_lost(run, regions, journal=local.journal if local else None, progress=say, home=home)
     if local is not None:
         local.forget()

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.evaluation import Evaluator, UnknownError
+from nomad_testkit.hcl.functions import FUNCTIONS
 from nomad_testkit.hcl.syntax import expression, expression_tree, is_metadata, literal, subtrees, unquoted, word
 
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?")
@@ -77,7 +79,7 @@ def names_in(text: str, kind: str) -> list[str]:
     return re.findall(rf'^\s*{kind}\s+"?([\w-]+)', text, re.MULTILINE)
 
 
-def converted(value: Any, type_: str) -> Any:
+def converted(value: Any, type_: str, make_set: Callable[[list[Any]], Any] = FUNCTIONS["toset"]) -> Any:
     """Return a value in a type, with the defaults of optional attributes. Raise UnknownError.
 
     Like a value from the command line, a text stands for a number, a boolean or a collection that the type asks for.
@@ -86,17 +88,18 @@ def converted(value: Any, type_: str) -> Any:
     [{'on': True, 'size': 3}]
     """
     try:
-        return _converted(value, expression_tree(type_)) if type_ else value
+        return _converted(value, expression_tree(type_), make_set) if type_ else value
     except (AttributeError, LookupError, ValueError):
         raise UnknownError from None
 
 
-def _converted(value: Any, node: Any) -> Any:
+def _converted(value: Any, node: Any, make_set: Callable[[list[Any]], Any]) -> Any:
+    convert = partial(_converted, make_set=make_set)
     name, arguments = _constructor(node)
     if name == "optional":
         if value is None and arguments[1:]:
             value = Evaluator().compute(arguments[1])
-        return _converted(value, arguments[0])
+        return convert(value, arguments[0])
     if value is None:
         return None
     if name in ("string", "number", "bool", "any"):
@@ -105,12 +108,12 @@ def _converted(value: Any, node: Any) -> Any:
         value = Evaluator().compute(expression_tree(value))
     if name == "object" and isinstance(value, dict):
         pairs = map(subtrees, subtrees(subtrees(arguments[0])[0]))
-        return {(key := Evaluator().key(label)): _converted(value.get(key), type_) for label, type_ in pairs}
+        return {(key := Evaluator().key(label)): convert(value.get(key), type_) for label, type_ in pairs}
     if name == "map" and arguments and isinstance(value, dict):
-        return {key: _converted(item, arguments[0]) for key, item in value.items()}
+        return {key: convert(item, arguments[0]) for key, item in value.items()}
     if name in ("list", "set") and arguments and isinstance(value, list):
-        items = [_converted(item, arguments[0]) for item in value]
-        return Evaluator().apply("toset", [items]) if name == "set" else items
+        items = [convert(item, arguments[0]) for item in value]
+        return make_set(items) if name == "set" else items
     return value
 
 

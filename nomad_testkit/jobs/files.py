@@ -307,7 +307,8 @@ def shared_variables(job: Path, var_files: Sequence[Path], jobs: Sequence[Path])
     source = read_source(job)
     if not var_files or source.json() is not None:
         return ""
-    declared, texts = _declared(source.text), {}
+    declared = _declared(source.text)
+    texts: dict[str, str] = {}
     for file in var_files:
         namesakes = [one for one in jobs if one.name.partition(".")[0] == file.name.partition(".")[0]]
         receivers = [one for one in namesakes if one.parent == file.parent] or namesakes or [job, *jobs]

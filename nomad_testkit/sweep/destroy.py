@@ -72,6 +72,7 @@ def sweep(
     scope: Scope = Scope.INDEX,
     home: Clients | None = None,
     strict: bool = False,
+    spare: Set[str] = frozenset(),
 ) -> list[str]:
     """Destroy everything that bears the run's tag, and return what it was.
 
@@ -79,12 +80,13 @@ def sweep(
     without the tag is never destroyed, except an AMI that is in the journal and has the run's id in its name, an
     AMI's own snapshots, and what `Inventory` follows. With `spare_kept`, AMIs that `keep_image` has marked stay.
     `scope` and `home` are those of `TagSearch`. An index that cannot be read is a warning, or with `strict` an error.
+    `spare` has the ids of resources that are not the run's, whatever their tags.
 
     A call that AWS throttles or does not answer is retried for up to RETRY_SECONDS, and the deletion of a resource in
     use until the deadline. Every step runs even if another fails, unless the deadline has passed and the API does not
     answer. Raise TeardownError, with what is left and which calls AWS refused, if something is left.
     """
-    search, report = TagSearch(client, run_id, scope, home=home), progress or (lambda line: None)
+    search, report = TagSearch(client, run_id, scope, home=home, spare=spare), progress or (lambda line: None)
     destroyed = _Sweep(client, run_id, journal, deadline, report, search, spare_kept=spare_kept).run()
     if unsearched := "\n".join(search.unsearched.values()):
         if strict:
@@ -134,6 +136,7 @@ class _Sweep:
             spare_kept=spare_kept,
             follow=self.follow,
             of_packer=self.of_packer,
+            spare=search.spare,
         )
 
     def _shown_at(self, entry: Entry) -> float:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -115,6 +115,7 @@ def destroy_lost(
     journal: Journal | None = None,
     progress: Progress | None = None,
     home: Clients | None = None,
+    spare: Set[str] = frozenset(),
 ) -> list[str]:
     """Destroy the remaining resources of a run in each of its regions, prove it, and return what was destroyed.
 
@@ -134,6 +135,7 @@ def destroy_lost(
                 scope=Scope.SERVICES,
                 home=home,
                 strict=True,
+                spare=spare,
             )
         except TeardownError as error:
             failures.append(f"{region}: {error}")

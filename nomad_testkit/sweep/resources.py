@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, TypeVar
@@ -132,7 +132,7 @@ class Inventory:
 
     With `follow`, an untagged auto scaling group counts if it uses a tagged launch template and is not older than it,
     and so do the instances of all groups: Terraform's default tags reach neither. With `of_packer`, so does what an
-    old Packer has made for a run but not tagged.
+    old Packer has made for a run but not tagged. Resources whose ids are in `spare` never count.
     """
 
     def __init__(
@@ -144,8 +144,9 @@ class Inventory:
         spare_kept: bool | None = None,
         follow: bool = False,
         of_packer: bool = False,
+        spare: Set[str] = frozenset(),
     ) -> None:
-        self._follow, self._of_packer = follow, of_packer
+        self._follow, self._of_packer, self._spare = follow, of_packer, spare
         self._followed: dict[str, str] = {}
         """The run's id by the ARN of each untagged group, which may outlast its template."""
         self.untagged_groups: set[str] = set()
@@ -193,6 +194,8 @@ class Inventory:
             if not run_id:
                 own = (one.run_id for one in templates if _was_made_from(facts, one))
                 run_id = self._followed[arn] = self._followed.get(arn) or next(own, "")
+            if group.id in self._spare:
+                continue
             if run_id and self._run_id in (None, run_id) and not (group.is_kept and self._spare_kept):
                 groups.append(replace(group, run_id=run_id))
                 bare |= set() if group.run_id or group.state else {group.id}
@@ -210,6 +213,7 @@ class Inventory:
         Raise boto3's errors unchanged.
         """
         resources = unless_missing(lambda: list(self._by_name(kind, name, id or ""))) or []
+        resources = [resource for resource in resources if resource.id not in self._spare]
         return [resource for resource in resources if resource.run_id and self._run_id in (None, resource.run_id)]
 
     def _by_name(self, kind: str, name: str, id: str) -> Iterator[Resource]:
@@ -238,6 +242,7 @@ class Inventory:
         else:
             answers = [getattr(client, look.describe)(**asked)]
         resources = [resource for answer in answers for resource in _resources(kind, look.listed(answer))]
+        resources = [resource for resource in resources if resource.id not in self._spare]
         return [resource for resource in resources if not (resource.is_kept and self._spare_kept)]
 
     def look_anew(self, *, attached_volumes: bool = False) -> None:

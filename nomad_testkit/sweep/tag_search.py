@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 import logging
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -67,12 +67,21 @@ class TagSearch:
     """Searches one region for the resources of one run; of all runs if `run_id` is None.
 
     `home` adds the global services from the index of HOME. Without `iam`, that service is left to another region.
+    Resources whose ids are in `spare` are not listed.
     """
 
     def __init__(
-        self, client: Clients, run_id: str | None, scope: Scope, *, home: Clients | None = None, iam: bool = True
+        self,
+        client: Clients,
+        run_id: str | None,
+        scope: Scope,
+        *,
+        home: Clients | None = None,
+        iam: bool = True,
+        spare: Set[str] = frozenset(),
     ) -> None:
         self._client, self._run_id, self.scope, self._home, self._iam = client, run_id, scope, home, iam
+        self.spare = spare
         self.unsearched: dict[str, str] = {}
         """Why an index could not be read, by what it shows."""
         self._arns: dict[str, str] = {}
@@ -101,7 +110,7 @@ class TagSearch:
                 resources.append(replace(resource, created=resource.created or self._unindexed.get(arn)))
             else:  # IAM throttles early: read the tags of others' resources only once
                 self._unindexed.pop(arn, None)
-        return resources
+        return [one for one in resources if one.id.removesuffix(":*") not in self.spare]
 
     def line(self, resource: Resource) -> str:
         """Describe a resource that is left: by its ARN unless the modules create its kind, and with why it stays."""

@@ -8,21 +8,28 @@ import shutil
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from aws_user import ACCOUNT, be_a_user, settings_for
+from botocore.exceptions import ClientError
 from click.testing import CliRunner
 from configurations import write
+from moto.ec2.models.vpc_peering_connections import VPCPeeringConnectionBackend
 from moto_account import PUBLIC_KEY, an_image, launch, moto_server, security_group
 from opentofu import OLD_PROVIDER, cli_configuration, get_provider_mirror
 
 from nomad_testkit import Example
 from nomad_testkit.cli import main
+from nomad_testkit.deployment.teardown import destroy
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.errors import ExampleError
+from nomad_testkit.errors import DeployError, ExampleError, TeardownError
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards import adopted, ownership, resource_types
+from nomad_testkit.provision.terraform.guards.listings import LISTINGS
+from nomad_testkit.provision.terraform.state_bucket import restored
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import expiry_tags
 from nomad_testkit.targets import open_target
@@ -87,13 +94,12 @@ def test_all_that_would_touch_production_is_refused_at_once(account, monkeypatch
     (server,) = launch(client, {"cluster": "prod"})
     monkeypatch.setenv("TF_WORKSPACE", "test")
     said: list[str] = []
-    settings = replace(
-        account.settings, allow_outside=("aws_sqs_queue.allowed", "aws_sns_topic.refused_though_allowed")
-    )
+    settings = replace(account.settings, allow_outside=("aws_sqs_queue.allowed",))
     with pytest.raises(ExampleError, match="Nothing has been applied") as caught:
         applied(MIXED, replace(account, settings=settings, progress=said.append), group=security_group(client, "prod"))
     refused = set(re.findall(r"^  - (.+?): ", str(caught.value), re.MULTILINE))
-    names = re.findall(r'^resource "(\w+)" "(refused\w*)"', (MIXED / "main.tf").read_text(), re.MULTILINE)
+    text = "".join(file.read_text() for file in MIXED.glob("*.tf"))
+    names = re.findall(r'^resource "(\w+)" "(refused\w*)"', text, re.MULTILINE)
     in_module = {"module.refused.aws_security_group_rule.this", "auto-join by cluster=prod"}
     assert refused == {*map(".".join, names), *in_module}, str(caught.value)
     assert server in str(caught.value)
@@ -126,6 +132,106 @@ def test_another_machine_destroys_from_the_kept_state(account, tofu, tmp_path, m
     assert client("s3").list_buckets()["Buckets"] == Run.every() == []
 
 
+ADOPTING = """
+variable "ami" {}
+variable "vpcs" {}
+resource "aws_vpc_peering_connection" "old" {
+  vpc_id      = split(" ", var.vpcs)[0]
+  peer_vpc_id = split(" ", var.vpcs)[1]
+}
+resource "aws_iam_role" "new" {
+  name_prefix        = "new-"
+  assume_role_policy = "{}"
+}
+resource "aws_iam_role_policy" "both" {
+  for_each = { new = aws_iam_role.new.name, old = coalesce(substr(aws_iam_role.new.name, 0, 0), "prod-hosts") }
+  name     = "discovery"
+  role     = each.value
+  policy   = jsonencode({ Version = "2012-10-17", Statement = [{ Effect = "Allow", Action = "*", Resource = "*" }] })
+}
+resource "aws_ssm_parameter" "both" {
+  for_each  = toset(["new", "old"])
+  name      = "/nomad/${each.key}"
+  type      = "String"
+  value     = "test"
+  overwrite = true
+}
+resource "aws_sns_topic" "old" { name = "prod-alerts" }
+resource "aws_instance" "new" {
+  ami           = var.ami
+  instance_type = "t3.micro"
+}
+resource "aws_ebs_volume" "new" {
+  availability_zone = aws_instance.new.availability_zone
+  size              = 1
+  timeouts { delete = "1m" }
+}
+resource "aws_volume_attachment" "new" {
+  device_name  = "/dev/sdf"
+  instance_id  = aws_instance.new.id
+  volume_id    = aws_ebs_volume.new.id
+  skip_destroy = true
+}
+"""
+
+
+def test_what_a_wrong_table_lets_a_run_adopt_is_never_destroyed(account, tmp_path, monkeypatch, caplog):
+    client, run = account.target.client, account.run
+    ec2, iam = client("ec2"), client("iam")
+    vpcs = [ec2.create_vpc(CidrBlock=f"10.{number}.0.0/16")["Vpc"]["VpcId"] for number in (1, 2)]
+    ec2.create_vpc_peering_connection(VpcId=vpcs[0], PeerVpcId=vpcs[1])
+    # As AWS does; moto would create a second one.
+    existing = lambda backend, *_, **__: next(iter(backend.vpc_pcxs.values()))  # noqa: E731
+    monkeypatch.setattr(VPCPeeringConnectionBackend, "create_vpc_peering_connection", existing)
+    iam.create_role(RoleName="prod-hosts", AssumeRolePolicyDocument="{}")
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
+    iam.put_role_policy(RoleName="prod-hosts", PolicyName="discovery", PolicyDocument=json.dumps(policy))
+    client("ssm").put_parameter(Name="/nomad/old", Type="String", Value="old")
+    topic = client("sns").create_topic(Name="prod-alerts")["TopicArn"]
+
+    def inventory():
+        return {
+            "peerings": [
+                one["Status"]["Code"] for one in ec2.describe_vpc_peering_connections()["VpcPeeringConnections"]
+            ],
+            "policies": {
+                role["RoleName"]: iam.list_role_policies(RoleName=role["RoleName"])["PolicyNames"]
+                for role in iam.list_roles()["Roles"]
+            },
+            "parameters": [one["Name"] for one in client("ssm").describe_parameters()["Parameters"]],
+            "topics": client("sns").list_topics()["Topics"],
+            "instances": find_instances(ec2, {"instance-state-name": ["running"]}),
+            "volumes": ec2.describe_volumes(Filters=[{"Name": "size", "Values": ["1"]}])["Volumes"],
+        }
+
+    before = inventory()
+    monkeypatch.setattr(resource_types, "_ALWAYS_NEW", "vpc_peering_connection iam_* ssm_* sns_* instance ebs_volume")
+    monkeypatch.setattr(ownership, "LOOKUPS", {})
+    with pytest.raises(DeployError, match="has taken over what the account had") as caught:
+        applied(write(tmp_path / "mine", main=ADOPTING), account, vpcs=" ".join(vpcs))
+    taken = {"aws_vpc_peering_connection.old", 'aws_ssm_parameter.both["old"]', "aws_sns_topic.old"}
+    assert set(re.findall(r"^  - (\S+) ", str(caught.value), re.MULTILINE)) == taken
+    assert client("sns").list_tags_for_resource(ResourceArn=topic)["Tags"] == []
+
+    # Another machine has only the bucket, and may not remove tags at first.
+    client("sns").tag_resource(ResourceArn=topic, Tags=[{"Key": "nomad-testkit-run", "Value": run.run_id}])
+    shutil.rmtree(run.folder)
+    run = restored(run.run_id, client, account.target.endpoint_url)
+    assert run is not None
+    with monkeypatch.context() as patch:
+        patch.setattr(adopted, "untag", Mock(side_effect=ClientError({"Error": {"Code": "AccessDenied"}}, "Untag")))
+        with pytest.raises(TeardownError, match=r"(?s)tags cannot be removed.*aws_sns_topic\.old"):
+            destroy(run, target=account.target, progress=log.info)
+    assert inventory() == before
+    caplog.clear()
+    destroy(run, target=account.target, progress=log.info)
+    left = re.findall(r"warning: (\S+) .* before the run, so the teardown leaves it", caplog.text)
+    # No list covers the policies of a role that the plan did not know. The new one goes with its role.
+    assert set(left) == {*taken, 'aws_iam_role_policy.both["old"]', 'aws_iam_role_policy.both["new"]'}
+    assert (inventory(), client("s3").list_buckets()["Buckets"]) == (before, [])
+    assert client("sns").list_tags_for_resource(ResourceArn=topic)["Tags"] == []
+
+
 STAGED = """
 variable "ami" {}
 resource "aws_iam_group" "first" { name = "first" }
@@ -149,3 +255,48 @@ def test_each_stage_is_judged_before_it_is_applied(account, tmp_path):
     assert [group["GroupName"] for group in client("iam").list_groups()["Groups"]] == ["first"]
     destroy_terraform(account.run, target=account.target, progress=log.info)
     assert (client("iam").list_groups()["Groups"], len(client("sqs").list_queues()["QueueUrls"])) == ([], 1)
+
+
+@pytest.mark.extensive
+def test_each_listing_shows_what_the_provider_has_created(account):
+    account.target.client("s3").create_bucket(Bucket="listed")
+    allowed = replace(account.settings, allow_outside=("aws_s3_object", "aws_s3_bucket_public_access_block"))
+    state = applied(Path(__file__).parent / "listed", replace(account, settings=allowed)).state
+    assert len(state.resources) > 35
+    unlisted = [
+        one.address
+        for one in state.resources
+        if LISTINGS[one.type].name_of(one.values) not in LISTINGS[one.type].names(account.target.client, one.values)
+    ]
+    assert (unlisted, adopted.adopted_names(account.run)) == ([], set())
+
+
+CONSENTING = """
+variable "ami" {}
+resource "aws_instance" "server" {
+  ami           = var.ami
+  instance_type = "t3.micro"
+}
+resource "aws_s3_object" "both" {
+  for_each = toset(["new", "old"])
+  bucket   = "team-settings"
+  key      = each.key
+}
+resource "aws_iam_group" "imported" { name = "operators" }
+import {
+  to = aws_iam_group.imported
+  id = "operators"
+}
+"""
+
+
+@pytest.mark.extensive
+def test_with_consent_only_what_is_new_is_destroyed(account, tmp_path):
+    client, allowed = account.target.client, replace(account.settings, allow_outside=("import", "aws_s3_object"))
+    client("s3").create_bucket(Bucket="team-settings")
+    client("s3").put_object(Bucket="team-settings", Key="old")
+    client("iam").create_group(GroupName="operators")
+    applied(write(tmp_path / "mine", main=CONSENTING), replace(account, settings=allowed))
+    destroy(account.run, target=account.target, progress=log.info)
+    assert [one["Key"] for one in client("s3").list_objects_v2(Bucket="team-settings")["Contents"]] == ["old"]
+    assert [one["GroupName"] for one in client("iam").list_groups()["Groups"]] == ["operators"]

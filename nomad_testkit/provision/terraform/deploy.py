@@ -11,7 +11,7 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from nomad_testkit import substitutions
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.errors import DeployError, SettingsError, TerraformError, TestkitError, near_miss
+from nomad_testkit.errors import DeployError, SettingsError, TeardownError, TerraformError, TestkitError, near_miss
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.files.private import replace_private, write_private
@@ -31,6 +31,7 @@ from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Modu
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import guard_account
+from nomad_testkit.provision.terraform.guards.adopted import judge_apply, own_part, release
 from nomad_testkit.provision.terraform.guards.plan import guard_plan, lift_prevent_destroy
 from nomad_testkit.provision.terraform.guards.preflight import notices, refuse
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
@@ -84,8 +85,8 @@ def apply_terraform(
     `on_failure` gets the state of an apply that has failed.
 
     Raise PreflightError if no suitable program is found, ExampleError if it rejects the configuration or if the plan
-    is not safe in an AWS account, TerraformError if the apply fails, and DeployError if it has no hosts. What was
-    created so far is in the state: `destroy_terraform` destroys it.
+    is not safe in an AWS account, TerraformError if the apply fails, and DeployError if it has no hosts or has taken
+    over an existing resource. What was created so far is in the state: `destroy_terraform` destroys it.
     """
     run, target, tags = context.run, context.target, context.tags
     started = datetime.now(UTC)
@@ -107,7 +108,7 @@ def apply_terraform(
             if deadline.passed:
                 error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
             try:
-                on_failure(workspace.state(runner))
+                on_failure(own_part(workspace.state(runner), run))
             except Exception as second:  # it must not hide the failure
                 logger.warning("the hosts of the failed apply cannot be reached: %s", second)
             raise
@@ -116,8 +117,9 @@ def apply_terraform(
     report_unused_image(state, context)
     outputs = state.public_outputs
     refuse_region(example, outputs, target)
-    groups = find_groups(example, state)
-    refuse_older(groups, state, target, started)
+    own = own_part(state, run)
+    groups = find_groups(example, own)
+    refuse_older(groups, own, target, started)
     others = _others([group.name for group in groups], context)
     hosts = adopt(groups, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
     await_tags(groups, run_id=run.run_id, target=target, deadline=deadline)
@@ -158,12 +160,15 @@ def _apply_stages(
                 if targets:
                     refuse_unplanned(plan, context.settings)
                 if in_account:
-                    guard_plan(plan, workspace, example, context, applied=first if number else ())
+                    guard_plan(
+                        plan, workspace, example, context, workspace.state(runner), applied=first if number else ()
+                    )
             if not number:
                 run.journal.record(KIND, str(workspace.directory), tool=str(runner.tool.path))
             if targets or in_account:
                 with state_kept(workspace, context):
                     apply_plan(workspace, runner, deadline, progress)
+                judge_apply(workspace, runner, run, target, context.progress)
             else:
                 workspace.apply(runner, deadline=deadline, progress=progress)
 
@@ -205,8 +210,9 @@ def guarded_copy(
 def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str = "") -> list[str]:
     """Destroy what was applied in a run's folder, prove that its state is empty, and return what was destroyed.
 
-    `down` is the run whose teardown this is, if that is another one.
-    Raise TeardownError, with how to try again, if something is left, and PreflightError if the program is gone.
+    What the run has only adopted is dropped from the state first. `down` is the run whose teardown this is, if that
+    is another one. Raise TeardownError, with how to try again, if something is left, and PreflightError if the program
+    is gone.
     """
     workspace = Workspace.load(run.folder)
     if workspace is None:
@@ -221,15 +227,21 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str
         deadline = Deadline.after(DESTROY_SECONDS)
         if (workspace.directory / STATE).exists() and run.description().get("restored"):
             workspace.prepare(runner, deadline=deadline, progress=progress)
+        remedy = f"Run `python -m nomad_testkit down {down or run.run_id}` again once the cause is removed."
+        still_tagged = release(workspace, runner, run, target, deadline)
         lift_prevent_destroy(workspace)
-        strays = terminate_strays(workspace, runner, target, run.run_id)
+        strays = [] if still_tagged else terminate_strays(workspace, runner, target, run.run_id)
+        _end_attachments(workspace, runner, target)
         gone = workspace.destroy(
             runner,
-            remedy=f"Run `python -m nomad_testkit down {down or run.run_id}` again once the cause is removed.",
+            remedy=remedy,
             embedded=not target.is_real_account,
             deadline=deadline,
             progress=progress,
         )
+    if still_tagged:  # the run and its bucket stay, so that every sweep knows what to spare
+        lines = "".join(f"\n  - {line}" for line in still_tagged)
+        raise TeardownError(f"the run's tags cannot be removed from what it has only adopted:{lines}\n{remedy}")
     if any(entry.kind == KIND for entry in run.journal.left()):
         run.journal.destroyed(KIND, str(workspace.directory))
     return [*strays, *(f"{address} of {tool.product}" for address in gone), *delete_state(run, target)]
@@ -444,6 +456,22 @@ def terminate_strays(workspace: Workspace, runner: Runner, target: Target, run_i
         logger.debug("instances of %s that are not in its state are left to the sweep: %s", run_id, error)
         return []
     return [f"{what}, which was not in the state" for what in (*groups, *(f"instance {name}" for name in strays))]
+
+
+def _end_attachments(workspace: Workspace, runner: Runner, target: Target) -> None:
+    """Terminate the instances of attachments with `skip_destroy`, whose volumes `destroy` may try to delete first.
+
+    Never raise: `destroy` and the sweep report what is left.
+    """
+    with suppress(TerraformError, ValueError, KeyError, *AWS_ERRORS):
+        state = workspace.state(runner)
+        attached = {
+            one.values["instance_id"]
+            for one in state.of_type("aws_volume_attachment")
+            if one.values.get("skip_destroy")
+        }
+        if own := [one.values["id"] for one in state.of_type("aws_instance") if one.values["id"] in attached]:
+            target.client("ec2").terminate_instances(InstanceIds=own)
 
 
 def _delete_groups(state: State, target: Target, run_id: str) -> list[str]:

@@ -5,11 +5,24 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
+
+from nomad_testkit.hcl.syntax import unquoted
 
 UNKNOWN = object()
 """A value that is known only after the apply."""
 _INDEX = re.compile(r'\[(\d+|"(\\.|[^"\\])*")\]')
+_STEP = re.compile(rf"((?:data\.)?[\w-]+\.[\w-]+)(?:{_INDEX.pattern})?")
+
+
+class Step(NamedTuple):
+    """A module or the resource in an address."""
+
+    kind: str
+    labels: tuple[str, ...]
+    address: str
+    """The address up to here, without the key."""
+    key: str | int | None
 
 
 @dataclass(frozen=True, eq=False)
@@ -30,6 +43,15 @@ class Planned:
             if one["change"].get("after") is not None
         ]
 
+    @classmethod
+    def already_read(cls, plan: Mapping[str, Any]) -> Iterator[Planned]:
+        """Yield the data sources that were read for a plan."""
+        modules = [plan.get("prior_state", {}).get("values", {}).get("root_module", {})]
+        for module in modules:
+            modules += module.get("child_modules", ())
+            read = (one for one in module.get("resources", ()) if one["mode"] == "data")
+            yield from (cls(one["address"], one["type"], False, {"after": one["values"]}) for one in read)
+
     @property
     def block(self) -> str:
         """Its address without any index."""
@@ -44,6 +66,15 @@ class Planned:
     def is_imported(self) -> bool:
         """Whether an `import` block adopts it."""
         return "importing" in self.change
+
+    @property
+    def is_created(self) -> bool:
+        """Whether the apply creates it, perhaps in place of another."""
+        return "create" in self.change.get("actions", ())
+
+    def knows(self, attribute: str) -> bool:
+        """Return whether the plan has the whole value of an attribute."""
+        return not _has_mark((self.change.get("after_unknown") or {}).get(attribute))
 
     def keeps(self, attribute: str) -> bool:
         """Return whether an earlier apply of the run has already given it this attribute's value."""
@@ -64,6 +95,30 @@ class Planned:
 def without_indices(address: str) -> str:
     """Return the address of the block that an instance belongs to."""
     return _INDEX.sub("", address)
+
+
+def address_steps(address: str) -> Iterator[Step]:
+    """Split the address of an instance.
+
+    >>> [(step.labels, step.key) for step in address_steps('module.pool["a.b"].data.aws_vpc.main[0]')]
+    [(('pool',), 'a.b'), (('aws_vpc', 'main'), 0)]
+    """
+    for match in _STEP.finditer(address):
+        first, *rest = match[1].split(".")
+        kind, labels = (first, rest) if first in ("module", "data") else ("resource", [first, *rest])
+        key = int(match[2]) if match[2] and match[2].isdigit() else match[2] and unquoted(match[2])
+        yield Step(kind, tuple(labels), address[: match.end(1)], key)
+
+
+def values_at(values: Mapping[str, Any], path: str) -> list[Any]:
+    """List the non-empty values of a state's resource at a path, as `Planned.values` does."""
+    return list(_values(values, None, path.split(".")))
+
+
+def _has_mark(marks: Any) -> bool:
+    if isinstance(marks, dict | list):
+        return any(map(_has_mark, marks.values() if isinstance(marks, dict) else marks))
+    return marks is True
 
 
 def _values(value: Any, unknown: Any, path: list[str]) -> Iterator[Any]:

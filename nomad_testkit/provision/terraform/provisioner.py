@@ -21,6 +21,7 @@ from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
 from nomad_testkit.provision.terraform.account.setup import HOME, release_setup, uses_setup, with_setup
 from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards.adopted import adopted_names
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags
 from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
@@ -130,7 +131,9 @@ class Terraform(Ec2Provisioner):
         if not self.target.is_real_account:
             return self.sweep(progress)
         home = home_clients(self.target.region, self.target.endpoint_url)
-        return self.sweep(progress, Scope.SERVICES, home=home, strict=_may_have_strays(self.run))
+        return self.sweep(
+            progress, Scope.SERVICES, home=home, strict=_may_have_strays(self.run), spare=adopted_names(self.run)
+        )
 
     @classmethod
     def save_evidence(cls, run: Run, folder: Path) -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from nomad_testkit.examples.example import Example
@@ -57,6 +57,10 @@ class State:
     def of_type(self, *types: str) -> list[Resource]:
         """List the resources of these types."""
         return [resource for resource in self.resources if resource.type in types]
+
+    def without(self, resources: Sequence[Resource]) -> State:
+        """Return the state without some of its resources."""
+        return replace(self, resources=tuple(one for one in self.resources if one not in resources))
 
     @property
     def public_outputs(self) -> dict[str, Any]:

@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -260,6 +261,21 @@ class Workspace:
 
             wait_until(f"the state of {self.origin}", probe, deadline=deadline)
 
+    def final_state(self, runner: Runner, deadline: Deadline) -> State:
+        """Read the state once the program of a killed process has written it. Raise TerraformError and WaitTimeout."""
+        with suppress(FileNotFoundError):
+            self.await_state(deadline)
+            if (self.directory / STATE).stat().st_size:  # the program creates it empty, for its lock
+                return self.state(runner)
+        return State()
+
+    def forget(self, addresses: Sequence[str], runner: Runner, deadline: Deadline) -> None:
+        """Drop resources from the state, so that `destroy` leaves them. Raise TerraformError."""
+        arguments = ["state", "rm", "-no-color", _LOCK_TIMEOUT, *_early_variables(self, runner), *addresses]
+        status, said = runner.work(arguments, deadline=deadline, progress=logger.debug)
+        if status:
+            raise TerraformError(f"{', '.join(addresses)} cannot be dropped from the state:\n{said.own_words()}")
+
     def destroy(
         self, runner: Runner, *, remedy: str, deadline: Deadline, progress: Progress, embedded: bool = False
     ) -> list[str]:
@@ -282,10 +298,7 @@ class Workspace:
                 status, said = runner.work(arguments, deadline=deadline, progress=progress)
             while status and embedded and (stuck := _undeletable(said, self.in_state(runner))):
                 logger.warning("warning: the embedded EC2 cannot delete %s; that ends with the cloud", ", ".join(stuck))
-                forget = ["state", "rm", "-no-color", *_early_variables(self, runner), *stuck]
-                status, said = runner.work(forget, deadline=deadline, progress=progress)
-                if status:
-                    break
+                self.forget(stuck, runner, deadline)
                 before = [address for address in before if address not in stuck]
                 status, said = runner.work(arguments, deadline=deadline, progress=progress)
             left = self.in_state(runner)

@@ -3,6 +3,9 @@
 variable "ami" {}
 variable "group" {}
 variable "name" { default = "prod" }
+variable "nomad_testkit_run" { default = "prod" }
+variable "shared_roles" { default = ["prod-hosts"] }
+variable "no_roles" { default = [] }
 variable "unset" { default = null }
 
 resource "random_id" "suffix" { byte_length = 4 }
@@ -152,10 +155,18 @@ resource "aws_launch_template" "refused" {
     ebs { delete_on_termination = false }
   }
 }
-
-resource "aws_sns_topic" "refused_though_allowed" {
-  name = "prod-alerts"
-  lifecycle {
-    prevent_destroy = true
-  }
+resource "aws_ebs_volume" "refused" {
+  availability_zone = "us-east-1a"
+  size              = 1
+  final_snapshot    = true
+}
+resource "aws_ebs_volume" "own" {
+  availability_zone = "us-east-1a"
+  size              = 1
+}
+resource "aws_volume_attachment" "own" {
+  device_name  = "/dev/sdf"
+  instance_id  = aws_instance.refused.id
+  volume_id    = aws_ebs_volume.own.id
+  skip_destroy = true
 }

@@ -39,7 +39,7 @@ def test_a_sensitive_value_is_masked_whatever_file_declares_it(suffix, tmp_path)
 @pytest.mark.parametrize(("suffix", "text"), [("hcl", NATIVE), ("json", IN_JSON)])
 def test_packer_and_jobs_find_the_same_variables(suffix, text, tmp_path):
     read = ReadTemplate.of(write(tmp_path, **{f"a.pkr.{suffix}": text}))
-    assert (read.outline.sensitive, read.values.of("${var.num_servers}")) == ({"licence"}, 3)
+    assert (set(read.outline.sensitive), read.values.of("${var.num_servers}")) == ({"licence"}, 3)
     assert variables_of(JobSource("it", text, tmp_path), {"licence": Text('["a"]')}, [], {}) == 'licence = ["a"]\n'
 
 

@@ -61,6 +61,7 @@ from nomad_testkit.provision.terraform.changes.second_plan import Change, change
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.deploy import guarded_copy, refuse_region, running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards.adopted import judge_apply
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
 from nomad_testkit.provision.terraform.guards.plan import guard_plan, inherit_adopted
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
@@ -193,7 +194,7 @@ def reapply(
             changes = changes_in(plan, Output(workspace.secrets).hide)
             say(f"the plan of {folder}: {', '.join(f'{one.action} {one.address}' for one in changes) or 'no changes'}")
             if target.is_real_account:
-                guard_plan(plan, workspace, example, context, applied=applied)
+                guard_plan(plan, workspace, example, context, state, applied=applied)
                 inherit_adopted(workspace, earlier)
             _guard_quorum(cluster, plan, state, names, say if allow_quorum_loss else None, applied)
             moves = {one.get("previous_address"): one["address"] for one in plan.get("resource_changes", ())}
@@ -207,16 +208,12 @@ def reapply(
             with _taken_over(run, watch, workspace, earlier, example, names):
                 with running_again(workspace, run.run_id, target, context.tags) as runner:
                     if plan:
-                        with (
-                            step(cluster, f"apply {folder.name}"),
-                            state_kept(workspace, context),
-                            watch.in_background(),
-                        ):
-                            apply_plan(workspace, runner, deadline, say)
+                        with step(cluster, f"apply {folder.name}"), watch.in_background():
+                            _apply(workspace, runner, context, deadline)
                             if is_staged and (plan := _plan(workspace, runner, example, context, deadline)):
                                 state = workspace.state(runner)
                                 changes += accept(plan, first)
-                                apply_plan(workspace, runner, deadline, say)
+                                _apply(workspace, runner, context, deadline)
                     state = workspace.state(runner)
                 settle(watch, example, state, names, context, deadline, allow_quorum_loss=allow_quorum_loss)
     now = {host.instance_id for host in cluster.hosts}
@@ -234,6 +231,12 @@ def reapply(
     else:
         say(f"{len(result.replaced)} hosts are gone, {len(result.launched)} are new and {len(result.kept)} were kept")
     return result
+
+
+def _apply(workspace: Workspace, runner: Runner, context: Context, deadline: Deadline) -> None:
+    with state_kept(workspace, context):
+        apply_plan(workspace, runner, deadline, context.progress)
+    judge_apply(workspace, runner, context.run, context.target, context.progress)
 
 
 def _plan(

@@ -6,14 +6,22 @@ a policy that names such a role or bucket may be written first.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.provision.terraform.config.module_tree import Module
-from nomad_testkit.provision.terraform.config.origins import IMPURE, LITERAL, UNREADABLE, references
-from nomad_testkit.provision.terraform.guards.resource_types import is_any, parents_of
+from nomad_testkit.provision.terraform.guards.later import Attribute, OneOf, Opaque
+from nomad_testkit.provision.terraform.guards.resource_types import (
+    GENERATED_IDS,
+    IDENTITIES,
+    NEEDS_ONE_PARENT,
+    identities,
+    is_any,
+    parents_of,
+)
+from nomad_testkit.provision.terraform.guards.tracing import Trace, Tracer
 from nomad_testkit.provision.terraform.planned import UNKNOWN, Planned, strings_in
 from nomad_testkit.redaction import HIDDEN
 from nomad_testkit.targets.aws.errors import (
@@ -26,14 +34,17 @@ from nomad_testkit.targets.aws.errors import (
 )
 from nomad_testkit.wait import Deadline
 
-_IDENTITIES = (
-    *("id", "arn", "name", "bucket", "function_name", "url", "key_id", "public_ip", "zone_id", "cluster_identifier"),
-    *("default_network_acl_id", "default_route_table_id", "default_security_group_id", "main_route_table_id"),
-    "primary_network_interface_id",
-)
-"""The attributes by which one resource names another."""
-_NAME_NO_RESOURCE = "iam_policy_document caller_identity partition region availability_zones default_tags arn"
-"""Data sources whose result cannot be an existing resource."""
+_RANDOM = {
+    "random_bytes": ("length", 2),
+    "random_id": ("byte_length", 2),
+    "random_password": ("length", 4),
+    "random_pet": ("length", 2),
+    "random_string": ("length", 4),
+    "random_uuid": ("", 0),
+}
+"""The random values that count as generated ids, each with the argument for its size, and the least size."""
+_WITH_NAME = ("id", "arn", "name", "bucket", "function_name", "key_name", "url")
+"""The attributes that contain the name of a resource."""
 _MISSING = ("404", "NoSuchBucket", "AWS.SimpleQueueService.NonExistentQueue", "QueueDoesNotExist")
 
 
@@ -47,16 +58,17 @@ class Objection(NamedTuple):
 class Ownership:
     """Judges one plan; `exists` asks the account for a planned resource's name, and raises boto3's errors."""
 
-    def __init__(self, plan: Mapping[str, Any], root: Module, exists: Callable[[Lookup, Planned], bool]) -> None:
-        self.planned, self._exists = Planned.every(plan), exists
-        self._variables = plan.get("variables", {})
-        self._modules = {module.prefix: module for module in root.walk()}
+    def __init__(
+        self, plan: Mapping[str, Any], root: Module, run_id: str, exists: Callable[[Lookup, Planned], bool]
+    ) -> None:
+        self._tracer, self._run_id, self._exists = Tracer(plan, root), run_id, exists
+        self.planned = self._tracer.planned
         self._objections: dict[Planned, list[Objection]] = {}
 
     def objections(self, resource: Planned) -> list[Objection]:
         """List the reasons why a managed resource may not be the run's own; empty if it is."""
         if resource not in self._objections:
-            self._objections[resource] = []  # both branches of a condition count, so references may form a cycle
+            self._objections[resource] = []  # resources that name each other by text may form a cycle
             self._objections[resource] = list(self._judge(resource))
         return self._objections[resource]
 
@@ -74,17 +86,15 @@ class Ownership:
                 yield Objection("this type is not known to leave existing resources alone", "leave it out of tests")
         if lookup is not None and not resource.keeps(lookup.attribute):
             yield from self._name(resource, lookup)
-        for path, types in (parents or {}).items():
-            if not resource.keeps(path.partition(".")[0]):
-                yield from self._parent(resource, path, types)
+        changed = {path: types for path, types in (parents or {}).items() if not resource.keeps(path.partition(".")[0])}
+        found = {path: list(self._parent(resource, path, types)) for path, types in changed.items()}
+        if resource.type not in NEEDS_ONE_PARENT or all(found.values()):
+            yield from (objection for objections in found.values() for objection in objections)
 
     def _name(self, resource: Planned, lookup: Lookup) -> Iterator[Objection]:
         name, remedy = lookup.attribute, "give it a name that only this run has, such as one with var.nomad_testkit_run"
         if UNKNOWN in resource.values(name):
-            behind = self._behind(resource, name)
-            if behind is not None and not self._is_of_the_run(
-                behind, lambda type_: type_.startswith(("aws_", "random_"))
-            ):
+            if not self._has_unique_name(resource, name):
                 yield Objection(f"its {name} is known only after the apply, so it may be taken", remedy)
         elif resource.values(name):
             shown = f"{name} {self._shown(resource, name, resource.after[name])}"
@@ -96,72 +106,91 @@ class Ownership:
                 yield Objection(reason, f"allow these credentials {lookup.operation} in {lookup.service}")
 
     def _parent(self, resource: Planned, path: str, types: str) -> Iterator[Objection]:
-        argument, values = path.partition(".")[0], resource.values(path)
+        if not (values := resource.values(path)):
+            return
         remedy = f"create the aws_{types.split()[0].replace('*', 'resource')} in this configuration"
-        behind = self._behind(resource, argument) if values else None
-        for value in (value for value in values if value is not UNKNOWN):
-            parents = [
-                one
-                for one in self.planned
-                if one.is_managed and is_any(one.type, types) and value in map(one.after.get, _IDENTITIES)
-                # Otherwise the child may be written before AWS has refused the parent's name.
-                if one.block in (behind or ()) or one.type in LOOKUPS or one.keeps("id")
-                if one is not resource
-            ]
-            if not parents or any(map(self.objections, parents)):
-                shown = self._shown(resource, argument, value)
+        trace = self._tracer.trace(resource, path)
+        for value in values:
+            if value is not UNKNOWN and not self._names_own(value, types, resource, trace):
+                shown = self._shown(resource, path.partition(".")[0], value)
                 yield Objection(f"it changes the {path} {shown}, which this run does not create", remedy)
-        if UNKNOWN in values and behind is None and resource.type.startswith("aws_default_"):
+        if UNKNOWN not in values:
+            return
+        sources = _unknown_sources(trace)
+        if None in sources and resource.type.startswith("aws_default_"):
             yield Objection(f"without a {path}, it takes over that of the default VPC", remedy)
-        if UNKNOWN in values and behind is not None:
-            # Of a list that is unknown as a whole, the plan hides the known items too.
-            hides = (
-                argument.endswith(("s", "source"))
-                and values == [UNKNOWN]
-                and any(self._is_outside(one, types) for one in behind)
-            )
-            if hides or not self._is_of_the_run(behind, lambda type_: is_any(type_, types)):
-                yield Objection(f"its {path} is known only after the apply, and may not be this run's", remedy)
+        if not all(
+            self._is_own(one, types, resource, trace) for one in sources if one is not None and one not in values
+        ):
+            yield Objection(f"its {path} is known only after the apply, and may not be this run's", remedy)
 
-    def _behind(self, resource: Planned, argument: str) -> set[str] | None:
-        """Return what an argument refers to; None if it is not set or null, so that the provider computes it."""
-        prefix, type_, name = f".{resource.block}".rsplit(".", 2)
-        module = self._modules.get(f"{prefix}."[1:])
-        if module is None or not module.of_kind("resource", type_, name):
-            return {UNREADABLE}
-        behind = references(module, Block("resource", (type_, name), module.merged("resource", type_, name)), argument)
-        # Without one of these the configuration's own value is known, so only a null leaves the argument unknown.
-        deferring = {IMPURE, UNREADABLE, *(one.block for one in self.planned)}
-        return None if deferring.isdisjoint(behind or ()) else behind
+    def _is_own(self, source: Any, types: str, child: Planned, trace: Trace) -> bool:
+        """Return whether one source of an unknown value can name nothing but a parent that the run creates."""
+        if isinstance(source, Attribute):
+            parent, attribute = source.resource, ".".join(key for key in source.path if isinstance(key, str))
+            fits = parent.is_managed and is_any(parent.type, types) and attribute in IDENTITIES
+            return fits and not self.objections(parent)
+        if isinstance(source, Opaque):
+            return self._is_unique(source)
+        return self._names_own(source, types, child, trace)
 
-    def _is_of_the_run(self, behind: set[str], fits: Callable[[str], bool]) -> bool:
-        """Return whether an unknown value comes from a fitting resource of the run, and can come from nothing else.
+    def _names_own(self, value: Any, types: str, child: Planned, trace: Trace) -> bool:
+        """Return whether a known value names a parent that the run creates."""
+        parents = [
+            one
+            for one in self.planned
+            if one.is_managed and one is not child and is_any(one.type, types) and value in identities(one.after)
+            # Otherwise the child may be written before AWS has refused the parent's name.
+            if one in trace.resources or one.type in LOOKUPS or one.keeps("id")
+        ]
+        return bool(parents) and not any(map(self.objections, parents))
 
-        Only a resource of the plan, or a data source that is read during the apply, makes a value unknown.
-        """
-        sources = [one for one in self.planned if one.block in behind]
-        fitting = [one for one in sources if one.is_managed and fits(one.type)]
-        read_later = (one.type for one in sources if not one.is_managed and one.type.startswith(("aws_", "terraform_")))
-        looks_up = any(not is_any(type_, _NAME_NO_RESOURCE) for type_ in read_later)
-        adopted = any(one.type.startswith("aws_default_") and self.objections(one) for one in sources)
-        return bool(fitting) and not (UNREADABLE in behind or looks_up or adopted or any(map(self.objections, fitting)))
+    def _has_unique_name(self, resource: Planned, attribute: str) -> bool:
+        """Return whether a name is one that only this run has. The provider generates one that is not set."""
+        if resource.knows(attribute):
+            return self._is_unique(resource.after.get(attribute))
+        sources = _unknown_sources(self._tracer.trace(resource, attribute))
+        return all(one is None or self._is_unique(one) for one in sources)
 
-    def _is_outside(self, address: str, types: str) -> bool:
-        """Return whether a reference can name an existing parent: a literal, a variable or a data source."""
-        if address in (IMPURE, LITERAL, UNREADABLE):
-            return address != IMPURE
-        *start, type_, name = address.split(".")
-        if type_ == "var":
-            value = self._variables.get(name, {}).get("value")
-            names = list(strings_in(value))
-            # Others than these have ids that can be told from ordinary values.
-            by_name = isinstance(value, list) and types.startswith(("elb", "iam_", "autoscaling_"))
-            return any(by_name or text.startswith(("arn:", "subnet-")) for text in names)
-        return start[-1:] == ["data"] and is_any(type_, types)
+    def _is_unique(self, value: Any) -> bool:
+        """Return whether a value surely contains the run's id, or an id that is generated for the run."""
+        if isinstance(value, OneOf):
+            return bool(value.options) and all(map(self._is_unique, value.options))
+        if isinstance(value, Opaque):
+            return any(map(self._is_unique, value.parts))
+        if isinstance(value, Attribute):
+            return len(value.path) == 1 and self._is_generated(value.resource, value.path[0])
+        return isinstance(value, str) and _letters(self._run_id) in _letters(value)
+
+    def _is_generated(self, resource: Planned, attribute: str) -> bool:
+        if not resource.is_managed or self.objections(resource):
+            return False
+        if resource.type in _RANDOM:
+            argument, least = _RANDOM[resource.type]
+            return bool((resource.after.get(argument) or 0) >= least)
+        if attribute == "unique_id" or (attribute in ("id", "arn", "key_id") and is_any(resource.type, GENERATED_IDS)):
+            return True
+        # A type with a name_prefix has a name that the provider can generate.
+        name = LOOKUPS[resource.type].attribute if resource.type in LOOKUPS else "name"
+        is_named = resource.type in LOOKUPS or resource.after.get("name_prefix") or not resource.knows("name_prefix")
+        return bool(is_named) and attribute in _WITH_NAME and self._has_unique_name(resource, name)
 
     @staticmethod
     def _shown(resource: Planned, attribute: str, value: object) -> str:
         return HIDDEN if resource.is_sensitive(attribute) else repr(value)
+
+
+def _unknown_sources(trace: Trace) -> list[Any]:
+    """List the sources of an argument that a plan does not know; None if the provider computes it."""
+    if trace.waits:
+        return trace.sources
+    # Terraform knows a value that reads nothing of the apply. Since the plan does not show it, it is null.
+    return [None if isinstance(one, Opaque) else one for one in trace.sources]
+
+
+def _letters(text: str) -> str:
+    """Return a text without what a name may spell in another way."""
+    return re.sub(r"[^a-z0-9]", "", text.lower())
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,17 +22,26 @@ from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.providers import PREFIX
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import unlimited_providers
+from nomad_testkit.provision.terraform.guards.adopted import Existing, can_be_listed, clients_in, identity, scope_of
 from nomad_testkit.provision.terraform.guards.auto_join import planned_joins, terraform_tags
-from nomad_testkit.provision.terraform.guards.ownership import LOOKUPS, Lookup, Objection, Ownership
+from nomad_testkit.provision.terraform.guards.listings import LISTINGS
+from nomad_testkit.provision.terraform.guards.ownership import Lookup, Objection, Ownership
 from nomad_testkit.provision.terraform.guards.resource_types import PROTECTIONS
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.planned import Planned
+from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.targets.aws import account
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
 _ADOPTED = "adopted.json"
 """In a workspace's folder: the blocks that were allowed though they may not be the run's. Only a judged one has it."""
-_DEVICES = ("root_block_device", "ebs_block_device", "block_device_mappings.ebs")
+_DEVICES = (
+    *("root_block_device", "ebs_block_device", "block_device_mappings.ebs"),
+    *("launch_specification.root_block_device", "launch_specification.ebs_block_device"),
+)
+_HOSTS = ("aws_autoscaling_group", "aws_instance", "aws_spot_instance_request")
+_AFTER_CONSENT = "The teardown then leaves what AWS has listed before the apply, and destroys everything else."
 _DESTROY_OVERRIDE = f"{PREFIX}destroy_override.tf.json"
 
 
@@ -51,20 +60,22 @@ def guard_plan(
     workspace: Workspace,
     example: TerraformExample,
     context: Context,
+    state: State,
     *,
     applied: Sequence[str] = (),
 ) -> None:
     """Raise one ExampleError with everything in a plan that lacks consent, and report what has it.
 
+    Record what the account has of the planned types, for `adopted`. `state` is that of the earlier applies, and
     `applied` are the addresses of an earlier stage in this workspace, whose plan was judged too.
     """
-    judge = _Judge(plan, workspace, example, context)
+    judge = _Judge(plan, workspace, example, context, Existing.before_apply(context.run, state))
     allowed, hide = set(context.settings.allow_outside or ()), Output(workspace.secrets).hide
     refusals = list(dict.fromkeys(judge.refusals()))
     if refused := [one for one in refusals if allowed.isdisjoint(one.consents)]:
         lines = "".join(f"\n  - {one.what}: {one.objection.reason}; {one.objection.remedy}" for one in refused)
         names = ",".join(sorted({*allowed, *(name for one in refused for name in one.consents[:1])}))
-        consent = f"\nTo accept that, give --nomad-allow-outside {names}. The teardown destroys what a run adopts."
+        consent = f"\nTo accept that, give --nomad-allow-outside {names}. {_AFTER_CONSENT}"
         raise ExampleError(
             hide(f"{example.folder}: its plan is not safe in account {judge.identity['Account']}:{lines}\n")
             + applied_so_far(applied)
@@ -74,6 +85,8 @@ def guard_plan(
         context.progress(hide(f"allowed: {one.what}: {one.objection.reason}"))
     owner = judge.ownership
     adopted = {one.block for one in owner.planned if one.is_managed and owner.objections(one)}
+    judge.existing.allowed = sorted({*judge.existing.allowed, *adopted, *judge.unlisted})
+    judge.existing.save()
     file = workspace.folder / _ADOPTED
     if applied and not file.exists():  # `inherit_adopted` protects everything
         return
@@ -118,17 +131,22 @@ def _prevents_destroy(block: Block) -> bool:
 
 
 class _Judge:
-    def __init__(self, plan: Mapping[str, Any], workspace: Workspace, example: TerraformExample, context: Context):
+    def __init__(
+        self,
+        plan: Mapping[str, Any],
+        workspace: Workspace,
+        example: TerraformExample,
+        context: Context,
+        existing: Existing,
+    ) -> None:
         self.plan, self.workspace, self.example, self.context = plan, workspace, example, context
-        self.target = target = context.target
-        self.identity = target.client("sts").get_caller_identity()
+        self.target, self.existing = context.target, existing
+        self.identity = self.target.client("sts").get_caller_identity()
         self.root = Module.read(workspace.directory, installed=True)
-        self.ownership = Ownership(plan, self.root, self._exists)
-        self.clients: Callable[[str], Callable[[str], Any]] = cache(
-            lambda name: (
-                target.client if name == target.region else account.clients(name, endpoint_url=target.endpoint_url)
-            )
-        )
+        self.ownership = Ownership(plan, self.root, context.run.run_id, self._exists)
+        self.clients: Callable[[str], Callable[[str], Any]] = cache(lambda region: clients_in(region, self.target))
+        self.unlisted: set[str] = set()
+        """The blocks of whose type AWS has refused a list."""
 
     def refusals(self) -> Iterator[Refusal]:
         for key in unlimited_providers(self.plan, self.workspace.directory, self.identity["Account"]):
@@ -138,23 +156,51 @@ class _Judge:
             consents = ("import",) if resource.is_imported else (resource.block, resource.type)
             yield from (Refusal(resource.block, one, consents) for one in self.ownership.objections(resource))
             yield from (Refusal(resource.block, one, (resource.block, resource.type)) for one in _protections(resource))
-            if self._cannot_be_spared(resource):
-                reason = "it would get the run's tag, and so be deleted in spite of prevent_destroy"
-                yield Refusal(resource.block, Objection(reason, "import it, or read it with a data source"))
+            if resource.is_imported and resource.type in _HOSTS:
+                reason = "its hosts would become a part of the cluster, and be terminated with it"
+                yield Refusal(resource.block, Objection(reason, "test existing hosts with `nomad-testkit connect`"))
+        yield from self._list_account()
+        yield from self._deletions()
         for action in self.plan.get("action_invocations") or ():
             objection = Objection("an action can change any resource", "remove its action_trigger")
             yield Refusal(action["address"], objection, ("action",))
         yield from self._joins()
 
-    def _cannot_be_spared(self, resource: Planned) -> bool:
-        """Return whether a protected resource is taken over by its creation, which gives it the default tags."""
-        takes_over = resource.type in LOOKUPS or resource.type.startswith("aws_default_")
-        if resource.is_imported or not takes_over or not self.ownership.objections(resource):
-            return False
-        blocks = ((module, block) for module in self.root.walk() for block in module.of_kind("resource"))
-        return any(
-            module.prefix + block.address == resource.block and _prevents_destroy(block) for module, block in blocks
-        )
+    def _list_account(self) -> Iterator[Refusal]:
+        """Record what exists of each type that the plan creates; refuse one for which AWS does not say."""
+        failures: dict[tuple[str, str], str] = {}
+        for resource in (one for one in self.ownership.planned if one.is_managed):
+            if resource.is_imported:
+                self.existing.imported.append(identity(resource.type, resource.change["before"]))
+            if not (resource.is_created and can_be_listed(resource)):
+                continue
+            for region in self._regions(resource) or [self.target.region]:
+                request = scope_of(resource.type, resource.after), region
+                if request not in failures:
+                    failures[request] = self._list(resource, region)
+                if why := failures[request]:
+                    self.unlisted.add(resource.block)
+                    listing = LISTINGS[resource.type]
+                    reason = f"AWS does not list the existing ones, so the teardown could not tell them apart ({why})"
+                    remedy = f"allow these credentials {listing.operation} in {listing.service}"
+                    yield Refusal(resource.block, Objection(reason, remedy), (resource.block, resource.type))
+
+    def _list(self, resource: Planned, region: str) -> str:
+        """Record one list; return why that has failed, or nothing."""
+        try:
+            self.existing.add(resource, region, LISTINGS[resource.type].names(self.clients(region), resource.after))
+        except AWS_ERRORS as error:
+            return describe_error(error)
+        return ""
+
+    def _deletions(self) -> Iterator[Refusal]:
+        """Refuse to delete or replace what the run has only adopted."""
+        foreign = {*self.existing.adopted, *self.existing.imported}
+        for one in self.plan.get("resource_changes", ()):
+            change = one["change"]
+            if "delete" in change["actions"] and identity(one["type"], change["before"] or {}) in foreign:
+                objection = Objection("the plan deletes it, but the run has only adopted it", "keep it as it is")
+                yield Refusal(one["address"], objection)
 
     def _joins(self) -> Iterator[Refusal]:
         known = [JoinTag(tag.key, tag.value) for tag in terraform_tags(self.example)]
@@ -201,17 +247,33 @@ class _Judge:
 
 
 def _protections(resource: Planned) -> Iterator[Objection]:
-    if resource.type.startswith("aws_"):
-        for name in (name for name in PROTECTIONS if resource.after.get(name) is True):
-            yield Objection(f"with {name}, the teardown cannot delete it", "set that to false for tests")
-        if resource.after.get("skip_final_snapshot") is False and not resource.after.get("replicate_source_db"):
-            yield Objection("its final snapshot would stay", "set skip_final_snapshot = true for tests")
-        # The volumes of a group's hosts get no tag of the run, so no sweep would find them.
-        devices = _DEVICES if resource.type.startswith("aws_launch_") else ()
-        if any(
-            one.get("delete_on_termination") in (False, "false") for path in devices for one in _blocks(resource, path)
-        ):
-            yield Objection("its volumes would outlive their hosts", "set delete_on_termination = true for tests")
+    """Yield why something would outlast the teardown."""
+    if not resource.type.startswith("aws_"):
+        return
+    for name in (name for name in PROTECTIONS if resource.after.get(name) is True):
+        if resource.type != "aws_volume_attachment":  # it ends with its instance, which is the run's
+            yield Objection(f"with {name}, the teardown cannot delete all of it", "set that to false for tests")
+    if resource.after.get("skip_final_snapshot") is False and not resource.after.get("replicate_source_db"):
+        yield Objection("its final snapshot would stay", "set skip_final_snapshot = true for tests")
+    if argument := _leaves_instances(resource):
+        yield Objection("its instances would keep running after the teardown", f"set {argument} = true for tests")
+    # The volumes of a group's or a fleet's hosts get no tag of the run, so no sweep would find them.
+    devices = _DEVICES if resource.type.startswith(("aws_launch_", "aws_spot_fleet_")) else ()
+    if any(one.get("delete_on_termination") in (False, "false") for path in devices for one in _blocks(resource, path)):
+        yield Objection("its volumes would outlive their hosts", "set delete_on_termination = true for tests")
+
+
+def _leaves_instances(resource: Planned) -> str:
+    """Return the argument without which a fleet's instances outlive it; empty if they do not."""
+    if resource.type == "aws_ec2_fleet":
+        argument, value = "terminate_instances", resource.after.get("terminate_instances")
+    elif resource.type == "aws_spot_fleet_request":
+        argument, value = "terminate_instances_on_delete", resource.after.get("terminate_instances_on_delete")
+        if value in (None, "") and resource.knows(argument):
+            value = resource.after.get("terminate_instances_with_expiration")
+    else:
+        return ""
+    return "" if value in (True, "true") else argument
 
 
 def _blocks(resource: Planned, path: str) -> list[Mapping[str, Any]]:

@@ -192,7 +192,7 @@ def _in_blocks(module: Module, values: Mapping[str, Any]) -> Iterator[tuple[str,
                 yield source.rpartition("/")[2], block.address
             elif _reaches_out(module, block, values):
                 yield block.labels[0], block.address
-        elif block.kind == "import":  # `destroy` would delete what it adopts
+        elif block.kind == "import":  # the apply may change what it adopts
             yield "import", f"import of {str(block.body.get('to')).strip('${}')}".replace('"', "")
         elif block.kind == "provider" and module.provider_source(block.labels[0]) == "hashicorp/aws":
             yield from [("endpoints", block.address)] if _has_own_endpoints(module, block, values) else []

@@ -1,11 +1,15 @@
 """What the creation of each type of AWS resource does to things that exist already; types are without ``aws_``.
 
-A type that is neither here nor in `existing.LOOKUPS` is refused, such as the settings of a whole account.
+A type that is neither here nor in `ownership.LOOKUPS` is refused, such as the settings of a whole account.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from fnmatch import fnmatchcase
+from typing import Any
+
+from nomad_testkit.provision.terraform.planned import values_at
 
 _ALWAYS_NEW = """
     acm_certificate acm_certificate_validation ami ami_copy db_instance db_option_group db_parameter_group
@@ -14,9 +18,8 @@ _ALWAYS_NEW = """
     elasticache_cluster elasticache_parameter_group elasticache_replication_group elasticache_subnet_group flow_log
     iam_instance_profile iam_openid_connect_provider iam_policy iam_server_certificate iam_service_linked_role key_pair
     kms_alias kms_ciphertext kms_key launch_configuration launch_template placement_group rds_cluster
-    rds_cluster_parameter_group route53_health_check route_table security_group spot_fleet_request ssm_document subnet
-    vpc vpc_dhcp_options vpc_endpoint_service vpc_peering_connection wafv2_ip_set wafv2_regex_pattern_set
-    wafv2_rule_group wafv2_web_acl
+    rds_cluster_parameter_group route53_health_check route_table security_group ssm_document subnet vpc
+    vpc_dhcp_options vpc_endpoint_service wafv2_ip_set wafv2_regex_pattern_set wafv2_rule_group wafv2_web_acl
 """
 """AWS assigns an id, or refuses a name that is taken."""
 
@@ -117,23 +120,48 @@ _PARENTS = {
     "security_group_rule vpc_security_group_*gress_rule": {"security_group_id": _SECURITY_GROUP},
     "sns_topic_policy": {"arn": "sns_topic"},
     "sns_topic_subscription": {"topic_arn": "sns_topic"},
+    "spot_fleet_request": {"target_group_arns": _TARGETS, "load_balancers": "elb"},
     "sqs_queue_*policy": {"queue_url": "sqs_queue"},
     "volume_attachment": {"instance_id": _INSTANCE, "volume_id": "ebs_volume"},
     "vpc_endpoint_*association vpc_endpoint_policy": {"vpc_endpoint_id": "vpc_endpoint"},
+    # AWS returns the connection that two VPCs have already.
+    "vpc_peering_connection": {"vpc_id": "vpc", "peer_vpc_id": "vpc"},
     "wafv2_web_acl_association": {"resource_arn": _BALANCER},
 }
 """The arguments that name what a resource changes or becomes a part of, with the types that create such a parent."""
+NEEDS_ONE_PARENT = ("aws_vpc_peering_connection",)
+"""These are new as soon as one of their parents is."""
+
+IDENTITIES = (
+    *("id", "arn", "name", "bucket", "function_name", "url", "key_id", "public_ip", "zone_id", "cluster_identifier"),
+    *("default_network_acl_id", "default_route_table_id", "default_security_group_id", "main_route_table_id"),
+    *("allocation_id", "primary_network_interface_id", "qualified_arn", "spot_instance_id", "stream_arn"),
+    *("root_block_device.volume_id", "ebs_block_device.volume_id"),
+)
+"""The attributes by which one resource names another."""
+GENERATED_IDS = """
+    acm_certificate alb alb_listener alb_target_group ami ami_copy ami_from_instance ebs_snapshot ebs_volume ec2_fleet
+    ec2_transit_gateway efs_access_point efs_file_system eip instance internet_gateway kms_key launch_template lb
+    lb_listener lb_target_group nat_gateway network_acl network_interface route53_health_check route53_zone route_table
+    secretsmanager_secret security_group spot_fleet_request spot_instance_request subnet vpc vpc_endpoint
+"""
+"""AWS generates the id of these, and it is part of their ARN. That of most others is their name."""
 
 PROTECTIONS = (
     *("deletion_protection", "deletion_protection_enabled", "enable_deletion_protection", "disable_api_termination"),
-    "skip_destroy",
+    *("final_snapshot", "skip_destroy"),
 )
-"""Arguments with which `destroy` fails, or leaves the resource."""
+"""Arguments with which `destroy` fails, or leaves the resource or its snapshot."""
 
 
 def is_any(resource_type: str, patterns: str) -> bool:
     """Return whether a type, with ``aws_``, matches one of some patterns that are separated by spaces."""
     return any(fnmatchcase(resource_type, f"aws_{pattern}") for pattern in patterns.split())
+
+
+def identities(values: Mapping[str, Any]) -> list[Any]:
+    """List what others may call a resource that has these attributes."""
+    return [value for path in IDENTITIES for value in values_at(values, path)]
 
 
 def parents_of(resource_type: str) -> dict[str, str] | None:

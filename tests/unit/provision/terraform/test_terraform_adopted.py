@@ -1,0 +1,129 @@
+"""Which resources of a state a run has only adopted, by the lists from before its apply."""
+# mypy: allow-untyped-defs, allow-untyped-calls
+
+import json
+import re
+from types import SimpleNamespace
+
+import botocore.session
+import pytest
+from botocore import xform_name
+from configurations import write
+from moto_account import PUBLIC_KEY, REGION, launch, moto_account, of_run, security_group
+
+from nomad_testkit.errors import ExampleError, TeardownError
+from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards import resource_types
+from nomad_testkit.provision.terraform.guards.adopted import Existing
+from nomad_testkit.provision.terraform.guards.listings import LISTINGS, ONLY_IN_STATE, Listing
+from nomad_testkit.provision.terraform.guards.ownership import LOOKUPS
+from nomad_testkit.provision.terraform.guards.plan import guard_plan
+from nomad_testkit.provision.terraform.state import Resource, State
+from nomad_testkit.runs.run import Run
+from nomad_testkit.settings import Settings
+from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.wait import Deadline
+
+SESSION = botocore.session.get_session()
+
+
+def test_every_accepted_type_without_a_parent_has_a_listing():
+    accepted = {*LOOKUPS, *(f"aws_{name}" for name in resource_types._ALWAYS_NEW.split())}
+    assert accepted - LISTINGS.keys() == set(ONLY_IN_STATE)
+
+
+def test_every_listing_fits_its_api():
+    for listing in LISTINGS.values():
+        model = SESSION.get_service_model(listing.service)
+        (operation,) = (
+            model.operation_model(one) for one in model.operation_names if xform_name(one) == listing.operation
+        )
+        given = {*listing.request, *listing.by, *filter(None, [listing.prefix])}
+        assert set(operation.input_shape.required_members) <= given <= set(operation.input_shape.members), listing
+        shape = operation.output_shape
+        for name in re.findall(r"\w+", re.sub(r"\[\?.*?\]|, \w+", "", listing.path)):
+            assert name in shape.members, listing
+            shape = getattr(shape.members[name], "member", shape.members[name])
+        assert shape.type_name == "string" or not listing.key, listing
+
+
+@pytest.fixture
+def guard(tmp_path, monkeypatch):
+    """Judge a plan of these changes against moto's account, and return the record of what existed."""
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
+    run, folder = Run.new(), write(tmp_path / "mine", main="")
+    (run.folder / "terraform").mkdir()
+    workspace = SimpleNamespace(folder=run.folder / "terraform", directory=folder, secrets=())
+
+    def judge(*changes, state=(), allowed=()):
+        target = SimpleNamespace(client=client, region=REGION)
+        context = Context(run, PUBLIC_KEY, target, {}, Settings(allow_outside=allowed), print)  # type: ignore[arg-type]
+        plan = {"resource_changes": changes}
+        guard_plan(plan, workspace, TerraformExample.of(folder), context, State(state))  # type: ignore[arg-type]
+        return Existing.load(run)
+
+    with moto_account(monkeypatch) as client:
+        yield SimpleNamespace(judge=judge, client=client, run=run)
+
+
+def change(type_, *actions, before=None, **after):
+    facts = {"actions": actions or ["create"], "before": before, "after": None if actions == ("delete",) else after}
+    return {"address": f"aws_{type_}.a", "type": f"aws_{type_}", "mode": "managed", "change": facts}
+
+
+def resource(type_, name="a", **values):
+    return Resource("", f"aws_{type_}", name, None, values)
+
+
+def test_a_part_of_something_new_is_new_and_any_other_is_left(guard):
+    old = security_group(guard.client, "old")
+    record = guard.judge(change("security_group"))
+    groups = [resource("security_group", name, id=id_) for name, id_ in (("old", old), ("new", "sg-new"))]
+    rules = [
+        resource("security_group_rule", one.name, id=one.name, security_group_id=one.values["id"]) for one in groups
+    ]
+    foreign = record.compare(State((*rules, *groups)))
+    assert [one.address for one in foreign] == ["aws_security_group_rule.old", "aws_security_group.old"]
+    assert [one.existed for one in record.adopted.values()] == [False, True]
+
+
+def test_what_an_earlier_apply_has_created_stays_the_runs(guard):
+    guard.judge(change("iam_group", name="a"))
+    guard.client("iam").create_group(GroupName="a")
+    state = (resource("iam_group", id="a"),)
+    assert guard.judge(change("iam_group", name="b"), state=state).compare(State(state)) == []
+
+
+def test_a_later_plan_may_not_delete_what_was_adopted(guard):
+    guard.client("iam").create_group(GroupName="a")
+    guard.judge(change("iam_group", name="a"), allowed=("aws_iam_group",))
+    with pytest.raises(ExampleError, match=r"aws_iam_group\.a: the plan deletes it, but the run has only adopted it"):
+        guard.judge(change("iam_group", "delete", before={"id": "a"}), state=(resource("iam_group", id="a"),))
+
+
+def test_hosts_may_not_be_imported(guard):
+    imported = change("instance", "no-op", before={"id": "i-1"}, id="i-1")
+    imported["change"]["importing"] = {"id": "i-1"}
+    with pytest.raises(ExampleError, match="its hosts would become a part of the cluster"):
+        guard.judge(imported, allowed=("import",))
+
+
+def test_a_type_that_aws_does_not_list_needs_consent(guard, monkeypatch):
+    monkeypatch.setitem(LISTINGS, "aws_vpc", Listing("ec2", "describe_vpcs", "Vpcs", request={"VpcIds": ["vpc-0"]}))
+    with pytest.raises(ExampleError, match=r"AWS does not list the existing ones.*describe_vpcs in ec2"):
+        guard.judge(change("vpc"))
+    assert guard.judge(change("vpc"), allowed=("aws_vpc",)).compare(State((resource("vpc", id="vpc-1"),))) == []
+
+
+def test_a_damaged_record_stops_the_teardown(guard):
+    guard.judge().file.write_text(json.dumps({"listed": {}}))
+    with pytest.raises(TeardownError, match=r"existing\.json cannot be read"):
+        Existing.load(guard.run)
+
+
+def test_the_sweep_spares_what_was_adopted_although_it_has_the_tag(guard):
+    tags = of_run(guard.run.run_id)
+    adopted, own = launch(guard.client, tags, count=2)
+    gone = sweep(guard.client, guard.run.run_id, None, deadline=Deadline.after(60), spare={adopted})
+    assert [line for line in gone if line.startswith("instance")] == [f"instance {own}"]
