@@ -19,7 +19,13 @@ from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.guards.listings import LISTINGS, ONLY_IN_STATE
-from nomad_testkit.provision.terraform.guards.resource_types import identities, is_any, parents_of
+from nomad_testkit.provision.terraform.guards.resource_types import (
+    MEMBERS,
+    REFUSES_DUPLICATES,
+    identities,
+    is_any,
+    parents_of,
+)
 from nomad_testkit.provision.terraform.planned import UNKNOWN, Planned, values_at, without_indices
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
@@ -117,7 +123,7 @@ class Existing:
         foreign = []
         for one in in_aws:
             verdict = existed[one.address]
-            if verdict or (verdict is None and without_indices(one.address) not in self.allowed):
+            if verdict or (verdict is None and not self._may_be_destroyed(one)):
                 foreign.append(one)
                 names = {name: str(one.values[name]) for name in _NAMES if one.values.get(name)}
                 found = Adopted(one.address, bool(verdict), names, _region_of(one), "tags_all" in one.values)
@@ -125,15 +131,24 @@ class Existing:
         self.own = sorted({*self.own, *(identity(one.type, one.values) for one in state.without(foreign).resources)})
         return foreign
 
+    def _may_be_destroyed(self, resource: Resource) -> bool:
+        """Judge a resource that no list covers. Consent to a part of something else is none to delete an older part."""
+        listing = LISTINGS.get(resource.type)
+        is_part = bool(parents_of(resource.type)) and (listing is None or bool(listing.by))
+        may_overwrite = is_part and not is_any(resource.type, REFUSES_DUPLICATES)
+        return without_indices(resource.address) in self.allowed and not may_overwrite
+
     def _existed(self, resource: Resource) -> bool | None:
         """Return None if no list covers it."""
         key = identity(resource.type, resource.values)
         if key in self.own or key in self.imported:
             return key in self.imported
         by_region = self.listed.get(scope_of(resource.type, resource.values))
-        if resource.type not in LISTINGS or by_region is None:
+        listing = LISTINGS.get(resource.type)
+        # A creation that has failed halfway may leave a resource without its name.
+        if listing is None or by_region is None or (listing.key and not resource.values.get(listing.key)):
             return None
-        region, name = _region_of(resource), LISTINGS[resource.type].name_of(resource.values)
+        region, name = _region_of(resource), listing.name_of(resource.values)
         return any(name in names for names in ([by_region[region]] if region in by_region else by_region.values()))
 
 
@@ -221,10 +236,9 @@ def _remove_tags(record: Existing, run: Run, target: Target) -> list[str]:
     record.save()
     problems = []
     for one in (one for one in record.adopted.values() if one.may_have_tags):
+        resource_id = one.names.get("key_pair_id") or one.names.get("id", "")
         try:
-            untag(
-                clients_in(one.region, target), one.names.get("key_pair_id", one.names["id"]), one.names.get("arn", "")
-            )
+            untag(clients_in(one.region, target), resource_id, one.names.get("arn", ""))
             one.may_have_tags = False
         except AWS_ERRORS as error:
             problems.append(f"{one}, and may still have the tag {RUN_TAG} = {run.run_id}: {describe_error(error)}")
@@ -243,6 +257,6 @@ def _is_new_part(resource: Resource, others: list[Resource], existed: Mapping[st
 
 
 def _parents(resource: Resource, others: list[Resource]) -> Iterator[Resource]:
-    for path, types in (parents_of(resource.type) or {}).items():
+    for path, types in {**(parents_of(resource.type) or {}), **MEMBERS.get(resource.type, {})}.items():
         for value in values_at(resource.values, path):
             yield from (one for one in others if is_any(one.type, types) and value in identities(one.values))

@@ -74,7 +74,7 @@ class Ownership:
 
     def _judge(self, resource: Planned) -> Iterator[Objection]:
         if resource.is_imported:
-            yield Objection("it is imported, so the teardown would destroy it", "remove the import block")
+            yield Objection("it is imported, so the apply may change it", "remove the import block")
             return
         if not resource.type.startswith("aws_"):  # other providers need consent before the plan
             return
@@ -119,9 +119,8 @@ class Ownership:
         sources = _unknown_sources(trace)
         if None in sources and resource.type.startswith("aws_default_"):
             yield Objection(f"without a {path}, it takes over that of the default VPC", remedy)
-        if not all(
-            self._is_own(one, types, resource, trace) for one in sources if one is not None and one not in values
-        ):
+        hidden = [one for one in sources if one is not None and one not in values]
+        if not all(self._is_own(one, types, resource, trace) for one in hidden):
             yield Objection(f"its {path} is known only after the apply, and may not be this run's", remedy)
 
     def _is_own(self, source: Any, types: str, child: Planned, trace: Trace) -> bool:

@@ -41,7 +41,7 @@ _DEVICES = (
     *("launch_specification.root_block_device", "launch_specification.ebs_block_device"),
 )
 _HOSTS = ("aws_autoscaling_group", "aws_instance", "aws_spot_instance_request")
-_AFTER_CONSENT = "The teardown then leaves what AWS has listed before the apply, and destroys everything else."
+_AFTER_CONSENT = "The teardown leaves what it can tell was there before, but restores nothing."
 _DESTROY_OVERRIDE = f"{PREFIX}destroy_override.tf.json"
 
 

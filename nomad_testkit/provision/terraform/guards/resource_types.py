@@ -132,6 +132,21 @@ _PARENTS = {
 NEEDS_ONE_PARENT = ("aws_vpc_peering_connection",)
 """These are new as soon as one of their parents is."""
 
+REFUSES_DUPLICATES = """
+    alb_listener_rule ec2_transit_gateway_vpc_attachment efs_mount_target iam_access_key lambda_permission
+    lb_listener_rule network_acl_rule network_interface_attachment route security_group_rule volume_attachment
+    vpc_security_group_*gress_rule
+"""
+"""Parts whose creation fails if their parent has them already. That of other parts overwrites what is there."""
+MEMBERS = {
+    "aws_alb_target_group_attachment": {"target_id": f"{_INSTANCE} {_BALANCER} lambda_function"},
+    "aws_elb_attachment": {"instance": _INSTANCE},
+    "aws_lb_target_group_attachment": {"target_id": f"{_INSTANCE} {_BALANCER} lambda_function"},
+    "aws_route53_zone_association": {"zone_id": "route53_zone"},
+    "aws_route_table_association": {"route_table_id": _ROUTES},
+}
+"""What an attachment adds to its parent. If that is new, so is the attachment."""
+
 IDENTITIES = (
     *("id", "arn", "name", "bucket", "function_name", "url", "key_id", "public_ip", "zone_id", "cluster_identifier"),
     *("default_network_acl_id", "default_route_table_id", "default_security_group_id", "main_route_table_id"),

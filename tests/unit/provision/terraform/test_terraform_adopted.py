@@ -4,6 +4,7 @@
 import json
 import re
 from types import SimpleNamespace
+from typing import Any
 
 import botocore.session
 import pytest
@@ -25,7 +26,7 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.wait import Deadline
 
-SESSION = botocore.session.get_session()
+SESSION: Any = botocore.session.get_session()
 
 
 def test_every_accepted_type_without_a_parent_has_a_listing():
@@ -58,7 +59,7 @@ def guard(tmp_path, monkeypatch):
 
     def judge(*changes, state=(), allowed=()):
         target = SimpleNamespace(client=client, region=REGION)
-        context = Context(run, PUBLIC_KEY, target, {}, Settings(allow_outside=allowed), print)  # type: ignore[arg-type]
+        context = Context(run, PUBLIC_KEY, target, {}, Settings(allow_outside=allowed), print)
         plan = {"resource_changes": changes}
         guard_plan(plan, workspace, TerraformExample.of(folder), context, State(state))  # type: ignore[arg-type]
         return Existing.load(run)
@@ -86,6 +87,19 @@ def test_a_part_of_something_new_is_new_and_any_other_is_left(guard):
     foreign = record.compare(State((*rules, *groups)))
     assert [one.address for one in foreign] == ["aws_security_group_rule.old", "aws_security_group.old"]
     assert [one.existed for one in record.adopted.values()] == [False, True]
+
+
+def test_consent_lets_only_those_parts_be_destroyed_that_cannot_have_overwritten_one(guard):
+    parts = {
+        "security_group_rule": {"security_group_id": "sg-old"},
+        "sqs_queue_policy": {"queue_url": "old"},
+        "lb_target_group_attachment": {"target_group_arn": "old", "target_id": "i-new"},
+        "glue_catalog_database": {"catalog_id": "unknown"},
+    }
+    changes = [change(type_, **values) for type_, values in parts.items()]
+    record = guard.judge(change("instance"), *changes, allowed=tuple(f"aws_{type_}" for type_ in parts))
+    state = State((resource("instance", id="i-new"), *(resource(type_, id="a", **parts[type_]) for type_ in parts)))
+    assert [one.type for one in record.compare(state)] == ["aws_sqs_queue_policy"]
 
 
 def test_what_an_earlier_apply_has_created_stays_the_runs(guard):
