@@ -62,5 +62,6 @@ def test_a_wrong_marker_is_a_usage_error(project: pytest.Pytester, needs: str, f
 @pytest.mark.parametrize(("example", "expected"), [("", "2 deselected"), ("mine", "2 tests collected")])
 def test_the_second_plan_is_selected_only_for_terraform(pytester: pytest.Pytester, example: str, expected: str) -> None:
     (pytester.mkdir("mine") / "main.tf").touch()
-    result = pytester.runpytest("--pyargs", "nomad_testkit.suite.test_terraform", "--co", f"--nomad-example={example}")
+    options = [f"--nomad-example={example}"] if example else []
+    result = pytester.runpytest("--pyargs", "nomad_testkit.suite.test_terraform", "--co", *options)
     assert expected in result.outlines[-1]
