@@ -89,6 +89,23 @@ def test_a_part_of_something_new_is_new_and_any_other_is_left(guard):
     assert [one.existed for one in record.adopted.values()] == [False, True]
 
 
+def test_an_adoption_is_found_although_the_tables_call_its_type_new(guard, monkeypatch):
+    monkeypatch.setattr(resource_types, "_ALWAYS_NEW", "iam_role_policy ssm_parameter")
+    monkeypatch.delitem(LOOKUPS, "aws_ssm_parameter")
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
+    guard.client("iam").create_role(RoleName="shared", AssumeRolePolicyDocument="{}")
+    guard.client("iam").put_role_policy(RoleName="shared", PolicyName="old", PolicyDocument=json.dumps(policy))
+    guard.client("ssm").put_parameter(Name="old", Type="String", Value="old")
+    record = guard.judge(change("ssm_parameter", name="old"), change("iam_role_policy", role="shared", name="old"))
+    resources = tuple(
+        Resource("", type_, name, None, {"id": name, "name": name, "role": "shared"})
+        for type_ in ("aws_iam_role_policy", "aws_ssm_parameter")
+        for name in ("old", "new")
+    )
+    foreign = record.compare(State(resources))
+    assert [one.address for one in foreign] == ["aws_iam_role_policy.old", "aws_ssm_parameter.old"]
+
+
 def test_consent_lets_only_those_parts_be_destroyed_that_cannot_have_overwritten_one(guard):
     parts = {
         "security_group_rule": {"security_group_id": "sg-old"},
