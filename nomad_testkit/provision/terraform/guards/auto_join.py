@@ -32,12 +32,12 @@ def planned_joins(plan: Mapping[str, Any], root: Module, known: Iterable[JoinTag
     """Return the tags that a plan's hosts may join, besides those that are `known`; each has a key and a value."""
     planned = Planned.every(plan)
     hosts = [one for one in planned if one.type in _HOSTS]
-    read = plan.get("prior_state", {}).get("values", {})
     variables = set(strings_in(plan.get("variables")))
     # Files in S3 and parameters are configuration too; data sources hold the parts of user data.
     texts = {*strings_in([one.after for one in planned]), *variables}
     if any(map(_hides_user_data, hosts)):
-        texts |= {*strings_in(list(_rendered(read.get("root_module", {})))), *_sources(root)}
+        rendered = [one.after.get("rendered") for one in Planned.already_read(plan)]
+        texts |= {*strings_in(rendered), *_sources(root)}
     found = {*known, *(tag for text in texts for tag in join_tags(_decoded(text)))}
     whole = {tag for tag in found if tag.is_whole}
     borne = {pair for host in hosts for pair in _tags_of(host.after)}
@@ -61,12 +61,6 @@ def _hides_user_data(host: Planned) -> bool:
     values = [*host.values("user_data"), *host.values("user_data_base64")]
     readable = [one for one in values if one is not UNKNOWN and not re.fullmatch(r"[0-9a-f]{40}", one)]
     return bool(values) and not readable
-
-
-def _rendered(module: Mapping[str, Any]) -> Iterator[Any]:
-    yield from (one["values"].get("rendered") for one in module.get("resources", ()) if one["mode"] == "data")
-    for child in module.get("child_modules", ()):
-        yield from _rendered(child)
 
 
 def _sources(root: Module) -> Iterator[str]:

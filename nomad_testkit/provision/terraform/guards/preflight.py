@@ -200,7 +200,7 @@ def _in_blocks(module: Module, values: Mapping[str, Any]) -> Iterator[tuple[str,
 
 def _has_own_endpoints(module: Module, provider: Block, values: Mapping[str, Any]) -> bool:
     """Return whether an AWS provider may call other hosts than AWS's, which no proxy or account limit covers."""
-    dynamic = [block for block in provider.nested("dynamic", 1) if block.labels == ("endpoints",)]
+    dynamic = provider.dynamic("endpoints")
     blocks = [*provider.nested("endpoints"), *(content for block in dynamic for content in block.nested("content"))]
     urls = [url for block in blocks for name, url in block.body.items() if not name.startswith("__")]
     texts = [text for url in urls for text in _texts(module, url, values)]
