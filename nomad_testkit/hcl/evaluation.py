@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-from nomad_testkit.hcl.functions import FUNCTIONS, OPERATORS, as_bool, as_number, as_text
+from nomad_testkit.hcl.functions import FUNCTIONS, OPERATORS, SetValue, as_bool, as_number, as_text
 from nomad_testkit.hcl.functions import UnknownError as UnknownError
 from nomad_testkit.hcl.syntax import (
     ParseError,
@@ -160,8 +160,7 @@ class Evaluator:
         """Compute a `for` expression over a collection."""
         _, *body = subtrees(node)
         conditions = [subtrees(one)[0] for one in body if one.data == "for_cond"]
-        pairs = sorted(items.items()) if isinstance(items, dict) else enumerate(items)
-        every = [self.in_loop(node, key, item) for key, item in pairs]
+        every = [self.in_loop(node, key, item) for key, item in _keyed(items)]
         chosen = [scope for scope in every if all(scope.includes(scope.compute(one)) for one in conditions)]
         if node.data == "for_tuple_expr":
             return [scope.compute(body[0]) for scope in chosen]
@@ -232,3 +231,10 @@ class Evaluator:
         if word(node) in self.bound:
             return self.follow(self.bound[word(node)], steps)
         return self.follow(*self.named(word(node), steps))
+
+
+def _keyed(items: Any) -> list[tuple[Any, Any]]:
+    """Return the keys and values of a collection, in the order of a `for` expression."""
+    if isinstance(items, SetValue):
+        return [(item, item) for item in items]
+    return sorted(items.items()) if isinstance(items, dict) else list(enumerate(items))

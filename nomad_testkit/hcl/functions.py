@@ -12,6 +12,10 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 
+class SetValue(list[Any]):
+    """The elements of a set. In a `for` expression each is its own key."""
+
+
 class UnknownError(Exception):
     """A value cannot be computed here; only the program that runs the file can."""
 
@@ -57,9 +61,9 @@ def _distinct(items: list[Any]) -> list[Any]:
     return [item for number, item in enumerate(items) if item not in items[:number]]
 
 
-def _set(items: list[Any]) -> list[Any]:
+def _set(items: list[Any]) -> SetValue:
     """A set of strings is in lexical order; that of others is not specified."""
-    return sorted(set(items)) if all(isinstance(item, str) for item in items) else _distinct(items)
+    return SetValue(sorted(set(items)) if all(isinstance(item, str) for item in items) else _distinct(items))
 
 
 def _flatten(items: list[Any]) -> Iterator[Any]:
@@ -96,7 +100,8 @@ OPERATORS: Mapping[str, Callable[..., Any]] = {
     "%": _of_numbers(operator.mod),
 }
 FUNCTIONS: Mapping[str, Callable[..., Any]] = {
-    **dict.fromkeys(("nonsensitive", "sensitive", "tolist", "tomap"), lambda value: value),
+    **dict.fromkeys(("nonsensitive", "sensitive", "tomap"), lambda value: value),
+    "tolist": lambda value: list(value) if isinstance(value, SetValue) else value,
     "coalesce": lambda *values: _first([value for value in values if value not in (None, "")]),
     "coalescelist": lambda *lists: _first([items for items in lists if items]),
     "compact": lambda items: [item for item in items if item not in (None, "")],

@@ -21,6 +21,8 @@ NAMES = {"pools": [{"name": "a", "size": "2"}, {"name": "b", "size": 3}], "off":
         ('off ? "a" : "b"', "b"),
         ("[for one in pools : one.name if off]", []),
         ("[for key, _ in tags : key]", ["a", "b"]),
+        ('[for key, _ in toset(["b", "a"]) : key]', ["a", "b"]),
+        ('[for key, _ in tolist(toset(["b", "a"])) : key]', [0, 1]),
         ("{for one in pools : one.name => -one.size}", {"a": -2, "b": -3}),
         ("merge([tags, { c = 3 }]...)", {"a": 2, "b": 1, "c": 3}),
         ('try(pools[2].name, tags.c, "none")', "none"),
