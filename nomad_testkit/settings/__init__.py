@@ -321,6 +321,25 @@ class Settings:
     source_stand_in: bool = setting_field(
         False, read.switch, None, "build from Debian 12 under the requested name if a source AMI cannot be had"
     )
+    workspace: str | None = setting_field(
+        None,
+        read.matching(r"\w[\w.-]*", "the name of a Terraform workspace, such as dev"),
+        "NAME",
+        "value of terraform.workspace in a Terraform example; the state stays the run's own",
+    )
+    amis: Mapping[str, str] = setting_field(
+        {},
+        read.NAMED_AMI,
+        "NAME=AMI",
+        "one of several AMIs under test, such as server=ami-...; repeatable",
+        repeatable=True,
+    )
+    from_amis: Mapping[str, str] = setting_field(
+        {}, read.NAMED_AMI, "NAME=AMI", "one of several AMIs that rollout tests start from; repeatable", repeatable=True
+    )
+    from_example: Path | None = setting_field(
+        None, read.folder, "FOLDER", "earlier version of the Terraform example, which rollout tests start from"
+    )
 
     def __post_init__(self) -> None:
         if self.var:
@@ -499,6 +518,7 @@ AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 OF_EXAMPLE = (
     *("ami", "from_ami", "servers", "clients", "other_hosts"),
     *("var", "var_file", "provider_version", "credential", "bootstrap_acls", "setup", "apply_first"),
+    *("workspace", "amis", "from_amis", "from_example"),
 )
 """The settings that fit only one example."""
 SOURCES = ("source_mirror", "source_stand_in")
@@ -507,7 +527,10 @@ DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AG
 """How an example is deployed."""
 JOBS = ("jobs", "job_var_file", "job_settle_time")
 """Which of the project's jobs the suites run, and how."""
-SUBJECTS = ("target", "example", "ami", "from_ami", "attach", "var_file", "setup", "jobs", "job_var_file", *AGENTS)
+SUBJECTS = (
+    *("target", "example", "ami", "from_ami", "attach", "var_file", "setup", "jobs", "job_var_file", *AGENTS),
+    *("workspace", "amis", "from_amis", "from_example"),
+)
 """The settings that say what is tested."""
 
 
