@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import re
+import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, chdir, contextmanager
 from dataclasses import dataclass, field, replace
@@ -9,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.amis import build
+from nomad_testkit.errors import SettingsError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions
@@ -16,6 +20,9 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.substitutions import collected
 from nomad_testkit.targets import Target
+
+BUILDS = "nomad_builds"
+_FORMAT = "NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]..."
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +42,48 @@ class Recipe:
         only, var_files = ini.get("nomad_template_only")[0], tuple(ini.paths("nomad_template_var_file"))
         return cls(next(iter(template), None), next(iter(only), None), var_files, next(iter(cwd), None))
 
+    @classmethod
+    def every(cls, ini: IniFiles) -> dict[str, Recipe]:
+        """Return the recipes of nomad_builds by name; without that key, the one recipe under the empty name.
+
+        nomad_template_var_file and nomad_template_cwd apply to every build. Raise SettingsError.
+        """
+        common, (lines, file) = cls.of(ini), ini.get(BUILDS)
+        if not lines:
+            return {"": common}
+        where = f"{BUILDS} in {file.name}"
+        for key in ("nomad_template", "nomad_template_only"):
+            if ini.get(key)[0]:
+                raise SettingsError(f"{where} names every template and build; remove {key}")
+        recipes: dict[str, Recipe] = {}
+        for line in lines:
+            try:
+                name, recipe = common._with_line(line, file.parent)
+            except ValueError as error:
+                raise SettingsError(f"{where}: cannot use {line!r}: {error}") from None
+            if name in recipes:
+                raise SettingsError(f"{where}: found the name {name} twice; give each build its own")
+            recipes[name] = recipe
+        return recipes
+
+    def _with_line(self, line: str, folder: Path) -> tuple[str, Recipe]:
+        """Return the name and the recipe of a line of nomad_builds. Raise ValueError."""
+        plain: list[str] = []
+        cwd, var_files = self.cwd, list(self.var_files)
+        for word in shlex.split(line):
+            if word.startswith("cwd="):
+                cwd = _existing(folder, word.removeprefix("cwd="), directory=True)
+            elif word.startswith("var_file="):
+                var_files.append(_existing(folder, word.removeprefix("var_file=")))
+            else:
+                plain.append(word)
+        only = plain[2] if len(plain) == 3 else None
+        if len(plain) not in (2, 3) or only == "" or "=" in (only or ""):
+            raise ValueError(f"expected {_FORMAT}")
+        if not re.fullmatch(r"\w[\w-]*", plain[0]):
+            raise ValueError(f"found the name {plain[0]!r}, expected letters, digits, _ and -, such as server")
+        return plain[0], Recipe(_existing(folder, plain[1]), only, tuple(var_files), cwd)
+
     @contextmanager
     def built(self, settings: Settings, *, target: Target, progress: Progress) -> Iterator[build.BuiltAmi]:
         """Build the AMI and yield it; see `build.built`."""
@@ -47,3 +96,10 @@ class Recipe:
             if substituted:
                 store_substitutions(Run.find(made.run_id).folder, substituted)
             yield made
+
+
+def _existing(folder: Path, text: str, *, directory: bool = False) -> Path:
+    if not text or not (os.path.isdir if directory else os.path.exists)(folder / text):
+        kind = "directory" if directory else "path"
+        raise ValueError(f"found {text!r}, expected an existing {kind} relative to {folder}")
+    return folder / text

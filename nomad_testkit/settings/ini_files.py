@@ -33,6 +33,7 @@ INI_ONLY = {
         "template_only": "glob that selects the build, if nomad_template has several",
         "template_var_file": "variable files for nomad_template, one per line",
         "template_cwd": "directory in which Packer runs, if nomad_template has paths relative to it",
+        "builds": "an AMI for each role, one per line: NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]...",
         "audit_waivers": "accepted audit findings, one per line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON",
     }.items()
 }
