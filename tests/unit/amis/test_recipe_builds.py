@@ -1,6 +1,7 @@
 """The ini key nomad_builds."""
 
 import re
+from pathlib import Path
 
 import pytest
 
@@ -9,7 +10,7 @@ from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings.ini_files import IniFiles
 
 
-def every(folder, text):
+def every(folder: Path, text: str) -> dict[str, Recipe]:
     (folder / "my client").mkdir()
     for name in ("a.pkr.hcl", "all.json", "own.json"):
         (folder / name).touch()
@@ -17,11 +18,11 @@ def every(folder, text):
     return Recipe.every(IniFiles.find(folder))
 
 
-def test_one_template_has_the_empty_name(tmp_path):
+def test_one_template_has_the_empty_name(tmp_path: Path) -> None:
     assert every(tmp_path, "nomad_template = a.pkr.hcl") == {"": Recipe(tmp_path / "a.pkr.hcl")}
 
 
-def test_each_line_is_a_build(tmp_path):
+def test_each_line_is_a_build(tmp_path: Path) -> None:
     lines = "\n  server a.pkr.hcl *.server\n  client 'my client' cwd='my client' var_file=own.json"
     common, client = tmp_path / "all.json", tmp_path / "my client"
     assert every(tmp_path, f"nomad_template_var_file = all.json\nnomad_builds ={lines}") == {
@@ -44,6 +45,6 @@ def test_each_line_is_a_build(tmp_path):
         ("server a.pkr.hcl\nnomad_template = a.pkr.hcl", "remove nomad_template"),
     ],
 )
-def test_a_wrong_line_is_refused(tmp_path, value, error):
+def test_a_wrong_line_is_refused(tmp_path: Path, value: str, error: str) -> None:
     with pytest.raises(SettingsError, match=f"nomad_builds in pytest.ini.*{re.escape(error)}"):
         every(tmp_path, f"nomad_builds = {value}")
