@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.cli.group import answer, json_option, main, say
+from nomad_testkit.cli.group import answer, json_option, main, plain_progress
 from nomad_testkit.cli.lookup import named_run, the_only
 from nomad_testkit.errors import Ec2Error, TestkitError
 from nomad_testkit.runs.run import Run
@@ -16,6 +16,7 @@ from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.source import is_connected
 
 if TYPE_CHECKING:
+    from nomad_testkit.events import Progress
     from nomad_testkit.targets import Target
 
 
@@ -60,12 +61,13 @@ def destroy_run(run: Run, *, force: bool = False) -> str:
     if (lock := run.held()) is None:
         raise TestkitError(f"{run} is in use: tests are attached to it, or a process deploys it; wait until they end")
     try:
-        return _destroy(run, force=force)
+        with plain_progress() as shown:
+            return _destroy(run, shown, force=force)
     finally:
         lock.release()
 
 
-def _destroy(run: Run, *, force: bool) -> str:
+def _destroy(run: Run, say: Progress, *, force: bool) -> str:
     from nomad_testkit.cli.cloud import contents
     from nomad_testkit.deployment.teardown import destroy, forget_lost
     from nomad_testkit.ec2.cut_off import end_cut_off, is_cut_off, living_warden
@@ -90,6 +92,7 @@ def _destroy(run: Run, *, force: bool) -> str:
     try:
         with attach_target(description["target"]) as source:
             target = as_target(source)
+            provisioner_of(run).announce_teardown(run, say)
             gone = destroy(run, target=target, progress=say)
             if description.get("kept") and not _has_others(target, description["target"]):
                 with suppress(*AWS_ERRORS):  # else the cloud would stay up

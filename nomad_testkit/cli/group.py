@@ -103,10 +103,22 @@ def say(line: str) -> None:
 
 @contextmanager
 def progress() -> Iterator[LiveProgress]:
-    """Show progress on standard error: a live area on a terminal, else lines."""
+    """Show progress on standard error: a live area on a terminal, else lines; steps and long waits as in pytest."""
+    from nomad_testkit.deployment.log_progress import logs_shown
     from nomad_testkit.deployment.progress import live_progress
 
-    with live_progress(sys.stderr) as shown:
+    with live_progress(sys.stderr) as shown, logs_shown(shown):
+        yield shown
+
+
+@contextmanager
+def plain_progress() -> Iterator[LiveProgress]:
+    """Show progress as `say` does, and between its lines the steps and long waits."""
+    from nomad_testkit.deployment.log_progress import logs_shown
+    from nomad_testkit.deployment.progress import LiveProgress
+
+    shown = LiveProgress(say, lambda: None, prefix="")
+    with logs_shown(shown):
         yield shown
 
 

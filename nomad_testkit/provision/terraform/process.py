@@ -72,7 +72,7 @@ class Runner:
             def probe() -> Ok[int] | Pending:
                 status = process.poll()
                 listen(progress)
-                return Pending("it runs") if status is None else Ok(status)
+                return Pending(said.lines[-1] if said.lines else "it runs") if status is None else Ok(status)
 
             late = False
             try:

@@ -5,7 +5,7 @@ from fake_clusters import run
 
 STEPS = """
 import itertools, logging, threading
-from nomad_testkit.plugin import progress_hooks
+from nomad_testkit.deployment import log_progress
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 def wait(what):
@@ -13,10 +13,10 @@ def wait(what):
     wait_until(what, answers.__next__, deadline=Deadline(900, clock.__next__), sleep=lambda _: None)
 
 def test_long(monkeypatch):
-    monkeypatch.setattr(progress_hooks, "_SILENT_SECONDS", 1e9)
+    monkeypatch.setattr(log_progress, "SILENT_SECONDS", 1e9)
     logging.getLogger("nomad_testkit.operations.rollout").info("replace servers-0")
     wait("what follows a line")
-    monkeypatch.setattr(progress_hooks, "_SILENT_SECONDS", 0)
+    monkeypatch.setattr(log_progress, "SILENT_SECONDS", 0)
     wait("a leader")
     thread = threading.Thread(target=wait, args=["something in the background"])
     thread.start()
