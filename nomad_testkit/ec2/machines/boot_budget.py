@@ -30,7 +30,16 @@ _PER_PROCESSOR = 2
 _LONGEST_BOOT = 20.0
 """Seconds; an image may keep a processor busy for good."""
 _IDLE = 0.05  # CPU-seconds in a second
+_SHORT_LOOK = 0.2  # seconds
+_LITTLE = 0.04  # CPU-seconds in a short look
 _FLOCK = "hhqqi4x"
+
+
+def machine_idle_seconds(stat: Path = Path("/proc/stat")) -> float:
+    """Return the seconds for which the processors of this process have been idle (proc_stat(5))."""
+    own = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    rows = [line.split() for line in stat.read_text().splitlines() if line.startswith("cpu")]
+    return sum(int(row[4]) for row in rows if row[0] in own) / os.sysconf("SC_CLK_TCK")
 
 
 class Slot:
@@ -47,12 +56,26 @@ class Slot:
                 os.close(self._descriptor)
                 self._descriptor = None
 
-    def release_once_booted(self, finished: Callable[[], bool], cpu_seconds: Callable[[], float]) -> None:
-        """Release it when the host has `finished` or is idle: its user data may wait for hosts without a slot."""
+    def release_once_booted(
+        self,
+        finished: Callable[[], bool],
+        cpu_seconds: Callable[[], float],
+        idle_seconds: Callable[[], float] = machine_idle_seconds,
+    ) -> None:
+        """Release it when the host has `finished` or waits, as for an election or for hosts without a slot.
+
+        A host that uses little CPU time may be starved. So a short look counts only while a processor is idle.
+        """
         used, second = cpu_seconds(), Deadline.after(1)
+        used_lately, idle, look = used, idle_seconds(), Deadline.after(_SHORT_LOOK)
 
         def probe() -> Ok[None] | Pending:
-            nonlocal used, second
+            nonlocal used, second, used_lately, idle, look
+            if look.passed:
+                now_used, now_idle = cpu_seconds(), idle_seconds()
+                if now_used - used_lately < _LITTLE < now_idle - idle:
+                    return Ok(None)
+                used_lately, idle, look = now_used, now_idle, Deadline.after(_SHORT_LOOK)
             if second.passed:
                 before, used, second = used, cpu_seconds(), Deadline.after(1)
                 if used - before < _IDLE:

@@ -75,5 +75,26 @@ def test_a_slot_is_released_once_its_host_has_booted(
         assert len(looks) < 50
         return finishes
 
-    budget.take("first", lambda: True).release_once_booted(finished, count(0, step).__next__)
+    budget.take("first", lambda: True).release_once_booted(finished, count(0, step).__next__, float)
     assert (set(looks) - {5}, tries(budget)) == (set(), 1)
+
+
+@pytest.mark.parametrize(
+    ("used", "idle", "is_released"),
+    [(0.03, 0.2, True), (0.03, 0.0, False), (0.2, 0.2, False)],
+    ids=["waits for an election", "starved", "works"],
+)
+def test_a_waiting_host_releases_its_slot_while_a_processor_is_idle(
+    monkeypatch: pytest.MonkeyPatch, used: float, idle: float, is_released: bool
+) -> None:
+    monkeypatch.setattr(boot_budget, "_SHORT_LOOK", 0)
+    monkeypatch.setattr(boot_budget, "_IDLE", 0)
+    answers = [True, False]
+    boot_budget.Slot().release_once_booted(answers.pop, count(0, used).__next__, count(0, idle).__next__)
+    assert bool(answers) == is_released
+
+
+def test_only_the_idle_time_of_usable_processors_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: {0, 2})
+    (tmp_path / "stat").write_text("cpu  1 1 1 700 1\ncpu0 1 1 1 100 1\ncpu1 1 1 1 200 1\ncpu2 1 1 1 400 1\nintr 5\n")
+    assert boot_budget.machine_idle_seconds(tmp_path / "stat") == 5
