@@ -50,6 +50,8 @@ _CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
 _REBOOT = 133  # systemd-nspawn's exit status with --keep-unit if the host wants to reboot
 _POWER_OFF = signal.SIGRTMIN + 4  # systemd(1): starts poweroff.target
 _REBOOT_SIGNAL = signal.SIGRTMIN + 5
+_REPEAT_SECONDS, _SHUTDOWN_LOOK = 5.0, 0.25
+"""Seconds between two signals to an init that shuts down, and between two looks at it."""
 _PATIENCE = 5.0
 """Seconds that the first connection may wait for a greeting; each further one may wait twice as long."""
 _LOOK = 1.0
@@ -295,10 +297,12 @@ class Machine:
             ended = os.pidfd_open(leader)
         except ProcessLookupError:
             return
-        grace = Deadline.after(SHUTDOWN_GRACE)
+        grace, repeat = Deadline.after(SHUTDOWN_GRACE), Deadline.after(_REPEAT_SECONDS)
         with os.fdopen(ended), contextlib.suppress(ProcessLookupError, FileNotFoundError):
-            while not select.select([ended], [], [], 5)[0]:
-                signal.pidfd_send_signal(ended, signal.SIGKILL if grace.passed else number)
+            while not select.select([ended], [], [], _SHUTDOWN_LOOK)[0]:
+                if grace.passed or repeat.passed:
+                    signal.pidfd_send_signal(ended, signal.SIGKILL if grace.passed else number)
+                    repeat = Deadline.after(_REPEAT_SECONDS)
                 if Path(f"/proc/{leader}/comm").read_text().startswith("systemd-shutd"):
                     grace = Deadline(min(grace.at, Deadline.after(LEFTOVER_GRACE).at))
 
