@@ -251,10 +251,11 @@ class Proof:
         return Outcome(FAILS, seen)
 
 
-def prove(cluster: Cluster, proofs: Sequence[Proof], within: float) -> None:
+def prove(cluster: Cluster, proofs: Sequence[Proof], within: float, cancelled: Callable[[], bool] = bool) -> None:
     """Look at jobs until all proofs are over; `within` is the time in seconds that a job may take to come up.
 
-    No job is given up while another one still starts, since it may need that one.
+    No job is given up while another one still starts, since it may need that one. Once `cancelled` returns True,
+    the proofs stay unfinished.
     """
     rules, starts, told = cache(lambda: CloudRules(cluster, cluster.hosts)), Deadline.after(within), time.monotonic()
 
@@ -267,7 +268,7 @@ def prove(cluster: Cluster, proofs: Sequence[Proof], within: float) -> None:
         for proof in (proof for proof in open_ if any(other is not proof for other in risen)):
             proof.forgive()
         waiting = [proof for proof in open_ if not proof.is_over(now, late=starts.passed)]
-        if not waiting or end.passed:
+        if not waiting or end.passed or cancelled():
             return Ok(None)
         if time.monotonic() - told >= PROGRESS:
             told, first = time.monotonic(), waiting[0]

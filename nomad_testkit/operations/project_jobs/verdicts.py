@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
@@ -60,6 +61,7 @@ class ProvedJobs:
     def __init__(self, cluster: Cluster, change: str, settle: float, within: float) -> None:
         self._cluster, self._change, self._settle, self._within = cluster, change, settle, within
         self._nodes: set[str] = set()
+        self._cancelled = threading.Event()
         self.rows: list[Row] = []
         self.is_reported = False
 
@@ -68,8 +70,8 @@ class ProvedJobs:
         """The namespace and id of each job."""
         return {key for row in self.rows if (key := row.submission.key)}
 
-    def start(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]], namespaces: ExitStack) -> None:
-        """Submit the files, and prove them with the jobs that are `present`."""
+    def submit(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]], namespaces: ExitStack) -> None:
+        """Submit the files, and add the jobs that are `present`."""
         self.rows += [Row(Submission.present(self._cluster, stub)) for stub in present]
         # Services come first, as they have after a change: a batch job gets the room that they leave.
         for file in sorted(files, key=lambda file: (file.spec or {}).get("Type") in ("batch", "sysbatch")):
@@ -83,6 +85,9 @@ class ProvedJobs:
                     row.before = row.submission.submit(file.spec, namespaces)
                 except (UsageError, AgentApiError) as error:
                     row.before = refusal(error)
+
+    def prove_first(self) -> None:
+        """Prove the jobs before the change."""
         if not self.rows:
             return
         self._nodes = {node["ID"] for node in once_started(lambda: self._cluster.nomad.nodes())}
@@ -90,6 +95,10 @@ class ProvedJobs:
             row.before = outcome
             if outcome.state == FAILS and row.submission.excuse:
                 row.before = Outcome(NOT_JUDGED, f"{row.submission.excuse}, {outcome.seen}")
+
+    def cancel(self) -> None:
+        """End a proof in another thread, without a verdict on the jobs that it is still watching."""
+        self._cancelled.set()
 
     def _proved(self, rows: Sequence[Row]) -> Iterator[tuple[Row, Outcome]]:
         proofs = []
@@ -104,8 +113,8 @@ class ProvedJobs:
                 proofs.append((row, Proof(self._cluster, started, self._settle, row.before)))
         if proofs:
             logger.info("jobs: proving %s", ", ".join(row.submission.name for row, _ in proofs))
-            prove(self._cluster, [proof for _, proof in proofs], self._within)
-        yield from ((row, proof.conclusion()) for row, proof in proofs)
+            prove(self._cluster, [proof for _, proof in proofs], self._within, self._cancelled.is_set)
+        yield from ((row, proof.conclusion()) for row, proof in proofs if proof.done or not self._cancelled.is_set())
 
     def make_room(self) -> None:
         """Stop what would hold up a drain, or take the room of a working job on a new host."""
@@ -218,7 +227,7 @@ def _raise(events: Sequence[JobEvent], when: str) -> None:
 def _running(proved: ProvedJobs, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> Iterator[None]:
     with ExitStack() as namespaces:
         try:
-            proved.start(files, present, namespaces)
+            proved.submit(files, present, namespaces)
             yield
         except BaseException as error:
             if not proved.is_reported:
@@ -236,6 +245,7 @@ def require_working(cluster: Cluster, files: Sequence[JobFile], *, settle: float
     __tracebackhide__ = True
     proved = ProvedJobs(cluster, "", settle, STARTS)
     with _running(proved, files, ()):
+        proved.prove_first()
         _raise(events := proved.report(), "on this cluster")
     if not any(event.after == WORKS for event in events):
         raise NothingLookedAt("; ".join(f"{event.job}: {event.cause}" for event in events))
@@ -258,5 +268,33 @@ def surviving(
     __tracebackhide__ = True
     proved = ProvedJobs(cluster, change, settle, within)
     with _running(proved, files, present):
+        proved.prove_first()
         proved.make_room()
         yield proved
+
+
+@contextmanager
+def proving(
+    cluster: Cluster,
+    change: str,
+    files: Sequence[JobFile],
+    *,
+    present: Iterable[Mapping[str, Any]] = (),
+    settle: float = SETTLE,
+    within: float = STARTS,
+) -> Iterator[Callable[[], ProvedJobs]]:
+    """Like `surviving`, but prove the jobs in the background. Call the yielded function before changing the cluster."""
+    __tracebackhide__ = True
+    proved = ProvedJobs(cluster, change, settle, within)
+    with _running(proved, files, present), ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread:
+
+        def await_proof() -> ProvedJobs:
+            proof.result()
+            proved.make_room()
+            return proved
+
+        try:
+            proof = thread.submit(proved.prove_first)
+            yield await_proof
+        finally:
+            proved.cancel()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -30,7 +30,7 @@ from nomad_testkit.operations.http_traffic.flow import traffic
 from nomad_testkit.operations.http_traffic.sample import sample_service
 from nomad_testkit.operations.project_jobs.proof import SETTLE
 from nomad_testkit.operations.project_jobs.submission import present_jobs, read_jobs
-from nomad_testkit.operations.project_jobs.verdicts import surviving
+from nomad_testkit.operations.project_jobs.verdicts import proving
 from nomad_testkit.operations.rollout.new_hosts import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -364,28 +364,75 @@ def rehearsal(
     ...     roll(cluster, ami=new)
     """
     __tracebackhide__ = True
+    with prepared_rehearsal(
+        cluster,
+        ami=ami,
+        groups=groups,
+        service=service,
+        waivers=waivers,
+        within=within,
+        jobs=jobs,
+        job_var_files=job_var_files,
+        settle=settle,
+    ) as begin:
+        begin()
+        yield
+
+
+@contextmanager
+def prepared_rehearsal(
+    cluster: Cluster,
+    *,
+    ami: str | None = None,
+    groups: Collection[str] | None = None,
+    service: str | None = None,
+    waivers: Iterable[Waiver] = (),
+    within: float = WITHIN,
+    jobs: Iterable[str | Path] = (),
+    job_var_files: Iterable[str | Path] = (),
+    settle: float = SETTLE,
+) -> Iterator[Callable[[], None]]:
+    """Like `rehearsal`, but the block starts while the jobs still settle, for work that only reads, such as a plan.
+
+    The block has to call the yielded function before it changes the cluster. That waits for the jobs' proof, takes the
+    baseline, and starts the requests and writes.
+    """
+    __tracebackhide__ = True
     cluster.needs("dedicated")
     settle = number("settle", settle, least=0, unit="s")
     files = read_jobs(cluster, jobs, job_var_files)
     with ExitStack() as stack:
-        present = present_jobs(cluster)
+        present, sample = present_jobs(cluster), None
         if service is None and cluster.nomad_clients:
-            service = stack.enter_context(sample_service(cluster, count=max(2, len(cluster.nomad_clients))))
+            service = sample = stack.enter_context(sample_service(cluster, count=max(2, len(cluster.nomad_clients))))
         if cluster.has("nomad"):  # the workload's variable is encrypted anew with each write
             once_started(lambda: cluster.nomad.put_variable(_CANARY, {"written": "before the rollout"}))
-        judges: list[Callable[[], object]] = []
-        proved = stack.enter_context(
-            surviving(cluster, "rollout", files, present=present, settle=settle, within=within)
+        await_proof = stack.enter_context(
+            proving(cluster, "rollout", files, present=present, settle=settle, within=within)
         )
-        if _containers_respond(cluster):
-            judges.append(partial(try_calls, cluster))
-        before = _baseline(cluster, without=proved.ids)
-        if service is not None:
-            judges.append(stack.enter_context(traffic(cluster, service, within=within)).require_no_loss)
-        judges.append(partial(stack.enter_context(writing(cluster)).verify, within))
-        yield
-        judges.append(proved.verify)  # once the requests have ended: it may stop a job
+        judges: list[Callable[[], object]] = []
+        before: Baseline | None = None
+
+        def begin() -> None:
+            __tracebackhide__ = True
+            nonlocal before
+            proved = await_proof()
+            if _containers_respond(cluster):
+                judges.append(partial(try_calls, cluster))
+            before = _baseline(cluster, without=proved.ids)
+            if service is not None:
+                judges.append(stack.enter_context(traffic(cluster, service, within=within)).require_no_loss)
+            judges.append(partial(stack.enter_context(writing(cluster)).verify, within))
+            judges.append(proved.verify)  # once the requests have ended: it may stop a job
+
+        yield begin
+        if before is None:
+            raise CheckFailed("the rehearsal proves nothing: its block did not begin it")
         before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=judges)
+        if sample is not None:
+            # Its shutdown delay passes while the other jobs stop; `sample_service` then stops it again, and waits.
+            with suppress(AgentApiError):
+                cluster.nomad.deregister(sample)
 
 
 def _containers_respond(cluster: Cluster) -> bool:
