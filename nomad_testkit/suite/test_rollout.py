@@ -17,7 +17,8 @@ import pytest
 
 from nomad_testkit import Cluster, Example, Settings, diff_amis, reapply
 from nomad_testkit.errors import TestkitError, UsageError
-from nomad_testkit.operations import aged, rehearsal, roll
+from nomad_testkit.operations import aged, roll
+from nomad_testkit.operations.rollout.baseline import prepared_rehearsal
 from nomad_testkit.operations.rollout.rolling import require_image
 from nomad_testkit.suite.own_clusters import need_spare_server, own_cluster
 from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
@@ -100,7 +101,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     try:
         with (
             aged(nomad_cluster) as used,
-            rehearsal(
+            prepared_rehearsal(
                 nomad_cluster,
                 ami=new_ami,
                 groups=groups,
@@ -108,11 +109,17 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 jobs=nomad_settings.jobs or example_job_files(nomad_cluster),
                 job_var_files=nomad_settings.job_var_file,
                 settle=nomad_settings.job_settle_time,
-            ),
+            ) as begin_rehearsal,
         ):
-            used.take_snapshots()  # now with the jobs
+
+            def begin() -> None:
+                begin_rehearsal()
+                used.take_snapshots()  # now with the jobs
+
             if nomad_cluster.has("reapply"):  # its own way first; `roll` replaces the hosts that this leaves
-                reapply(nomad_cluster, ami=new_ami)
+                reapply(nomad_cluster, ami=new_ami, before_apply=begin)  # it plans while the jobs settle
+            else:
+                begin()
             roll(nomad_cluster, ami=new_ami, groups=groups)
     except TestkitError as error:
         if not isinstance(error, UsageError):

@@ -51,7 +51,8 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
             raise diff
         return diff
 
-    fakes: dict[str, Any] = {"roll": roll, "diff_amis": diff_amis, "rehearsal": lambda *_, **__: nullcontext()}
+    fakes: dict[str, Any] = {"roll": roll, "diff_amis": diff_amis}
+    fakes["prepared_rehearsal"] = lambda *_, **__: nullcontext(Mock())
     fakes["aged"] = lambda _: nullcontext(Mock())
     for name, fake in fakes.items():
         monkeypatch.setattr(bundled, name, fake)
@@ -63,3 +64,27 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
         bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), "ami-1", "ami-2", ())
     (added,) = caught.value.__notes__
     assert ("nomad-testkit ami diff ami-1 ami-2" in added, added.endswith(note)) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("has_terraform", "steps"),
+    [(True, ["plan", "begin", "snapshots", "apply", "roll"]), (False, ["begin", "snapshots", "roll"])],
+)
+def test_only_the_plan_comes_before_the_rehearsal_begins(
+    monkeypatch: pytest.MonkeyPatch, has_terraform: bool, steps: list[str]
+) -> None:
+    done: list[str] = []
+
+    def reapply(*_: object, before_apply: Any, **__: object) -> None:
+        done.append("plan")
+        before_apply()
+        done.append("apply")
+
+    monkeypatch.setattr(bundled, "reapply", reapply)
+    monkeypatch.setattr(bundled, "roll", lambda *_, **__: done.append("roll"))
+    monkeypatch.setattr(bundled, "prepared_rehearsal", lambda *_, **__: nullcontext(lambda: done.append("begin")))
+    monkeypatch.setattr(bundled, "aged", lambda _: nullcontext(Mock(take_snapshots=lambda: done.append("snapshots"))))
+    host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
+    cluster: Any = SimpleNamespace(hosts=[host], example=None, agents=(), has=lambda _: has_terraform)
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), "ami-1", "ami-2", ())
+    assert done == steps

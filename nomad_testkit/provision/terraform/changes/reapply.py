@@ -11,7 +11,7 @@ import logging
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, dataclass, replace
 from datetime import UTC, datetime
@@ -136,11 +136,13 @@ def reapply(
     provider_version: Mapping[str, str] | None = None,
     within: float = 3600.0,
     progress: Progress = logger.info,
+    before_apply: Callable[[], object] | None = None,
 ) -> Reapplied:
     """Apply a cluster's Terraform configuration again, and watch until its groups have settled and it is healthy.
 
     `variables`, `var_files`, `ami` and `directory`, such as the module's next version, change the inputs; all others
     stay those of the last apply. `allow_outside` and `provider_version` add to the settings of these names.
+    `before_apply` is called once the plan is accepted, before anything changes.
 
     Raise QuorumAtRisk, before anything changes, if the plan takes down a quorum of servers at once and
     `allow_quorum_loss` is not set; Lacking if Terraform did not deploy the cluster; UsageError for other bad input;
@@ -202,6 +204,8 @@ def reapply(
             return list(changes)
 
         changes = accept(plan)
+        if before_apply is not None:
+            before_apply()
         _claim(example, context, deadline, needs_key_pair=needs_key_pair)
         with RolloutWatch(cluster, lambda: list(named(state, names)), say) as watch:
             watch.groups = lambda: list(named(state_so_far(workspace), names))
