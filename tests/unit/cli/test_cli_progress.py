@@ -17,8 +17,9 @@ LINES = ["a step", "waiting for `tofu`, at most 840 s more: aws_lb.web: Still wo
 
 def work_slowly(*_: Any, **__: Any) -> list[str]:
     logging.getLogger("nomad_testkit.provision.terraform").info("a step")
-    answers, clock = iter([Pending("aws_lb.web: Still working"), Ok([])]), itertools.count(0, 20)
-    return wait_until("`tofu`", answers.__next__, deadline=Deadline(900, clock.__next__), sleep=lambda _: None)
+    answers: list[Ok[list[str]] | Pending] = [Ok([]), Pending("aws_lb.web: Still working")]
+    clock = itertools.count(0, 20)
+    return wait_until("`tofu`", answers.pop, deadline=Deadline(900, clock.__next__), sleep=lambda _: None)
 
 
 @pytest.fixture(autouse=True)

@@ -14,6 +14,7 @@ from nomad_testkit.errors import CheckFailed, TerraformError
 from nomad_testkit.events import JobEvent, listen
 from nomad_testkit.operations.project_jobs import verdicts
 from nomad_testkit.operations.project_jobs.proof import WORKS, Outcome, Proof
+from nomad_testkit.operations.project_jobs.submission import Submission
 from nomad_testkit.operations.rollout import baseline
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -28,7 +29,7 @@ class Stage:
         self.cluster.nomad.deregister = lambda job: self.done.append(f"deregister {job}")
         job = Mock(notes=[], source=None, warnings=(), excuse="", stop=lambda: self.done.append("stop job"))
         job.name = "web"
-        monkeypatch.setattr(verdicts.Submission, "present", lambda *_: job)
+        monkeypatch.setattr(Submission, "present", lambda *_: job)
         monkeypatch.setattr(verdicts, "prove", self._prove)
         fakes = {
             "present_jobs": lambda _: [{}],
