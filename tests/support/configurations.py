@@ -64,6 +64,7 @@ def applying(
     given: Mapping[str, Any] | None = None,
     environ: Mapping[str, str] | None = None,
     var_files: Sequence[Path] = (),
+    selected: str | None = None,
 ) -> Applying:
     """Put a configuration into a workspace in `run_folder`; `environ` is added to this process's environment."""
     run_folder.mkdir(mode=0o700, exist_ok=True)
@@ -75,6 +76,7 @@ def applying(
         suggested=suggested or {},
         given=given or {},
         environ=environ,
+        choices={"workspace": selected} if selected else None,
     )
     whole = environment(
         environ,

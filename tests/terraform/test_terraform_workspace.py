@@ -5,6 +5,7 @@ test_terraform_cluster.py has what happens when it is interrupted or its process
 
 import json
 import re
+import shutil
 from pathlib import Path
 from uuid import uuid4
 
@@ -14,7 +15,9 @@ from configurations import OUTPUTS, applying, write
 from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
 from nomad_testkit.provision.terraform.changes.second_plan import plan
 from nomad_testkit.provision.terraform.config.configuration import Configuration
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.tool import Tool
+from nomad_testkit.provision.terraform.workspace import STATE, saved_plan
 from nomad_testkit.wait import Deadline
 
 SECRET = "kept-from-everybody"
@@ -286,3 +289,31 @@ output "size" { value = var.size }
     assert (one.workspace.directory / "terraform.tfstate").read_text() == state
     assert not list(one.workspace.folder.glob("plan-*"))
     assert len(one.destroy()) == 3
+
+
+IN_WORKSPACE = """
+resource "terraform_data" "first" {
+  input = { dev = "small" }[terraform.workspace]
+}
+output "size" { value = terraform_data.first.output }
+"""
+
+
+def test_a_named_workspace_keeps_the_runs_own_state(tool: Tool, tmp_path: Path) -> None:
+    folder = write(tmp_path / "mine", main=IN_WORKSPACE)
+    first = applying(tool, folder, tmp_path / "run", selected="dev")
+    assert first.apply() == {"size": "small"}
+    assert Module.read(first.workspace.directory, installed=True).workspace == "dev"
+    # A later apply gives its copy the state before `init`.
+    second = applying(tool, folder, tmp_path / "next", selected="dev")
+    shutil.copy(first.workspace.directory / STATE, second.workspace.directory)
+    second.prepare()
+    assert second.state == ["terraform_data.first"]
+    assert saved_plan(second.workspace, second.runner, tmp_path / "plan", Deadline.after(60)) is None
+    # Another process, after the directory has moved; the bucket of a run keeps no link.
+    (tmp_path / "next").rename(tmp_path / "moved")
+    moved = applying(tool, folder, tmp_path / "moved")
+    shutil.rmtree(moved.workspace.folder / "workspaces")
+    moved.prepare()
+    assert (moved.destroy(), moved.state) == (["terraform_data.first"], [])
+    assert applying(tool, folder, tmp_path / "run").destroy() == ["terraform_data.first"]

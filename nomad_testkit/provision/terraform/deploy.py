@@ -345,7 +345,7 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
         environ=os.environ,
         choices=choices_of(example, settings),
     )
-    _choose_versions(workspace.directory, values)
+    choose_versions(workspace.directory, values)
     for name, version in settings.provider_version.items():
         line = f"version {version} of the provider {name} stands in for what {example.folder.name} requires"
         substitutions.state(line, context.progress)
@@ -376,7 +376,7 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
     return Prepared(workspace, bool(key_pairs) or (by_name and not is_own))
 
 
-def _choose_versions(directory: Path, values: Values) -> None:
+def choose_versions(directory: Path, values: Values) -> None:
     """Put the versions of the setting `provider_version` in place of the root module's constraints."""
     settings, root = values.settings, values.root
     known = sorted({name for module in root.walk() for name in module.provider_names()})
@@ -391,7 +391,7 @@ def _choose_versions(directory: Path, values: Values) -> None:
         user = next((module for module in root.walk() if name in module.provider_names()), root)
         required[name] = {"source": user.provider_source(name), "version": version}
     if required:
-        _write_override(directory, "versions", {"terraform": {"required_providers": required}})
+        write_override(directory, "versions", {"terraform": {"required_providers": required}})
         (directory / ".terraform.lock.hcl").unlink(missing_ok=True)  # it would insist on other versions
 
 
@@ -422,12 +422,13 @@ def _override_images(workspace: Workspace, values: Values, context: Context) -> 
             folders.setdefault(use.module.folder, {}).setdefault(type_, {})[name] = {use.argument: values.chosen_image}
             context.progress(f"the image under test, {values.chosen_image}, goes into {use.address}.{use.argument}")
     for folder, resources in folders.items():
-        _write_override(folder, "image", {"resource": resources})
+        write_override(folder, "image", {"resource": resources})
     if values.chosen_image and not (values.image_uses or values.image_variables):
         context.progress(f"warning: found no instance or launch template that could take {values.chosen_image}")
 
 
-def _write_override(folder: Path, name: str, document: Mapping[str, Any]) -> None:
+def write_override(folder: Path, name: str, document: Mapping[str, Any]) -> None:
+    """Write one of the run's override files into a module of a copy."""
     write_private(folder / f"{GENERATED}{name}_override.tf.json", json.dumps(document, indent=1))
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.ec2.aws_variables import bypassing
+from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, selected_workspace
 from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE
 
 RUN_DEFAULT_TAG = "TF_AWS_DEFAULT_TAGS_"
@@ -73,17 +74,16 @@ def ignored_values(environ: Mapping[str, str]) -> list[str]:
     return [name for name, text in environ.items() if name.startswith("TF_CLI_ARGS") and re.search(r"-var\b", text)]
 
 
-def other_workspace(environ: Mapping[str, str], folder: Path) -> str:
-    """Describe the Terraform workspace that the user has selected for a configuration; empty for the default one.
+def other_workspace(environ: Mapping[str, str], folder: Path, chosen: str = DEFAULT_WORKSPACE) -> str:
+    """Describe the workspace that the user has selected in Terraform; empty for the default one and the `chosen` one.
 
     >>> other_workspace({"TF_WORKSPACE": "test"}, Path("infra"))
     'TF_WORKSPACE=test'
     """
-    if name := environ.get("TF_WORKSPACE"):
-        return f"TF_WORKSPACE={name}" if name != "default" else ""
-    file = folder / ".terraform/environment"
-    name = file.read_text(errors="replace").strip() if file.is_file() else ""
-    return f"the selected workspace {name}" if name not in ("", "default") else ""
+    name = environ.get("TF_WORKSPACE") or selected_workspace(folder)
+    if name in (DEFAULT_WORKSPACE, chosen):
+        return ""
+    return f"TF_WORKSPACE={name}" if environ.get("TF_WORKSPACE") else f"the selected workspace {name}"
 
 
 def variable_text(value: Any) -> str:

@@ -19,11 +19,17 @@ def yield_to_overrides(folder: Path) -> None:
             file.rename(file.with_name(_BEFORE + file.name))
 
 
-def require_own_backend(directory: Path, origin: Path) -> None:
-    """Raise ExampleError unless `init` has chosen the state file in the run's copy."""
+def original_names(text: str) -> str:
+    """Give the files that `yield_to_overrides` has renamed their own names in a message."""
+    return text.replace(_BEFORE, "")
+
+
+def require_own_backend(directory: Path, origin: Path, workspace_dir: str | None = None) -> None:
+    """Raise ExampleError unless `init` has chosen the state file in the run's copy, and the run's `workspace_dir`."""
     try:
         backend = json.loads((directory / ".terraform/terraform.tfstate").read_text())["backend"]
-        kind, is_default = backend["type"], not any(backend["config"].values())
+        arguments = {name: value for name, value in backend["config"].items() if value}
+        kind, is_default = backend["type"], arguments == ({"workspace_dir": workspace_dir} if workspace_dir else {})
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         kind, is_default = "that cannot be read", False
     if kind != "local" or not is_default:

@@ -23,7 +23,7 @@ def with_region(settings: Settings) -> Settings:
         from nomad_testkit.provision.terraform.example import TerraformExample
 
         example = chosen_example(settings, "")
-        wish = preferred(example) if isinstance(example, TerraformExample) else None
+        wish = preferred(example, settings.workspace) if isinstance(example, TerraformExample) else None
     except (ExampleError, SettingsError, OSError):  # loading the example reports it
         return settings
     if wish is None or settings.region in wish.regions:

@@ -20,7 +20,7 @@ from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.hcl.var_files import in_file, is_json, read_text
 from nomad_testkit.provision.terraform.config.configuration import Configuration, reach, root
-from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
+from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, SELECTION, SUFFIXES
 from nomad_testkit.provision.terraform.environment import variable_text
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import require_own_backend, yield_to_overrides
@@ -36,7 +36,7 @@ logger = logging.getLogger(__name__)
 
 STATE = "terraform.tfstate"
 _LOG, _GIVEN, _SOURCE = "terraform.log", "given.tfvars.json", "source"
-_VAR_FILES = "var-files"
+_VAR_FILES, _STATES = "var-files", "workspaces"
 _OVERRIDE = "zzz_nomad_testkit_override.tf"
 """Terraform merges override files in the order of their names."""
 _LEFT_OUT = (".terraform", "terraform.tfstate*", ".terraform.tfstate.lock.info", "*.tfplan", ".git", "__pycache__")
@@ -110,7 +110,6 @@ class Workspace:
         variables = {name: value for name, value in texts.items() if name in declared}
         # Keep the state in this run, whatever the configuration's backend.
         yield_to_overrides(directory)
-        write_private(directory / _OVERRIDE, 'terraform {\n  backend "local" {}\n}\n')
         values = {name: value for name, value in given.items() if name in declared}
         write_private(folder / _GIVEN, json.dumps(values, indent=1))
         _copy_var_files(configuration.var_files, folder / _VAR_FILES)
@@ -120,6 +119,7 @@ class Workspace:
         stored = list(dict.fromkeys([*without_tfvars.secrets(variables), *without_tfvars.secrets(values)]))
         secrets = [*stored, *configuration.secrets({})]
         made = cls(folder, directory, configuration.folder, tool.path, variables, secrets, choices or {})
+        made._write_backend()
         note = {
             "directory": str(directory.relative_to(folder)),
             "origin": str(configuration.folder),
@@ -159,6 +159,11 @@ class Workspace:
         for stale in earlier.directory.glob(f"{STATE}*"):
             stale.unlink()
 
+    @property
+    def selected(self) -> str:
+        """The value of ``terraform.workspace``."""
+        return self.choices.get("workspace") or DEFAULT_WORKSPACE
+
     def files_written(self) -> list[Path]:
         """List what was written into the configuration since it was copied, such as the state, relative to it."""
         copied, found = (self.directory / _OVERRIDE).stat().st_mtime, []
@@ -189,20 +194,52 @@ class Workspace:
 
         Raise ExampleError, with the program's output, if that fails, and TerraformError if the program does not end.
         """
+        # Terraform keeps the state of a named workspace in a directory of that name. A link makes that the
+        # configuration's own, where every reader expects the state and its lock; but `init` does not list links.
+        is_named, states = self.selected != DEFAULT_WORKSPACE, self.folder / _STATES / self.selected
+        if is_named:
+            shutil.rmtree(states.parent, ignore_errors=True)
+            states.mkdir(parents=True)
+        try:
+            status, said = self.init(runner, deadline=deadline, progress=progress)
+        finally:
+            if is_named:
+                shutil.rmtree(states)
+                states.symlink_to(os.path.relpath(self.directory, states.parent))
+        if status:
+            raise self._refused("init", runner.tool, said)
+        require_own_backend(self.directory, self.origin, self._workspace_dir)
+
+    def init(self, runner: Runner, *options: str, deadline: Deadline, progress: Progress) -> tuple[int, Output]:
+        """Run `init` while no other process writes to the provider cache. Raise TerraformError and WaitTimeout."""
         plugins = Path(runner.environment["TF_PLUGIN_CACHE_DIR"])
         plugins.mkdir(parents=True, exist_ok=True)
         lock = FileLock(plugins / ".nomad-testkit.lock")
         # Concurrent downloads corrupt the provider cache.
         lock.acquire("another run to download its providers")
         # OpenTofu allows variables in the sources of modules.
-        arguments = ["init", "-input=false", "-no-color", *(self.var_files() * (runner.tool.product == "OpenTofu"))]
+        variables = self.var_files() if runner.tool.product == "OpenTofu" else []
+        arguments = ["init", "-input=false", "-no-color", *options, *variables]
         try:
-            status, said = runner.work(arguments, deadline=deadline, progress=progress)
+            return runner.work(arguments, deadline=deadline, progress=progress)
         finally:
             lock.release()
-        if status:
-            raise self._refused("init", runner.tool, said)
-        require_own_backend(self.directory, self.origin)
+
+    def validate(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> tuple[int, Output]:
+        """Run `validate`, which starts the providers without configuring them. Raise TerraformError."""
+        arguments = ["validate", "-no-color", *_early_variables(self, runner)]
+        return runner.work(arguments, deadline=deadline, progress=progress)
+
+    def version_hint(self, errors: str) -> str:
+        """Return advice if the errors of `validate` may be those of other versions of the providers."""
+        versions = self.directory.glob(".terraform/providers/*/*/*/*")
+        installed = ", ".join(sorted(f"{path.parent.name} {path.name}" for path in versions))
+        if not (installed and _OTHER_VERSION.search(errors)):
+            return ""
+        return (
+            f"Its providers are {installed}. If it was written for other versions, choose them, for example "
+            "with --nomad-provider-version 'aws=~> 4.0'."
+        )
 
     def apply(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
         """Apply the configuration.
@@ -220,7 +257,7 @@ class Workspace:
         """After a failed plan or apply that has created nothing, raise ExampleError if the configuration is invalid."""
         if not self.in_state(runner):
             # Both validate too, so this takes its seconds only to tell the two errors apart.
-            invalid, why = runner.work(["validate", "-no-color"], deadline=deadline, progress=progress)
+            invalid, why = self.validate(runner, deadline=deadline, progress=progress)
             if invalid:
                 raise self._refused("validate", runner.tool, why)
 
@@ -340,6 +377,20 @@ class Workspace:
         """List the copies of the user's var files, in their order."""
         return sorted(self.folder.glob(f"{_VAR_FILES}/*"))
 
+    @property
+    def _workspace_dir(self) -> str | None:
+        """The argument of the local backend. It is relative, since a run's folder may move."""
+        return None if self.selected == DEFAULT_WORKSPACE else os.path.relpath(self.folder / _STATES, self.directory)
+
+    def _write_backend(self) -> None:
+        """Choose the local backend, and select the workspace for every later command."""
+        arguments = ""
+        if self._workspace_dir:
+            arguments = f' workspace_dir = "{self._workspace_dir}" '
+            (self.directory / SELECTION).parent.mkdir()
+            write_private(self.directory / SELECTION, self.selected)
+        write_private(self.directory / _OVERRIDE, f'terraform {{\n  backend "local" {{{arguments}}}\n}}\n')
+
     def _is_a_file_here(self, resource: Mapping[str, Any]) -> bool:
         names = [one.get("attributes", {}).get("filename") for one in resource.get("instances") or [{}]]
         here = self.folder.resolve()
@@ -349,13 +400,8 @@ class Workspace:
     def _refused(self, command: str, tool: Tool, said: Output) -> ExampleError:
         words = said.own_words()
         error = ExampleError(f"{self.origin}: `{tool.path.name} {command}` refuses it; its output:\n{words}")
-        if command == "validate" and _OTHER_VERSION.search(words):
-            versions = self.directory.glob(".terraform/providers/*/*/*/*")
-            if installed := ", ".join(sorted(f"{path.parent.name} {path.name}" for path in versions)):
-                error.add_note(
-                    f"Its providers are {installed}. If it was written for other versions, choose them, for example "
-                    "with --nomad-provider-version 'aws=~> 4.0'."
-                )
+        if command == "validate" and (hint := self.version_hint(words)):
+            error.add_note(hint)
         return error
 
 

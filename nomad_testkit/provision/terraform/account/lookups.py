@@ -105,7 +105,7 @@ def missing_lookups(
     It runs nothing, and leaves out those that it cannot judge, unless they are known to have `failed`.
     `root` has the modules that `init` has installed; by default only local ones are read.
     """
-    values = Values(example, root or Module.read(example.folder), settings, embedded=True)
+    values = Values(example, root or Module.read(example.folder, workspace=settings.workspace), settings, embedded=True)
     search = _Search(values, failed)
     return list(dict.fromkeys(search.missing()))
 
@@ -166,7 +166,8 @@ class _Search:
         """Whether the set-up configuration has modules that only `init` installs."""
         addresses: list[str] = []
         if self.settings.setup and self.settings.setup.is_dir():
-            setup, root = TerraformExample.of(self.settings.setup), Module.read(self.settings.setup)
+            setup = TerraformExample.of(self.settings.setup)
+            root = Module.read(self.settings.setup, workspace=self.settings.workspace)
             self.prepared = list(Scope(root, _inputs(setup, setup.variables, region)).walk())
             self.is_opaque = any(
                 one.labels[0] not in module.children for module in root.walk() for one in module.of_kind("module")

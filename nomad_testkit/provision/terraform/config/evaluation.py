@@ -94,6 +94,13 @@ class Scope(Evaluator):
                 elif (scope := instance.called()) is not None:
                     yield from scope.walk()
 
+    def scopes(self) -> Iterator[Scope]:
+        """Yield this scope, and one of each module below it that has an instance."""
+        yield self
+        for name in self.module.children:
+            for called in filter(None, map(Instance.called, self.instances("module", name)[:1])):
+                yield from called.scopes()
+
     def instances(self, kind: str, *labels: str) -> list[Instance]:
         """List the instances of a block; one stands for all if their number is unknown."""
         block, plain = Block(kind, labels, self.module.merged(kind, *labels)), replace(self, bound={})
@@ -119,7 +126,7 @@ class Scope(Evaluator):
     def named(self, name: str, steps: list[Any]) -> tuple[Any, list[Any]]:
         """Return what the beginning of a reference names, and its other steps."""
         if name == "terraform":
-            return {"workspace": "default"}, steps
+            return {"workspace": self.module.workspace}, steps
         if name == "var":
             return self._variable(steps[0]), steps[1:]
         if name == "local":

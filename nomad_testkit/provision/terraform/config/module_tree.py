@@ -18,6 +18,9 @@ SUFFIXES = (".tf", ".tf.json", ".tofu", ".tofu.json")
 _LABELS = {"resource": 2, "data": 2, "ephemeral": 2, "action": 2}
 _LABELS |= dict.fromkeys(("module", "provider", "variable", "output", "check"), 1)
 LOCAL_SOURCE = re.compile(r"""\bsource"?\s*[=:]\s*"(\.\.?/[^"?]*)""")
+DEFAULT_WORKSPACE = "default"
+SELECTION = ".terraform/environment"
+"""The file in which Terraform keeps the name of the selected workspace."""
 _MOST_NESTED = 20
 
 
@@ -39,13 +42,16 @@ class Module:
     children: dict[str, Module] = field(default_factory=dict, repr=False)
     installed: bool = False
     """Of the root: whether `init` has just installed its modules and providers."""
+    workspace: str = DEFAULT_WORKSPACE
+    """The value of ``terraform.workspace``."""
 
     @classmethod
-    def read(cls, folder: Path, *, installed: bool = False) -> Module:
-        """Read a configuration with its local modules, and with those in ``.terraform`` if they are `installed`."""
+    def read(cls, folder: Path, *, installed: bool = False, workspace: str | None = None) -> Module:
+        """Read a configuration with its local modules; if it is `installed`, with ``.terraform`` and its workspace."""
         index = folder / ".terraform/modules/modules.json"
         entries = json.loads(index.read_text())["Modules"] if installed and index.exists() else []
-        return cls(folder, installed=installed)._read(
+        workspace = workspace or (selected_workspace(folder) if installed else DEFAULT_WORKSPACE)
+        return cls(folder, installed=installed, workspace=workspace)._read(
             "", {entry["Key"]: folder / entry["Dir"] for entry in entries if entry["Key"]}
         )
 
@@ -108,6 +114,7 @@ class Module:
         for name, folder in folders.items():
             if folder.is_dir() and key.count(".") < _MOST_NESTED and not self._is_called_by(folder.resolve()):
                 child = Module(folder.resolve(), f"{self.prefix}module.{name}.", self, self.merged("module", name))
+                child.workspace = self.workspace
                 self.children[name] = child._read(f"{key}{name}.", installed)
         return self
 
@@ -119,6 +126,12 @@ def blocks_in(text: str, name: str = "") -> list[Block]:
     """List the blocks in the text of the file `name`. Raise ValueError if it cannot be parsed."""
     file = Block.parse(text, name, is_json=name.endswith(".json"))
     return [block for kind in file.body if not is_metadata(kind) for block in file.nested(kind, _LABELS.get(kind, 0))]
+
+
+def selected_workspace(folder: Path) -> str:
+    """Return the workspace that is selected in a configuration's folder."""
+    file = folder / SELECTION
+    return (file.read_text(errors="replace").strip() if file.is_file() else "") or DEFAULT_WORKSPACE
 
 
 def source_files(folder: Path) -> list[Path]:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.provision.terraform.config.module_tree import Module
-from nomad_testkit.provision.terraform.config.origins import UNKNOWN, parts
+from nomad_testkit.hcl.evaluation import UnknownError
+from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
+from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
+from nomad_testkit.provision.terraform.config.origins import UNKNOWN, Origin, parts
 from nomad_testkit.provision.terraform.variables.inputs import ZONE, Use, has_upstream_outputs, region_uses, uses
 from nomad_testkit.targets.network import REGION
 
@@ -28,20 +31,21 @@ class Wish:
     is_zone: bool
 
 
-def preferred(example: TerraformExample) -> Wish | None:
+def preferred(example: TerraformExample, workspace: str | None = None) -> Wish | None:
     """Return what decides the region of an example if the user does not."""
     values, upstream = dict(example.variables), has_upstream_outputs(example.configuration)
     if upstream:  # a run replaces the defaults of these two
         for name in {"region", "aws_region"} - {*example.assigned, *example.given}:
             values.pop(name, None)
-    return next((wish for wish in wishes(Module.read(example.folder), values) if not (upstream and wish.is_zone)), None)
+    root = Module.read(example.folder, workspace=workspace)
+    return next((wish for wish in wishes(root, values) if not (upstream and wish.is_zone)), None)
 
 
 def wishes(root: Module, values: Mapping[str, Any]) -> list[Wish]:
     """List the regions of providers, then those of zones, as far as these values of variables determine them."""
     aliased = any("alias" in block.body for module in root.walk() for block in module.of_kind("provider"))
-    found = [_wish(use, values, REGION) for use in region_uses(root)]
-    found += [] if aliased else [_wish(use, values, _ZONE) for use in uses(root, ZONE)]
+    found = [_wish(_in_workspace(use, root, values), values, REGION) for use in region_uses(root)]
+    found += [] if aliased else [_wish(_in_workspace(use, root, values), values, _ZONE) for use in uses(root, ZONE)]
     return [wish for wish in found if wish is not None]
 
 
@@ -52,6 +56,17 @@ def unmet(root: Module, values: Mapping[str, Any], region: str) -> Wish | None:
         if group and not any(region in wish.regions for wish in group):
             return group[0]
     return None
+
+
+def _in_workspace(use: Use, root: Module, values: Mapping[str, Any]) -> Use:
+    """Narrow an argument to its value in a chosen workspace; its origins are those of all workspaces."""
+    if root.workspace == DEFAULT_WORKSPACE:
+        return use
+    for scope in (one for one in Scope(root, Inputs(values, {})).scopes() if one.module is use.module):
+        with suppress(UnknownError):
+            if isinstance(text := scope.value(use.block.body.get(use.argument)), str):
+                return replace(use, origins=(Origin(literal=text),))
+    return use
 
 
 def _wish(use: Use, values: Mapping[str, Any], pattern: re.Pattern[str]) -> Wish | None:

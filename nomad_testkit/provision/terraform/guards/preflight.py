@@ -18,7 +18,7 @@ from nomad_testkit.hcl.var_files import in_file
 from nomad_testkit.provision.terraform.account.first_stage import refuse_undeclared
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.config.configuration import Declared
-from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.regions import unmet, wishes
 from nomad_testkit.provision.terraform.environment import other_workspace
@@ -51,7 +51,8 @@ def preflight(example: Example, settings: Settings) -> None:
     if isinstance(example, TerraformExample):
         embedded = settings.target == "embedded"
         known = embedded or settings.source("region") != "default"
-        refuse(Values(example, Module.read(example.folder), settings, embedded), settings.region if known else None)
+        root = Module.read(example.folder, workspace=settings.workspace)
+        refuse(Values(example, root, settings, embedded), settings.region if known else None)
         if embedded and (setup := read_setup(example, settings)):
             try:
                 refuse(setup, settings.region, is_setup=True)
@@ -87,8 +88,12 @@ def notices(values: Values, region: str) -> Iterator[str]:
             if name not in configuration.variables:
                 hint = did_you_mean(name, configuration.variables)
                 yield f"warning: {file} sets {name}, which the configuration does not declare{hint}"
-    if selected := other_workspace(os.environ, values.example.folder):
-        yield f'warning: {selected} is not used: a run has its own state, and terraform.workspace is "default"'
+    chosen = values.settings.workspace or DEFAULT_WORKSPACE
+    if selected := other_workspace(os.environ, values.example.folder, chosen):
+        yield (
+            f'warning: {selected} is not used: a run has its own state, and terraform.workspace is "{chosen}"; '
+            "the setting nomad_workspace (--nomad-workspace) changes that value"
+        )
     if values.upstream and (problem := _other_region(values, region)):
         yield f"warning: {problem}"
     elif values.embedded:
@@ -110,6 +115,15 @@ def missing_variables(values: Values) -> list[Declared]:
     declared = example.configuration.variables
     have = {*supplied, *example.given, *in_environment(os.environ), *example.configuration.mentioned()}
     return [one for one in declared.values() if one.required and one.parsed and one.name not in have]
+
+
+def refused_providers(values: Values) -> list[str]:
+    """List the installed providers that `refuse` would not let a run start."""
+    if values.upstream:
+        return []
+    installed = {path.name for path in values.root.folder.glob(".terraform/providers/*/*/*")}
+    refused = outside(values.root, values.example.variables).keys() - {*(values.settings.allow_outside or ())}
+    return sorted(installed & refused)
 
 
 def _missing(values: Values, *, is_setup: bool) -> str:

@@ -165,7 +165,7 @@ class _Scope(Evaluator):
 
     def named(self, name: str, steps: list[Any]) -> tuple[Any, list[Any]]:
         if name in ("path", "terraform"):
-            return {"workspace": "default"} if steps == ["workspace"] else Opaque(), steps
+            return {"workspace": self.module.workspace} if steps == ["workspace"] else Opaque(), steps
         if name in ("var", "local"):
             key = (self.prefix, name, steps[0])
             if key not in self.trace.computed:
