@@ -1,0 +1,167 @@
+"""Let Terraform or OpenTofu validate an example, in a temporary copy and without a target or credentials."""
+
+from __future__ import annotations
+
+import os
+import re
+import tempfile
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
+from nomad_testkit.events import Progress
+from nomad_testkit.examples.example import Example
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.deploy import choose_versions, write_override
+from nomad_testkit.provision.terraform.environment import environment
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards.preflight import refused_providers
+from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
+from nomad_testkit.provision.terraform.messages import Output, plain
+from nomad_testkit.provision.terraform.overrides import original_names
+from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.tool import Tool, find_tool
+from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.provision.terraform.workspace import Workspace
+from nomad_testkit.settings import Settings
+from nomad_testkit.wait import Deadline
+
+SECONDS = 600.0
+"""For both commands; the first download of the AWS provider may take minutes."""
+_MOST_ERRORS = 20
+_ANY_AMI = "ami-00000000000000000"
+_BEGINNING = re.compile(r"^(?=(?:Error|Warning): )", re.MULTILINE)
+_IN_FILES = re.compile(r"^ +on .+ line \d+|^Error: Unreadable module directory", re.MULTILINE)
+"""An error of `init` that is about the configuration, unless it is `_UNAVAILABLE`."""
+_UNAVAILABLE = re.compile(
+    r"Error: (Failed to (download|install|query|resolve|retrieve|load plugin|obtain provider|request input)"
+    r"|Error accessing remote module|Module not found|Unable to compute static|Plugin did not respond"
+    r"|Request cancelled|Required plugins are not installed|failed to read (provider configuration )?schema)"
+)
+"""Errors of the network or of this machine, and for values that only a run has."""
+
+
+@dataclass(frozen=True, slots=True)
+class Validation:
+    """The outcome: valid, invalid with `errors`, or `skipped`."""
+
+    command: str = "validate"
+    """The last one that ran, such as ``tofu validate``."""
+    errors: tuple[str, ...] = ()
+    """In the program's words, without secrets; files are relative to the example."""
+    hint: str = ""
+    skipped: str = ""
+    """Why there is no verdict."""
+
+    def listed(self) -> str:
+        """Return the errors and the hint as one text."""
+        lines = list(self.errors[:_MOST_ERRORS])
+        if len(self.errors) > _MOST_ERRORS:
+            lines.append(f"and {len(self.errors) - _MOST_ERRORS} more errors")
+        return "\n".join(filter(None, [*lines, self.hint]))
+
+
+def validate_example(example: Example, settings: Settings, progress: Progress) -> None:
+    """Raise ExampleError, with the program's own words, if an example of ``*.tf`` is invalid.
+
+    A validation that cannot run is only a warning: the deployment may have what it is missing, such as credentials for
+    a module's source. Raise SettingsError for the version of an unknown provider.
+    """
+    if not isinstance(example, TerraformExample):
+        return
+    try:
+        outcome = validate(example, settings, find_tool(settings.terraform, example.folder, progress), progress)
+    except PreflightError as error:
+        outcome = Validation(skipped=str(error))
+    if outcome.skipped:
+        progress(f"warning: {example.folder} was not validated: {outcome.skipped}")
+    if outcome.errors:
+        raise ExampleError(f"{example.folder}: `{outcome.command}` refuses it; its output:\n{outcome.listed()}")
+
+
+def validate(example: TerraformExample, settings: Settings, tool: Tool, progress: Progress) -> Validation:
+    """Run `init` and `validate`. Raise ExampleError if the example cannot be copied, and SettingsError."""
+    progress(f"validating {example.folder} with {tool}")
+    # A night has not built its AMI yet.
+    settings = replace(settings, ami=settings.ami or _ANY_AMI)
+    values = Values(example, Module.read(example.folder), settings, settings.target == "embedded")
+    with tempfile.TemporaryDirectory(prefix="nomad-testkit-validate-") as folder:
+        workspace = Workspace.create(
+            Path(folder).resolve(),
+            example.configuration,
+            tool,
+            suggested={},
+            given=example.given,
+            environ=os.environ,
+            choices={"workspace": settings.workspace},
+        )
+        choose_versions(workspace.directory, values)
+        try:
+            return _validate_copy(workspace, values, _runner(workspace, tool, settings))
+        except (TerraformError, WaitTimeout) as error:
+            return Validation(skipped=_in_users_files(str(error), workspace))
+
+
+def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Validation:
+    deadline, program = Deadline.after(SECONDS), runner.tool.path.name
+    status, said = workspace.init(runner, "-backend=false", deadline=deadline, progress=lambda line: None)
+    if status:
+        errors = _errors(said, workspace)
+        if invalid := tuple(one for one in errors if _IN_FILES.search(one) and not _UNAVAILABLE.match(one)):
+            return Validation(f"{program} init", invalid)
+        return Validation(skipped=_failure(f"{program} init", errors))
+    values = replace(values, root=Module.read(workspace.directory, installed=True))
+    if refused := ", ".join(refused_providers(values)):
+        return Validation(skipped=f"that would start {refused}, which nomad_allow_outside does not list")
+    _override_like_a_run(workspace, values)
+    status, said = workspace.validate(runner, deadline=deadline, progress=lambda line: None)
+    errors, command = _errors(said, workspace) if status else [], f"{program} validate"
+    invalid = tuple(one for one in errors if one.startswith("Error: ") and not _UNAVAILABLE.match(one))
+    if status and not invalid:
+        return Validation(skipped=_failure(command, errors))
+    of_providers = "\n".join(one for one in invalid if ', in module "' not in one)
+    return Validation(command, invalid, workspace.version_hint(of_providers))
+
+
+def _runner(workspace: Workspace, tool: Tool, settings: Settings) -> Runner:
+    variables = environment(
+        os.environ,
+        variables=workspace.variables,
+        tags={},
+        plugins=Cache().root / "terraform-plugins",
+        region=settings.region,
+        endpoint_url=None,
+        credentials={},
+    )
+    return Runner(tool, workspace.directory, variables, workspace.log, workspace.secrets)
+
+
+def _override_like_a_run(workspace: Workspace, values: Values) -> None:
+    """Replace the arguments that a run replaces: an error in them, such as a missing file, does not stop it."""
+    if values.embedded:
+        guard_proxy(workspace.directory)
+    folders: dict[Path, dict[str, dict[str, dict[str, str]]]] = {}
+    for use in values.without_image_variable():
+        # A module with an absolute source is a link to the user's own folder.
+        if use.module.folder.resolve().is_relative_to(workspace.folder):
+            type_, name = use.block.labels
+            folders.setdefault(use.module.folder, {}).setdefault(type_, {})[name] = {use.argument: _ANY_AMI}
+    for folder, resources in folders.items():
+        write_override(folder, "image", {"resource": resources})
+
+
+def _errors(said: Output, workspace: Workspace) -> list[str]:
+    """List the errors of a command that has failed, or else its last lines."""
+    parts = _BEGINNING.split(plain("\n".join(said.lines)))
+    errors = [part.strip() for part in parts if part.startswith("Error: ")] or [said.own_words()]
+    return list(dict.fromkeys(_in_users_files(error, workspace) for error in errors))
+
+
+def _failure(command: str, errors: list[str]) -> str:
+    """Return one line with the first error."""
+    return f"`{command}` failed: {' '.join(errors[0].removeprefix('Error: ').split())}"
+
+
+def _in_users_files(text: str, workspace: Workspace) -> str:
+    return original_names(text.replace(str(workspace.directory), str(workspace.origin)))
