@@ -145,6 +145,9 @@ class FailedBefore(DeployError):
 class PackerError(TestkitError):
     """Packer refused a template, or could not build an AMI from it."""
 
+    log = ""
+    """All of Packer's output, without secrets; the message has only its end."""
+
 
 class TerraformError(TestkitError):
     """Terraform or OpenTofu refused a configuration, or could not apply it."""

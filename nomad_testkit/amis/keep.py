@@ -6,7 +6,7 @@ embedded target they are stored in the state folder.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -35,6 +35,10 @@ ID_TAG = "nomad-testkit-nightly-ami"
 """The AMI's own id: a copy with all tags, such as one for production, is not the nightly run's to delete."""
 PASSED_TAG = "nomad-testkit-passed"
 """When an AMI passed its night."""
+ROLE_TAG, SET_TAG = "nomad-testkit-nightly-role", "nomad-testkit-nightly-set"
+"""Of an AMI that was built with others: its name among them, and the id that they share."""
+PROMOTED_TAG = "nomad-testkit-promoted"
+"""When an AMI was promoted; no night deletes it."""
 Build = Callable[..., AbstractContextManager[BuiltAmi]]
 
 
@@ -46,6 +50,18 @@ class NightlyAmi:
     run_id: str
     passed: str = ""
     """The time in ISO 8601; empty if its night failed or did not end."""
+    role: str = ""
+    """Its name in a set of AMIs; empty if it was built alone."""
+    set_id: str = ""
+
+
+def last_good(amis: Sequence[NightlyAmi]) -> list[NightlyAmi]:
+    """Return the AMIs of the last night that passed. A set counts only once all of its AMIs are marked."""
+    for ami in sorted(amis, key=lambda ami: ami.passed, reverse=True):
+        members = [other for other in amis if other.set_id == ami.set_id] if ami.set_id else [ami]
+        if all(member.passed for member in members):
+            return members
+    return []
 
 
 class NightlyAmis:
@@ -62,38 +78,53 @@ class NightlyAmis:
     def every(self) -> list[NightlyAmi]:
         """List them; the last good one, if there is one, comes last."""
         amis = [
-            NightlyAmi(ami, tag_value(tags, RUN_TAG), tag_value(tags, PASSED_TAG))
+            NightlyAmi(
+                ami,
+                run_id=tag_value(tags, RUN_TAG),
+                passed=tag_value(tags, PASSED_TAG),
+                role=tag_value(tags, ROLE_TAG),
+                set_id=tag_value(tags, SET_TAG),
+            )
             for ami, tags in self._tags().items()
             if tag_value(tags, NAME_TAG) == self.name
         ]
         return sorted(amis, key=lambda ami: ami.passed)
 
-    def build(self, build: Build) -> NightlyAmi:
-        """Build an AMI that outlives this process, and that no sweep deletes."""
+    def build(self, build: Build, role: str = "", night: str = "") -> NightlyAmi:
+        """Build an AMI that outlives this process, and that no sweep deletes; with a `role`, as one of a set."""
         with self._target() as target:
             with build(self.settings, target=target, progress=self.progress) as made:
-                _tag(target, made.ami_id, {RUN_TAG: made.run_id, NAME_TAG: self.name, ID_TAG: made.ami_id})
+                _tag(target, made.ami_id, {**self._new_tags(made, role, night), ID_TAG: made.ami_id})
                 run = Run.find(made.run_id)
                 destroy_copies(run, target, self.progress)  # no later night would
                 run.leave_up()
             run.forget()
-        return NightlyAmi(made.ami_id, made.run_id)
+        return NightlyAmi(made.ami_id, made.run_id, role=role)
 
-    def mark_good(self, ami: NightlyAmi) -> None:
-        """Make an AMI the last good one."""
-        with self._target() as target:  # the policy for Packer allows only tags of a run
-            _tag(target, ami.ami_id, {RUN_TAG: ami.run_id, PASSED_TAG: _now()})
+    def mark_good(self, *amis: NightlyAmi) -> None:
+        """Make the AMIs of one night the last good ones."""
+        with self._target() as target:
+            for ami in amis:  # the policy for Packer allows only tags of a run
+                _tag(target, ami.ami_id, {RUN_TAG: ami.run_id, PASSED_TAG: _now()})
 
     def delete(self, ami: NightlyAmi) -> None:
-        """Delete an AMI and its snapshots, unless an instance uses it."""
+        """Delete an AMI and its snapshots, unless an instance uses it or it is promoted."""
         with self._target() as target:
             ec2 = target.client("ec2")
+            # Read now, since it may have been promoted while the night ran.
+            image = find_image(ec2, ami.ami_id)
+            if image is None or tag_value(image.get("Tags", ()), PROMOTED_TAG):
+                return
             states = ["pending", "running", "stopping", "stopped"]
             if users := find_instances(ec2, {"image-id": [ami.ami_id], "instance-state-name": states}):
                 self.progress(f"{ami.ami_id} is not deleted while {min(users)} uses it")
-            elif image := find_image(ec2, ami.ami_id):
+            else:
                 _delete(ec2, ami, image)
                 self.progress(f"deleted {ami.ami_id}")
+
+    def _new_tags(self, made: BuiltAmi, role: str, night: str) -> dict[str, str]:
+        tags = {RUN_TAG: made.run_id, NAME_TAG: self.name}
+        return {**tags, ROLE_TAG: role, SET_TAG: night} if role else tags
 
     def _tags(self) -> Mapping[str, Any]:
         with self._target() as target:
@@ -113,19 +144,20 @@ class NightlyAmis:
 class _Stored(NightlyAmis):
     """Those of the embedded target."""
 
-    def build(self, build: Build) -> NightlyAmi:
+    def build(self, build: Build, role: str = "", night: str = "") -> NightlyAmi:
         with (
             ExitStack() as stored,
             open_target(self.settings, progress=self.progress) as target,
             build(self.settings, target=target, progress=self.progress) as made,
         ):
             assert isinstance(target, EmbeddedTarget)
-            _tag(target, made.ami_id, {RUN_TAG: made.run_id, NAME_TAG: self.name})
+            _tag(target, made.ami_id, self._new_tags(made, role, night))
             stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=self.progress))
-        return NightlyAmi(made.ami_id, made.run_id)
+        return NightlyAmi(made.ami_id, made.run_id, role=role)
 
-    def mark_good(self, ami: NightlyAmi) -> None:
-        imported.tag_image(ami.ami_id, tag_list({PASSED_TAG: _now()}))
+    def mark_good(self, *amis: NightlyAmi) -> None:
+        for ami in amis:
+            imported.tag_image(ami.ami_id, tag_list({PASSED_TAG: _now()}))
 
     def delete(self, ami: NightlyAmi) -> None:
         if image := imported.imported_image(ami.ami_id):

@@ -3,28 +3,20 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from nomad_testkit.plugin.failures import NOTES, refers_to_another
-from nomad_testkit.plugin.session import redacted
-from nomad_testkit.substitutions import HEADING
+from nomad_testkit.plugin.session import is_night, redacted
+
+if TYPE_CHECKING:
+    from nomad_testkit.report.github import Failure
 
 _ATTRIBUTE = "nomad_testkit"
 """The attribute that marks the test reports of a session with clusters."""
-
-
-class Failure(NamedTuple):
-    """One failed test and its line, counted from 1."""
-
-    nodeid: str
-    file: str
-    line: int
-    cause: str
 
 
 @pytest.hookimpl(trylast=True)
@@ -37,15 +29,19 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     used = any(hasattr(report, _ATTRIBUTE) for kind in stats.values() for report in kind)
     if not used:
         return
+    from nomad_testkit.report.github import annotation, audit_summary, substitution_summary, summary, warning
+
     failures = list(_failures(reports, Path(terminalreporter.config.rootpath)))
-    for failure in failures:
+    first_of_cause = {failure.cause: failure for failure in reversed(failures)}
+    for failure in reversed(first_of_cause.values()):
         terminalreporter.write_line(annotation(failure))
     audited = {report.nodeid: report for kind in stats.values() for report in kind if _findings(report)}
     for report in audited.values():
         for entry in _findings(report):
             if not report.failed and entry["status"] not in ("waived", "not checked"):
                 terminalreporter.write_line(warning(entry))
-    if place := os.environ.get("GITHUB_STEP_SUMMARY"):
+    # `nightly` writes the summary itself, with its verdict first.
+    if (place := os.environ.get("GITHUB_STEP_SUMMARY")) and not is_night(terminalreporter.config):
         from nomad_testkit.plugin.substitution_hooks import substitutions_of  # after pytest has loaded it as a plugin
 
         counts = {kind: len(stats.get(kind, ())) for kind in ("passed", "failed", "error", "skipped")}
@@ -65,6 +61,8 @@ def _findings(report: Any) -> Sequence[Mapping[str, Any]]:
 
 def _failures(reports: Iterable[Any], root: Path) -> Iterable[Failure]:
     """Yield the failures, except those that only refer to another test."""
+    from nomad_testkit.report.github import Failure
+
     for report in reports:
         crash = getattr(report.longrepr, "reprcrash", None)
         cause = redacted(str(crash.message if crash is not None else report.longrepr))
@@ -75,73 +73,10 @@ def _failures(reports: Iterable[Any], root: Path) -> Iterable[Failure]:
         line = (line or 0) + 1
         if crash is not None and Path(crash.path) == root / file:
             line = crash.lineno  # the line that failed says more than that of the test
-        path = os.path.relpath(root / file, os.environ.get("GITHUB_WORKSPACE", root))
-        yield Failure(report.nodeid, path, line, " ".join(cause.split()))
+        yield Failure(report.nodeid, _in_repository(root / file, root), line, " ".join(cause.split()))
 
 
-def annotation(failure: Failure) -> str:
-    """Return the workflow command that annotates a failure.
-
-    >>> annotation(Failure("test_a.py::test_it", "test_a.py", 3, "NodesReady(2): 50% are ready"))
-    '::error file=test_a.py,line=3,title=test_a.py%3A%3Atest_it::NodesReady(2): 50%25 are ready'
-    """
-    return (
-        f"::error file={_property(failure.file)},line={failure.line},title={_property(failure.nodeid)}"
-        f"::{_data(failure.cause)}"
-    )
-
-
-def summary(counts: Mapping[str, int], failures: Sequence[Failure]) -> str:
-    """Return the summary in Markdown."""
-    counted = ", ".join(f"{count} {kind}" for kind, count in counts.items() if count) or "no test ran"
-    lines = [f"### nomad_testkit: {counted}", ""]
-    if failures:
-        lines += ["| test | cause |", "|---|---|"]
-        lines += [f"| <code>{_cell(failure.nodeid)}</code> | {_cell(failure.cause)} |" for failure in failures]
-    return "\n".join([*lines, ""])
-
-
-def warning(entry: Mapping[str, Any]) -> str:
-    """Return the workflow command that annotates an entry of an audit.
-
-    >>> warning({"rule": "swap-on", "hosts": ["db-0", "db-1"], "found": "50% in use"})
-    '::warning title=swap-on::db-0, db-1: 50%25 in use'
-    """
-    text = ": ".join(filter(None, [", ".join(entry["hosts"]), entry["found"]]))
-    return f"::warning title={_property(entry['rule'])}::{_data(text)}"
-
-
-def audit_summary(entries: Sequence[Mapping[str, Any]]) -> str:
-    """Return the entries of an audit in Markdown, the most urgent first."""
-    if not entries:
-        return ""
-    from nomad_testkit.audit.result import urgency
-
-    lines = ["", "#### Audit", "", "| status | rule | hosts | found | remedy |", "|---|---|---|---|---|"]
-    for entry in sorted(entries, key=urgency):
-        cells = (entry["status"], entry["rule"], ", ".join(entry["hosts"]), entry["found"], entry["remedy"])
-        lines.append(f"| {' | '.join(map(_cell, cells))} |")
-    return "\n".join([*lines, ""])
-
-
-def substitution_summary(lines: Sequence[str]) -> str:
-    """Return what was not tested in Markdown."""
-    items = [f"- {_cell(line)}" for line in lines]
-    return "\n".join(["", f"#### {HEADING.capitalize()}", "", *items, ""]) if lines else ""
-
-
-def _data(text: str) -> str:
-    return text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A")
-
-
-def _property(text: str) -> str:
-    return _data(text).replace(":", "%3A").replace(",", "%2C")
-
-
-def _cell(text: str) -> str:
-    """Return text as Markdown that shows it as it is.
-
-    >>> print(_cell("2*3 in __init__"))
-    2\\*3 in \\_\\_init\\_\\_
-    """
-    return re.sub(r"([\\`*_\[\]<>|~$&])", r"\\\1", " ".join(text.split()))
+def _in_repository(file: Path, root: Path) -> str:
+    """Return a file's path in the repository; empty for an installed package, even in a virtual environment there."""
+    path = Path(os.path.relpath(file, os.environ.get("GITHUB_WORKSPACE", root)))
+    return "" if {"..", "site-packages", "dist-packages"} & set(path.parts) else str(path)

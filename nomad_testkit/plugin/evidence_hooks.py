@@ -14,7 +14,7 @@ import pytest
 
 from nomad_testkit.errors import TestkitError, full_message, headline, notes_of
 from nomad_testkit.plugin import failures
-from nomad_testkit.plugin.session import WORKERS, redacted, usable_settings
+from nomad_testkit.plugin.session import WORKERS, is_night, redacted, usable_settings
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -83,7 +83,11 @@ def pytest_runtest_makereport(
         return report
     shared = failures.shared_failure(error)
     if shared is not None and (reporter := _reporter(item, shared[1])) != item.nodeid:
-        report.longrepr = failures.message(f"{shared[0]}: see {reporter}")
+        reference = f"{shared[0]}: see {reporter}"
+        if is_night(item.config):  # one cause is one failure, also in JUnit XML
+            report.outcome, report.longrepr = "skipped", (str(item.path), item.location[1] or 0, reference)
+        else:
+            report.longrepr = failures.message(reference)
         setattr(report, failures.NOTES, [])
         return report
     alone = not has_users_code or (shared is not None and failures.is_ours(error))

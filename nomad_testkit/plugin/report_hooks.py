@@ -7,6 +7,7 @@ after the last test are part of the worker's output.
 from __future__ import annotations
 
 import os
+import pickle
 import platform
 import re
 import time
@@ -22,7 +23,7 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
-from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, redacted
+from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, is_night, redacted
 from nomad_testkit.settings import Settings
 from nomad_testkit.substitutions import closing_lines
 
@@ -37,6 +38,12 @@ _LATE = "nomad_testkit_events"
 _EVIDENCE = re.compile(r"^evidence: (/.+)$", re.MULTILINE)
 _log: pytest.StashKey[EventLog] = pytest.StashKey()
 _page = pytest.StashKey[Path]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option by which `nightly` gets the report of its session."""
+    help = "file descriptor to which the session writes its result for `nomad-testkit nightly`"
+    parser.getgroup("nomad_testkit").addoption("--nomad-night", type=int, metavar="FD", help=help)
 
 
 @pytest.hookimpl(trylast=True)
@@ -133,6 +140,18 @@ class Reporter:
             self._uncollected = True
             self.collector.add_problem(redacted(f"{report.nodeid}\n{report.longreprtext}"))
 
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection(self) -> Generator[None, object, object]:
+        """Add a usage error, which pytest only prints."""
+        try:
+            return (yield)
+        except pytest.UsageError as error:
+            if self.page is not None:
+                self.collector.add_problem(redacted(str(error)))
+            raise
+
+    pytest_runtestloop = pytest_collection  # where pytest-xdist raises that of a worker
+
     def pytest_internalerror(self, excrepr: object) -> None:
         """Add an error of pytest or one of its plugins."""
         if self.page is not None:
@@ -224,10 +243,14 @@ class Reporter:
             whole = replace(
                 report, origin=origin(os.environ, self._config.rootpath), since_last=compare_with_history(report)
             )
-            try:
-                self._said.append(f"report: {page.write(whole, self.page)}")
-            except TestkitError as error:
-                self._said.append(str(error))
+            if is_night(self._config):  # which adds its own steps, and writes the page
+                with open(option.nomad_night, "wb", closefd=False) as result:
+                    pickle.dump(whole, result)
+            else:
+                try:
+                    self._said.append(f"report: {page.write(whole, self.page)}")
+                except TestkitError as error:
+                    self._said.append(str(error))
         if report.clusters:
             from nomad_testkit.report.history import RunHistory, runs_of
 

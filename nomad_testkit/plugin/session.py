@@ -78,13 +78,20 @@ def usable_settings(config: pytest.Config) -> Settings:
     return settings
 
 
+def is_night(config: pytest.Config) -> bool:
+    """Return whether `nightly` has started the session."""
+    return config.getoption("nomad_night", None) is not None
+
+
 def join_workers(config: pytest.Config) -> WorkerGroup:
     """Join the workers of pytest-xdist: what they share stays up until this process leaves them."""
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
     from nomad_testkit.runs.run import state_path
 
     if WORKERS not in config.stash:
-        config.stash[WORKERS] = WorkerGroup.of(os.environ, state_path())
+        # Workers that run different suites have nothing in common, and none waits for another to destroy its cluster.
+        is_apart = config.getoption("nomad_apart", None)
+        config.stash[WORKERS] = WorkerGroup() if is_apart else WorkerGroup.of(os.environ, state_path())
     config.stash[WORKERS].join()
     return config.stash[WORKERS]
 

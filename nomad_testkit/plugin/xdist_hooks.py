@@ -24,6 +24,12 @@ _starting = pytest.StashKey[dict[str, "FileLock | None"]]()
 _groups = pytest.StashKey[dict[int, str]]()
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option by which `nightly` runs its rollout beside the other suites."""
+    help = "a suite with a cluster of its own, which one worker runs while another runs all other tests"
+    parser.getgroup("nomad_testkit").addoption("--nomad-apart", metavar="MARK", help=help)
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
     """Use `--dist loadgroup`, which keeps the tests of a topology together, unless the user chose another."""
@@ -49,7 +55,13 @@ def pytest_collection(session: pytest.Session) -> Generator[None, object, object
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Send a worker's groups to the controller, before pytest-xdist reports that the worker has collected."""
     channel = getattr(session.config, "workerinput", {}).get(_GROUPS)
-    if channel is not None and (groups := topologies.groups(session.items)):
+    if channel is None:
+        return
+    if apart := session.config.option.nomad_apart:
+        groups = {at: apart if item.get_closest_marker(apart) else "others" for at, item in enumerate(session.items)}
+    else:
+        groups = topologies.groups(session.items)
+    if groups:
         channel.send(groups)
 
 

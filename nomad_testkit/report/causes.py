@@ -19,7 +19,10 @@ _VERDICT = "verdict: "
 """The beginning of an evidence section that repeats the error."""
 _EVIDENCE = re.compile(r"^evidence: .+$", re.MULTILINE)
 """The path of the evidence, which the page links."""
-_ONCE = ("--nomad-report", "--nomad-substitutions", "--junitxml", "--junit-xml", "-n", "--numprocesses", "--dist")
+_ONCE = (
+    *("--nomad-report", "--nomad-substitutions", "--nomad-night", "--junitxml", "--junit-xml"),
+    *("-n", "--numprocesses", "--dist", "--nomad-apart"),
+)
 """Options with a value that a repeated test does not need, or that would overwrite the run's files."""
 _MOST_CAUSES, _WIDTH = 10, 500
 
@@ -128,7 +131,7 @@ def command(report: RunReport, test: TestRecord) -> str:
     >>> command(RunReport("failed", 0, 1, arguments=("--nomad-clients", "3")), TestRecord("a.py::test[x y]", "failed"))
     "pytest 'a.py::test[x y]' --nomad-clients 3"
     """
-    return redact(shlex.join(["pytest", _argument(test.nodeid, report.package), *report.arguments]))
+    return test.command or redact(shlex.join(["pytest", _argument(test.nodeid, report.package), *report.arguments]))
 
 
 def _argument(nodeid: str, package: str) -> str:

@@ -85,6 +85,8 @@ class TestRecord:
     """Entries of an audit, as `Entry.describe` returns them."""
     notes: tuple[str, ...] = ()
     """The notes of its error, such as a remedy."""
+    command: str = ""
+    """What runs it again, if that is not pytest."""
 
     @property
     def bad(self) -> bool:
@@ -171,6 +173,8 @@ class RunReport:
     jobs: tuple[JobEvent, ...] = ()
     substitutions: tuple[str, ...] = ()
     """What was substituted or only simulated, and so not tested."""
+    notes: tuple[str, ...] = ()
+    """What belongs to the verdict, such as a rollout that was skipped."""
 
     def count(self, *outcomes: Outcome) -> int:
         """Return the number of tests with these outcomes."""

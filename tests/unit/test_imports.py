@@ -34,6 +34,7 @@ LAYERS = """
     amis
     report
     plugin
+    nightly
     cli suite __main__
 """
 LEVEL = {name: level for level, name in enumerate(LAYERS.split())}

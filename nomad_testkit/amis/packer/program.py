@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import logging
 import os
 import re
 import signal
 import subprocess
+import textwrap
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -30,6 +32,11 @@ CLEANUP_SECONDS = 120.0
 FIRST_WITH_PLUGINS = (1, 7)
 """The first version that reads a folder as a template, which can require plugins. Older ones read one file."""
 _QUIET = {"CHECKPOINT_DISABLE": "1", "PACKER_NO_COLOR": "1"}
+_BUILD_ERRORED = re.compile(r"Build '[^']*' errored[^:]*: ")
+_PROVISIONER_FAILED = "Provisioning step had errors"
+_PROVISIONING = re.compile(r": (Provisioning with|Uploading) ")
+_SOURCE = re.compile(r"^(==> )?\S+: ")
+_CAUSE_WIDTH = 300
 _LAST_LINES = 20
 _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Waiting for AMI|Terminating).*)")
 """The output lines that users see as progress."""
@@ -309,6 +316,22 @@ class _Said:
         errors = [error for error in self.errors if error not in last]
         return "\n".join([*errors, *last]) or "(nothing)"
 
+    def cause(self) -> str:
+        """Return Packer's first reason, with the last output of a provisioner that has failed."""
+        summaries = [text for text in self.errors if _BUILD_ERRORED.match(text)]
+        if not summaries:
+            return textwrap.shorten(next(iter(self.errors or self.texts[-1:]), "(nothing)"), _CAUSE_WIDTH)
+        reason = textwrap.shorten(_BUILD_ERRORED.sub("", summaries[0]), _CAUSE_WIDTH)
+        for before, text in itertools.pairwise(self.texts):
+            if _PROVISIONER_FAILED in text and not _PROVISIONING.search(before):
+                return f"{reason}; its last output: {textwrap.shorten(_SOURCE.sub('', before), _CAUSE_WIDTH)}"
+        return reason
+
+    def error(self, message: str) -> PackerError:
+        error = PackerError(message)
+        error.log = "\n".join(self.texts)
+        return error
+
 
 def _plain(text: str) -> str:
     return text.replace("%!(PACKER_COMMA)", ",").replace("\\n", "\n").replace("\\r", "")
@@ -318,9 +341,11 @@ def _refuse(said: _Said, what: str) -> None:
     if said.status:
         words = said.own_words()
         remedies = [f"\n{remedy}" for sign, remedy in _REMEDIES.items() if sign in words]
-        raise PackerError(
+        error = said.error(
             f"{what} (status {said.status}). Packer's own words:\n{words}{''.join(dict.fromkeys(remedies))}"
         )
+        error.cause = f"{what}: {said.cause()}"
+        raise error
 
 
 def _run(
@@ -356,7 +381,7 @@ def _run(
                 progress(f"packer: {phase[1]}")
         said.status = process.wait()
     if late.is_set():
-        raise PackerError(
+        raise said.error(
             f"`packer {arguments[0]}` did not end in time and was interrupted. Its own words:\n{said.own_words()}"
         )
     return said

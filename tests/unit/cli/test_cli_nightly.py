@@ -1,7 +1,11 @@
 """Which AMIs `nightly` keeps in an account, and which suites it runs; neither Packer nor pytest runs here."""
 
+import json
+import os
+import subprocess
+import xml.etree.ElementTree as ET
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,9 +19,11 @@ from moto_account import launch, moto_account, snapshots
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.cli import nightly
+from nomad_testkit.errors import PackerError
+from nomad_testkit.nightly import suites
+from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.substituted import store_substitutions
+from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
 from nomad_testkit.substitutions import record, unused_image
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.aws import patience
@@ -33,12 +39,16 @@ class Nights:
         self.verdict: bool | BaseException = True
         self.options: Sequence[str] = ()
         self.substituted: list[str] = []
+        self.builds: list[BaseException | None] = []
+        """How the next builds end."""
 
     def amis(self) -> set[str]:
         return {image["ImageId"] for image in self.ec2.describe_images(Owners=["self"])["Images"]}
 
     @contextmanager
     def built(self, *args: Any, **kwargs: Any) -> Iterator[BuiltAmi]:
+        if self.builds and (error := self.builds.pop(0)):
+            raise error
         run = Run.new("")
         run.note({"target": {"name": "aws"}})
         ami = self.ec2.create_image(InstanceId=self.instance, Name=run.run_id)["ImageId"]
@@ -58,11 +68,18 @@ class Nights:
         monkeypatch.setattr(self.ec2, action, refused)
         monkeypatch.setattr(patience, "INTERVAL", 0.001)
 
-    def run_suites(self, options: Sequence[str], *, quiet: bool) -> bool:
+    def run_session(self, options: Sequence[str], *, quiet: bool) -> suites.Tested:
         self.options = options
         if isinstance(self.verdict, BaseException):
             raise self.verdict
-        return self.verdict
+        outcome: Any = "passed" if self.verdict else "failed"
+        substituted = tuple(stored_substitutions(Path("nomad-artifacts")))
+        report = RunReport(outcome, 0, 1, (TestRecord("test_a.py::test_a", outcome),), substitutions=substituted)
+        return suites.Tested(0 if self.verdict else 1, report)
+
+    def given(self, option: str) -> list[str]:
+        """Return the values of an option of the last session."""
+        return [one.partition("=")[2] for one in self.options if one.startswith(f"{option}=")]
 
     def night(self, passes: bool, *options: str) -> Any:
         self.verdict = passes
@@ -77,7 +94,7 @@ def nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nights]:
         made = Nights(client)
         monkeypatch.setattr(nightly_amis, "open_target", lambda *_, **__: nullcontext(SimpleNamespace(client=client)))
         monkeypatch.setattr(Recipe, "built", made.built)
-        monkeypatch.setattr(nightly, "run_suites", made.run_suites)
+        monkeypatch.setattr(suites, "run_session", made.run_session)
         yield made
 
 
@@ -135,16 +152,18 @@ def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
 def test_a_night_fails_if_its_cluster_has_other_amis(
     options: tuple[str, ...], nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run_suites(given: Sequence[str], *, quiet: bool) -> bool:
+    def run_session(given: Sequence[str], *, quiet: bool) -> suites.Tested:
         (ami,) = (one.removeprefix("--nomad-ami=") for one in given if one.startswith("--nomad-ami="))
         store_substitutions(Path("nomad-artifacts"), [unused_image(ami)])
-        return True
+        return nights.run_session(given, quiet=quiet)
 
     good = nights.night(True)["ami"]
     with monkeypatch.context() as patched:
-        patched.setattr(nightly, "run_suites", run_suites)
+        patched.setattr(suites, "run_session", run_session)
         result = call("nightly", "--target", "aws", *options)
     assert (result.exit_code, "no host of the cluster has ami-" in result.stderr) == (1, True)
+    assert "no host of the cluster has ami-" in junit_failures()["verdict"]
+    assert "<title>Red" in Path("nomad-artifacts/report.html").read_text()
     assert nights.night(True)["from_ami"] == good
 
 
@@ -183,7 +202,7 @@ def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
 
 
 @pytest.mark.parametrize(
-    ("ini", "suites"),
+    ("ini", "marks"),
     [
         ("", "ami or rollout or audit or colocated or reboot"),
         ("nomad_example = nomad-consul-separate-cluster", "ami or rollout or audit or separate or reboot"),
@@ -191,10 +210,10 @@ def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
         ("nomad_template = .", "ami"),
     ],
 )
-def test_the_suites_fit_the_example(ini: str, suites: str, nights: Nights) -> None:
+def test_the_suites_fit_the_example(ini: str, marks: str, nights: Nights) -> None:
     Path("pytest.ini").write_text(f"[pytest]\n{ini}\n")
     nights.night(True)
-    assert suites in nights.options
+    assert marks in nights.options
 
 
 @pytest.mark.parametrize("key", ["nomad_example", "nomad_template", "nomad_template_var_file"])
@@ -210,3 +229,200 @@ def test_the_rollout_ends_before_the_sessions_cluster_is_deployed(pytester: pyte
     items = run.getcall("pytest_collection_finish").session.items
     modules = list(dict.fromkeys(item.path.stem for item in items))
     assert modules[:3] == ["test_ami", "test_rollout", "test_audit"]
+
+
+def junit_failures() -> dict[str, str]:
+    cases = ET.parse("nomad-artifacts/junit.xml").iter("testcase")
+    return {case.attrib["name"]: f"{one.attrib['message']} {one.text}" for case in cases for one in case}
+
+
+@pytest.fixture
+def github(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary.md"))
+    monkeypatch.setenv("GITHUB_OUTPUT", str(tmp_path / "output"))
+
+
+def fail_preflight(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
+    Path("pytest.ini").write_text("[pytest]\nnomad_example = ./no-such-example\n")
+    return "no-such-example"
+
+
+def fail_settings(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
+    Path("pytest.ini").write_text("[pytest]\nnomad_template = ./no-such-template\n")
+    return "no-such-template"
+
+
+def fail_pytest(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
+    Path("pytest.ini").write_text("[pytest]\naddopts = --no-such-option\n")
+    return "no-such-option"
+
+
+def fail_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
+    nights.builds = [PackerError("\x1b[31m<no-such-package>")]
+    return "no-such-package"
+
+
+def fail_suites(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
+    monkeypatch.setattr(suites, "run_session", lambda *_, **__: suites.Tested(-9, None))
+    return "pytest exited with status -9"
+
+
+def fail_keep(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
+    nights.refuse(monkeypatch, "deregister_image", "UnauthorizedOperation")
+    return "UnauthorizedOperation"
+
+
+@pytest.mark.usefixtures("github")
+@pytest.mark.parametrize(
+    ("fail", "step", "status"),
+    [
+        (fail_settings, "preflight", 2),
+        (fail_preflight, "preflight", 2),
+        (fail_pytest, "preflight", 2),
+        (fail_build, "build", 1),
+        (fail_suites, "suites", 1),
+        (fail_keep, "keep", 1),
+    ],
+)
+def test_a_failed_step_has_the_outputs_of_a_failed_test(
+    fail: Any, step: str, status: int, nights: Nights, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nights.night(True)
+    cause = fail(nights, monkeypatch)
+    result = call("nightly", "--target", "aws", "--json")
+    facts = json.loads(result.stdout)
+    assert (result.exit_code, facts["passed"], facts["steps"][-1]["name"]) == (status, False, step)
+    assert [(cause in one["cause"], one["tests"]) for one in facts["failures"]] == [(True, [f"nightly::{step}"])]
+    assert json.loads(Path("nomad-artifacts/night.json").read_text()) == facts
+    assert cause in junit_failures()[step]
+    page = Path("nomad-artifacts/report.html").read_text()
+    assert ("<title>Red" in page, cause in page) == (True, True)
+    (annotation,) = (line for line in result.stderr.splitlines() if line.startswith("::error title=nightly"))
+    assert cause in annotation
+    assert cause in Path("summary.md").read_text().rpartition("## Night failed")[2]
+    assert Path("output").read_text().endswith("\npassed=false\n")
+    assert not list(Path("nomad-artifacts").glob("amis.*"))
+
+
+def test_a_failed_build_keeps_packers_whole_log_until_the_next_night(nights: Nights) -> None:
+    error = PackerError("its last lines")
+    error.log = "the first line\nits last lines"
+    nights.builds = [error]
+    nights.night(False)
+    assert Path("nomad-artifacts/packer/packer.log").read_text() == f"{error.log}\n"
+    assert "packer/packer.log" in Path("nomad-artifacts/report.html").read_text()
+    nights.night(True)
+    assert not Path("nomad-artifacts/packer/packer.log").exists()
+
+
+@pytest.mark.parametrize(("error", "title"), [(KeyboardInterrupt(), "Interrupted"), (KeyError("a bug"), "Red")])
+def test_an_interrupt_or_a_bug_replaces_the_green_report(error: BaseException, title: str, nights: Nights) -> None:
+    nights.night(True)
+    nights.builds = [error]
+    with suppress(KeyError):
+        call("nightly", "--target", "aws")
+    assert f"<title>{title}" in Path("nomad-artifacts/report.html").read_text()
+    assert list(junit_failures()) == ["build"]
+
+
+@pytest.mark.usefixtures("github")
+def test_only_a_whole_green_night_hands_on_its_ami(nights: Nights) -> None:
+    Path("main.tf").write_text(
+        'variable "node_image" {}\nvariable "bastion_ami" { default = "ami-0123abcd" }\n'
+        'resource "aws_instance" "node" { ami = var.node_image }\n'
+        'resource "aws_instance" "bastion" { ami = var.bastion_ami }\n'
+    )
+    Path("pytest.ini").write_text("[pytest]\nnomad_example = .\n")
+    ami = nights.night(True)["amis"]["default"]
+    assert json.loads(Path("nomad-artifacts/amis.tfvars.json").read_text()) == {"node_image": ami}
+    assert Path("nomad-artifacts/amis.env").read_text() == f"NIGHTLY_AMI={ami}\nNIGHTLY_AMIS={ami}\n"
+    assert Path("output").read_text() == f"passed=true\nami={ami}\namis={ami}\n"
+    Path("output").unlink()
+    assert nights.night(True, "--suite", "ami")["releasable"] is False
+    assert Path("output").read_text() == "passed=true\n"
+    assert not list(Path("nomad-artifacts").glob("amis.*"))
+
+
+@pytest.mark.usefixtures("github")
+def test_the_verdict_states_a_rollout_that_a_lost_cache_has_skipped(nights: Nights) -> None:
+    result = call("nightly", "--target", "aws", "--expect-last-good")
+    lost = "what they kept is lost"
+    assert lost in result.stdout
+    assert "::warning title=no rollout::" in result.stderr
+    assert all(lost in Path(file).read_text() for file in ("summary.md", "nomad-artifacts/report.html"))
+    assert nights.night(True, "--expect-last-good")["notes"] == []
+
+
+def test_a_promoted_ami_is_the_last_good_one_and_is_never_deleted(nights: Nights) -> None:
+    promoted = nights.night(True)["ami"]
+    nights.ec2.create_tags(Resources=[promoted], Tags=[{"Key": nightly_amis.PROMOTED_TAG, "Value": "today"}])
+    second = nights.night(True)
+    assert (second["from_ami"], nights.amis() - nights.others) == (promoted, {promoted, second["ami"]})
+
+
+VENDOR = """
+data "aws_ami" "ubuntu" { owners = ["099720109477"] }
+resource "aws_instance" "nomad" {
+  ami       = data.aws_ami.ubuntu.id
+  user_data = file("${path.module}/boot.sh")
+}
+"""
+
+
+@pytest.fixture
+def without_template() -> Path:
+    """Give the user data of a repository without a template."""
+    (folder := Path("infra")).mkdir()
+    (folder / "main.tf").write_text(VENDOR)
+    (folder / "boot.sh").write_text("first")
+    Path("pytest.ini").write_text("[pytest]\nnomad_example = infra\n")
+    return folder / "boot.sh"
+
+
+def test_without_a_template_the_rollout_starts_from_the_last_good_configuration(
+    nights: Nights, without_template: Path
+) -> None:
+    first = nights.night(True)
+    assert (first["amis"], nights.amis()) == ({}, nights.others)
+    assert "rollout or audit or colocated or reboot" in nights.options
+    assert nights.given("--nomad-ami") == nights.given("--nomad-from-example") == []
+    for text, passes, start in (("red", False, "first"), ("second", True, "first"), ("third", False, "second")):
+        without_template.write_text(text)
+        nights.verdict, seen = passes, []
+
+        def run_session(options: Sequence[str], *, quiet: bool, seen: list[str] = seen) -> suites.Tested:
+            tested = nights.run_session(options, quiet=quiet)
+            seen.append(Path(*nights.given("--nomad-from-example"), "boot.sh").read_text())
+            return tested
+
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setattr(suites, "run_session", run_session)
+            nights.night(passes)
+        assert seen == [start]
+    assert [file.read_text() for file in Path("state/nights").rglob("boot.sh")] == ["second"]
+
+
+def test_what_git_ignores_is_not_stored(nights: Nights, without_template: Path) -> None:
+    subprocess.run(["git", "init", "-q"], check=True)
+    Path(".gitignore").write_text("*.pem\n")
+    Path("infra/key.pem").write_text("secret")
+    nights.night(True)
+    (stored,) = Path("state/nights").rglob("key.pem")
+    assert stored.readlink() == Path("infra/key.pem").absolute()
+
+
+@pytest.mark.parametrize(
+    ("options", "hosts", "beside"),
+    [((), 1000, True), ((), 40, False), (("--", "-n0"), 1000, False), (("--allow-outside", "vault"), 1000, False)],
+)
+def test_the_rollout_runs_beside_the_other_suites_where_there_is_room(
+    options: tuple[str, ...], hosts: int, beside: bool, nights: Nights, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1})
+    monkeypatch.setattr(suites.capacity, "memory", lambda: SimpleNamespace(hosts=hosts))
+    monkeypatch.setattr(suites.capacity, "inotify", lambda: None)
+    assert call("nightly", "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd", *options).exit_code == 0
+    assert ("--nomad-apart=rollout" in nights.options) == beside
+    nights.night(True, "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd")
+    assert "--nomad-apart=rollout" not in nights.options  # in an account

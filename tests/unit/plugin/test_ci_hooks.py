@@ -6,7 +6,7 @@ import re
 import pytest
 from markdown_it import MarkdownIt
 
-from nomad_testkit.plugin.ci_hooks import Failure, summary
+from nomad_testkit.report.github import Failure, summary
 
 
 @pytest.mark.parametrize(

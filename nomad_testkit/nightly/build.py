@@ -1,0 +1,96 @@
+"""The step `build`: build the project's AMIs, and find the last good night to compare them with."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
+from nomad_testkit.events import Progress
+from nomad_testkit.interrupts import deferred
+from nomad_testkit.nightly.configurations import Configurations
+from nomad_testkit.nightly.preflight import Plan
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.runs.substituted import store_substitutions
+from nomad_testkit.substitutions import collected
+
+
+@dataclass(frozen=True)
+class Start:
+    """What a rollout starts from; false if there is nothing."""
+
+    amis: Mapping[str, str]
+    example: Path | None = None
+    """An earlier version of the Terraform configuration."""
+    is_given: bool = False
+    """Whether the user has named it, and so expects a rollout."""
+
+    def __bool__(self) -> bool:
+        return bool(self.amis or self.example)
+
+
+@dataclass(frozen=True)
+class Built:
+    """What tonight's suites test."""
+
+    amis: Mapping[str, str]
+    """The AMIs under test, built or given, by name; a single one has the empty name."""
+    start: Start
+    new: Sequence[NightlyAmi] = ()
+    """Those that this night has built."""
+    earlier: Sequence[NightlyAmi] = ()
+    """The AMIs that earlier nights have kept."""
+    configuration: Path | None = None
+    """The copy of tonight's configuration, if no AMI is under test."""
+
+
+def build(project: Project, plan: Plan, progress: Progress) -> Built:
+    """Build every AMI of a plan, or none. Raise TestkitError."""
+    settings, night = project.settings, secrets.token_hex(6)
+    if plan.boots_vendor_images:
+        assert plan.example is not None
+        progress("no build: there is no nomad_template, so the hosts boot the images that the configuration asks for")
+        configurations = Configurations.of(project.name, settings.target)
+        start = _given_start(project) or Start({}, configurations.last_good())
+        return Built({}, start, configuration=configurations.store(plan.example.folder, night))
+
+    store = NightlyAmis.of(settings, project.name, progress)
+    earlier = store.every()
+    good = {ami.role: ami.ami_id for ami in last_good(earlier)}
+    start = _given_start(project) or Start({} if good == plan.given else good)
+    if plan.given:
+        progress(f"no build: {', '.join(plan.given.values())} is given")
+        return Built(plan.given, start, earlier=earlier)
+
+    new: list[NightlyAmi] = []
+    built = Built({}, start, new, earlier)
+    with discarded_on_error(project, built, progress), collected() as substituted:
+        for role, recipe in plan.recipes.items():
+            if role:
+                progress(f"building the AMI {role}")
+            new.append(store.build(recipe.built, role=role, night=night))
+        store_substitutions(settings.artifacts, substituted)
+    return replace(built, amis={ami.role: ami.ami_id for ami in new})
+
+
+@contextmanager
+def discarded_on_error(project: Project, built: Built, progress: Progress) -> Iterator[None]:
+    """Delete what a night has built if the block fails: without a verdict, nobody needs it."""
+    try:
+        yield
+    except BaseException:
+        with deferred(progress):
+            for ami in built.new:
+                NightlyAmis.of(project.settings, project.name, progress).delete(ami)
+            if built.configuration:
+                Configurations.of(project.name, project.settings.target).prune()
+        raise
+
+
+def _given_start(project: Project) -> Start:
+    settings = project.settings
+    amis = {"": settings.from_ami} if settings.from_ami else dict(settings.from_amis)
+    return Start(amis, settings.from_example, is_given=True)

@@ -1,0 +1,120 @@
+"""Write a night's verdict for every reader: the report, JUnit XML, JSON, the release's files and GitHub Actions."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from nomad_testkit.errors import PackerError, TestkitError
+from nomad_testkit.events import Progress
+from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.nightly import junit, release, summary
+from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.request import Places
+from nomad_testkit.redaction import redact
+from nomad_testkit.report import github, page
+from nomad_testkit.report.causes import causes
+from nomad_testkit.report.model import RunReport, TestRecord
+from nomad_testkit.runs.substituted import forget_substitutions
+
+
+def clear_outputs(places: Places) -> None:
+    """Delete an earlier night's verdict, which a killed night would leave in place. Raise TestkitError."""
+    for file in (places.report, places.junit, places.facts, places.var_file, places.dotenv, places.packer_log):
+        try:
+            file.unlink(missing_ok=True)
+        except OSError as error:
+            raise TestkitError(f"{file} of an earlier night cannot be deleted: {error.strerror}") from error
+    forget_substitutions(places.artifacts)
+
+
+def write_outputs(night: Night, progress: Progress) -> None:
+    """Write all outputs. One that cannot be written fails the night, and those that follow it say so."""
+    writers: list[Callable[[Night, Progress], None]] = [
+        _write_packer_log,
+        _write_release,
+        _write_report,
+        _write_junit,
+        _write_facts,
+        _tell_github,
+    ]
+    for write in writers:
+        try:
+            write(night, progress)
+        except (OSError, TestkitError) as error:
+            with night.step("outputs") as step:
+                step.error = TestkitError(f"a part of the verdict cannot be written: {error}")
+    if not night.passed:
+        for file in (night.places.var_file, night.places.dotenv):
+            if file.exists():
+                file.unlink()
+
+
+def _write(file: Path, text: str) -> None:
+    private_folder(file.parent)
+    replace_private(file, text, errors="replace")
+
+
+def _write_packer_log(night: Night, progress: Progress) -> None:
+    for step in night.failed_steps:
+        if isinstance(step.error, PackerError) and step.error.log:
+            _write(night.places.packer_log, redact(step.error.log) + "\n")
+
+
+def _write_release(night: Night, progress: Progress) -> None:
+    if night.is_releasable and summary.named_amis(night):
+        _write(night.places.var_file, json.dumps(release.terraform_variables(night), indent=2) + "\n")
+        _write(night.places.dotenv, release.dotenv(night))
+
+
+def _write_report(night: Night, progress: Progress) -> None:
+    page.write(summary.report_of(night), page.prepare(night.places.report))
+
+
+def _write_junit(night: Night, progress: Progress) -> None:
+    if failed := _failed_steps(summary.report_of(night)):
+        junit.add_failures(night.places.junit, failed)
+
+
+def _write_facts(night: Night, progress: Progress) -> None:
+    _write(night.places.facts, json.dumps(summary.facts(night), indent=2) + "\n")
+
+
+def _failed_steps(report: RunReport) -> list[TestRecord]:
+    return [test for test in report.tests if test.nodeid.startswith(summary.STEP)]
+
+
+def _tell_github(night: Night, progress: Progress) -> None:
+    """Annotate the failed steps, as the session has done with its tests, and write the job's summary and outputs."""
+    if os.environ.get("GITHUB_ACTIONS") != "true":
+        return
+    report = summary.report_of(night)
+    for step in _failed_steps(report):
+        progress(github.annotation(github.Failure(step.nodeid, "", 0, step.headline)))
+    if night.verdict and night.verdict.is_history_lost:
+        progress(github.warning({"rule": "no rollout", "hosts": [], "found": night.verdict.no_rollout}))
+    _append("GITHUB_STEP_SUMMARY", _job_summary(night, report))
+    _append("GITHUB_OUTPUT", "".join(f"{name}={value}\n" for name, value in release.job_outputs(night).items()))
+
+
+def _job_summary(night: Night, report: RunReport) -> str:
+    counts = {kind: report.count(kind) for kind in ("passed", "failed", "error", "skipped")}  # type: ignore[arg-type]
+    failures = [
+        github.Failure(cause.tests[0].nodeid if cause.tests else "", "", 0, cause.sentence) for cause in causes(report)
+    ]
+    return "".join(
+        [
+            github.headed(f"Night {summary.outcome_line(night)}", report.notes),
+            github.summary(counts, failures),
+            github.audit_summary(page.findings(report)),
+            github.substitution_summary(report.substitutions),
+        ]
+    )
+
+
+def _append(variable: str, text: str) -> None:
+    if place := os.environ.get(variable):
+        with Path(place).open("a", encoding="utf-8", errors="replace") as file:
+            file.write(text)

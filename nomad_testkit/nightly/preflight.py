@@ -1,0 +1,72 @@
+"""The step `preflight`: refuse what cannot be deployed before anything is built, and decide what the night tests."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.events import Progress
+from nomad_testkit.examples.example import Example
+from nomad_testkit.examples.settings import chosen_example
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.plugin.topologies import DEFAULT, TOPOLOGIES, mark_for
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards.preflight import missing_variables
+from nomad_testkit.provision.terraform.guards.preflight import preflight as refuse_undeployable
+from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.settings import Settings
+
+_NOT_BUILT_YET = "ami-00000000000000000"
+
+
+@dataclass(frozen=True)
+class Plan:
+    """What a night builds and tests."""
+
+    example: Example | None
+    """None if only AMIs are tested."""
+    suites: Sequence[str]
+    recipes: Mapping[str, Recipe]
+    """The AMIs to build, by name."""
+    given: Mapping[str, str]
+    """The AMIs that the user has named instead."""
+
+    @property
+    def boots_vendor_images(self) -> bool:
+        """Whether no AMI is under test, and the hosts boot what the configuration asks for."""
+        return not (self.recipes or self.given)
+
+
+def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Plan:
+    """Check the example, and return the plan; `suites` replaces those that fit it. Raise TestkitError."""
+    settings = project.settings
+    given = {"": settings.ami} if settings.ami else dict(settings.amis)
+    recipes = {} if given else project.recipes
+    if project.has_template and not (settings.example or project.overrides_example):
+        progress("only the AMI is tested: the bundled cluster may not fit it, and nomad_example names no other")
+        return Plan(None, suites or ["ami"], recipes, given)
+
+    example = chosen_example(settings, TOPOLOGIES[DEFAULT])
+    # Who asks for the suite `ami` without a template gets the bundled one, as from pytest.
+    if not project.has_template and "ami" not in suites and _chooses_its_images(example, settings):
+        recipes = {}
+    topology = mark_for(example) if example.security.lacking else "encrypted"
+    fitting = ["rollout", "audit", topology, "reboot"]
+    if recipes or given:
+        fitting.insert(0, "ami")
+    plan = Plan(example, suites or fitting, recipes, given)
+
+    example.preflight(settings.terraform)
+    # The variables that will get tonight's AMIs are not missing.
+    refuse_undeployable(example, replace(settings, ami=_NOT_BUILT_YET) if recipes else settings)
+    return plan
+
+
+def _chooses_its_images(example: Example, settings: Settings) -> bool:
+    """Return whether a Terraform configuration needs no AMI from the night: it has a value or a lookup for each."""
+    if not isinstance(example, TerraformExample):
+        return False
+    without_help = Values(example, Module.read(example.folder), settings, embedded=False)
+    return not any(variable.name in without_help.image_variables for variable in missing_variables(without_help))

@@ -1,0 +1,99 @@
+"""Ask pytest for the project's configuration; the first half of the step `preflight`."""
+
+from __future__ import annotations
+
+import io
+import os
+import sys
+from collections.abc import Mapping
+from contextlib import redirect_stderr, redirect_stdout
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.errors import SettingsError, UsageError
+from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.settings import Settings
+
+SUITE = "nomad_testkit.suite"
+_NARROWING = ("keyword", "lf", "deselect", "collectonly", "setuponly", "setupplan")
+"""pytest's options with which a session passes without the whole job."""
+
+
+@dataclass(frozen=True)
+class Project:
+    """What a repository and the command line say about a night."""
+
+    name: str
+    settings: Settings
+    places: Places
+    recipes: Mapping[str, Recipe]
+    """How its AMIs are built, by their names; a single one has the empty name."""
+    overrides_example: bool
+    """Whether a conftest.py chooses the example."""
+    is_partial: bool
+    """Whether only some of a night's tests run."""
+    allows_workers: bool
+    """Whether the night may choose pytest-xdist's workers."""
+
+    @property
+    def has_template(self) -> bool:
+        """Whether the project builds its own AMIs."""
+        return any(recipe.template for recipe in self.recipes.values())
+
+
+def read_project(request: Request) -> Project:
+    """Read the settings as the suites' session will. Raise UsageError."""
+    name = request.night_name()
+    config = _configuration(request)
+    # After pytest has loaded them as plugins.
+    from nomad_testkit.plugin.audit_hooks import waivers_of
+    from nomad_testkit.plugin.session import ini_files_of, load_settings
+
+    settings = load_settings(config)
+    waivers_of(config)  # a wrong one is refused before the build
+    for moot in ("attach", "keep"):
+        if getattr(settings, moot):
+            raise UsageError(f"{settings.source(moot)}: a nightly run deploys and destroys its clusters; leave it out")
+    conftests = [plugin for file, plugin in config.pluginmanager.list_name_plugin() if file.endswith("conftest.py")]
+    is_narrowed = any(config.getoption(option, None) for option in _NARROWING)
+    has_marks = any(option.startswith("-m") for option in request.pytest_options)
+    return Project(
+        name=name,
+        settings=settings,
+        places=Places.within(settings.artifacts, settings.report, _chosen_junit(request, config)),
+        recipes=Recipe.every(ini_files_of(config)),
+        overrides_example=any(hasattr(conftest, "nomad_example") for conftest in conftests),
+        is_partial=bool(request.suites) or is_narrowed or has_marks,
+        allows_workers=_allows_workers(config, settings),
+    )
+
+
+def _configuration(request: Request) -> Any:
+    """Return pytest's configuration. Its complaints become part of the error, since a report has no "above"."""
+    from nomad_testkit.plugin.asking import configuration
+
+    said = io.StringIO()
+    try:
+        with redirect_stdout(said), redirect_stderr(said):
+            config = configuration("--pyargs", SUITE, *request.session_options())
+    except SettingsError as error:
+        words = [line for line in said.getvalue().splitlines() if not line.startswith("ERROR: usage:")]
+        raise SettingsError("\n".join(["pytest cannot use its configuration:", *words]).strip()) from error
+    sys.stderr.write(said.getvalue())
+    return config
+
+
+def _chosen_junit(request: Request, config: Any) -> Path | None:
+    if not any(option.startswith("--junit") for option in request.pytest_options) or not config.option.xmlpath:
+        return None
+    return Path(os.path.expandvars(config.option.xmlpath)).expanduser()
+
+
+def _allows_workers(config: Any, settings: Settings) -> bool:
+    if not config.pluginmanager.has_plugin("xdist") or config.option.numprocesses is not None:
+        return False
+    # Workers have no terminal.
+    needs_terminal = settings.pause or config.getoption("usepdb", False) or config.getoption("capture", "") == "no"
+    return not needs_terminal and config.option.dist == "no"

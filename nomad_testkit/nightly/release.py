@@ -1,0 +1,50 @@
+"""The AMIs of a green night, in the forms that the next stage of a pipeline reads."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from nomad_testkit.nightly.night import Night
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.variables.values import Values
+
+
+def job_outputs(night: Night) -> dict[str, str]:
+    """Return the outputs of a CI job; only a night that may be released has AMIs among them."""
+    outputs = {"passed": "true" if night.passed else "false"}
+    if night.is_releasable and night.built and (amis := night.built.amis):
+        outputs |= {_variable(name): ami for name, ami in amis.items()}
+        outputs["amis"] = " ".join(amis.values())
+    return outputs
+
+
+def dotenv(night: Night) -> str:
+    """Return the AMIs as lines for GitLab's dotenv report."""
+    amis = {name: value for name, value in job_outputs(night).items() if name != "passed"}
+    return "".join(f"NIGHTLY_{name.upper()}={value}\n" for name, value in amis.items())
+
+
+def terraform_variables(night: Night) -> dict[str, str]:
+    """Return the AMIs by the variables that took them; an AMI that reached its hosts otherwise gets a likely name."""
+    assert night.project is not None
+    assert night.plan is not None
+    assert night.built is not None
+    amis, example = night.built.amis, night.plan.example
+    taken: Mapping[str, str] = {}
+    if isinstance(example, TerraformExample):
+        values = Values(example, Module.read(example.folder), night.project.settings, embedded=False)
+        whole = [name for name, paths in values.image_variables.items() if () in paths]
+        taken = {name: amis[""] for name in whole if "" in amis and not values._is_for_other_hosts(name)}
+    others = {_variable(name) + "_id": ami for name, ami in amis.items() if ami not in taken.values()}
+    return {**others, **taken}
+
+
+def _variable(name: str) -> str:
+    """Return the name of an AMI's output.
+
+    >>> _variable(""), _variable("gpu-client")
+    ('ami', 'ami_gpu_client')
+    """
+    return f"ami_{re.sub('[^A-Za-z0-9]', '_', name)}" if name else "ami"

@@ -1,0 +1,89 @@
+"""What a user asks of a night, and the files in which it answers."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from nomad_testkit.errors import UsageError
+from nomad_testkit.settings import ENV_PREFIX, Settings, table
+
+_NAME = re.compile(r"[\w .:/=+@-]{1,128}")
+"""What the value of a tag may have in every service of AWS."""
+
+
+@dataclass(frozen=True)
+class Request:
+    """The command line of a night."""
+
+    name: str | None = None
+    suites: Sequence[str] = ()
+    """The marks of the suites to run; empty for those that fit the example."""
+    settings: Mapping[str, str | bool | Sequence[str] | None] = field(default_factory=dict, repr=False)
+    """The options that are settings, by the setting's name."""
+    pytest_options: Sequence[str] = ()
+    expect_last_good: bool = False
+    """Whether earlier nights have passed, so that a missing last good one is lost."""
+    quiet: bool = False
+    """Whether standard output is reserved for the caller."""
+
+    def night_name(self) -> str:
+        """Return the name under which AMIs are kept. Raise UsageError."""
+        if self.name is not None and not _NAME.fullmatch(self.name):
+            raise UsageError(f"--name: found {self.name!r}, expected 1 to 128 letters, digits, spaces and _.:/=+@-")
+        return self.name or "".join(_NAME.findall(Path.cwd().name))[:128] or "default"
+
+    def session_options(self) -> list[str]:
+        """Return the options of a pytest session with these settings; reports show them to repeat a test."""
+        options = []
+        for setting in table():
+            given = self.settings.get(setting.name)
+            if given is True:
+                options.append(setting.option)
+            elif given:
+                values = [given] if isinstance(given, str) else given
+                options += [f"{setting.option}={value}" for value in values]
+        return [*options, *self.pytest_options]
+
+
+@dataclass(frozen=True)
+class Places:
+    """The files of a verdict."""
+
+    artifacts: Path
+    report: Path
+    junit: Path
+
+    @classmethod
+    def within(cls, artifacts: Path, report: Path | None = None, junit: Path | None = None) -> Places:
+        """Return the usual files of a directory, unless others are given."""
+        return cls(artifacts, report or artifacts / "report.html", junit or artifacts / "junit.xml")
+
+    @classmethod
+    def without_settings(cls, request: Request) -> Places:
+        """Return the places for a night whose settings cannot be read."""
+        named = request.settings.get("artifacts") or os.environ.get(f"{ENV_PREFIX}ARTIFACTS")
+        return cls.within(Path(str(named)).expanduser() if named else Settings().artifacts)
+
+    @property
+    def facts(self) -> Path:
+        """What `--json` prints."""
+        return self.artifacts / "night.json"
+
+    @property
+    def var_file(self) -> Path:
+        """A green night's AMIs as Terraform variables."""
+        return self.artifacts / "amis.tfvars.json"
+
+    @property
+    def dotenv(self) -> Path:
+        """A green night's AMIs as environment variables."""
+        return self.artifacts / "amis.env"
+
+    @property
+    def packer_log(self) -> Path:
+        """All output of a Packer that has failed."""
+        return self.artifacts / "packer" / "packer.log"

@@ -1,0 +1,54 @@
+"""The steps of a night, in their order."""
+
+from __future__ import annotations
+
+from nomad_testkit.errors import TestkitError
+from nomad_testkit.events import Progress
+from nomad_testkit.interrupts import deferred
+from nomad_testkit.nightly.build import build, discarded_on_error
+from nomad_testkit.nightly.keep import keep
+from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.outputs import clear_outputs, write_outputs
+from nomad_testkit.nightly.preflight import preflight
+from nomad_testkit.nightly.project import read_project
+from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.nightly.suites import run_suites
+from nomad_testkit.nightly.verdict import judge
+
+
+def run_night(request: Request, progress: Progress) -> Night:
+    """Run a night and write its outputs, however it ends. An error or Ctrl-C ends it, and is recorded in its step."""
+    night = Night(Places.without_settings(request))
+    try:
+        _run_steps(night, request, progress)
+    except (TestkitError, KeyboardInterrupt):
+        if not night.failed_steps:  # it came between two steps
+            raise
+    finally:
+        with deferred(progress):
+            write_outputs(night, progress)
+    return night
+
+
+def _run_steps(night: Night, request: Request, progress: Progress) -> None:
+    with night.step("preflight"):
+        try:
+            project = night.project = read_project(request)
+            night.places = project.places
+        finally:
+            clear_outputs(night.places)
+        plan = night.plan = preflight(project, request.suites, progress)
+
+    with night.step("build"):
+        built = night.built = build(project, plan, progress)
+
+    with night.step("suites"), discarded_on_error(project, built, progress):
+        tested = night.tested = run_suites(request, project, plan, built, progress)
+        report = tested.require_verdict()
+
+    with night.step("verdict") as step:
+        verdict = night.verdict = judge(request, project, plan, built, report)
+        step.error = verdict.objection
+
+    with night.step("keep"):
+        night.kept = keep(project, built, verdict, progress)

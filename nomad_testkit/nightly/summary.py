@@ -1,0 +1,142 @@
+"""A night's verdict as a report, as facts for scripts, and as the last lines of the terminal."""
+
+from __future__ import annotations
+
+import os
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
+from nomad_testkit.files.formats import this_release
+from nomad_testkit.nightly.night import Night, Step
+from nomad_testkit.redaction import redact
+from nomad_testkit.report.causes import causes
+from nomad_testkit.report.model import RunOutcome, RunReport, TestRecord
+from nomad_testkit.report.origin import origin
+from nomad_testkit.runs.substituted import stored_substitutions
+from nomad_testkit.substitutions import closing_lines
+
+SINGLE = "default"
+"""The name in the outputs of an AMI that is no part of a set."""
+STEP = "nightly::"
+"""Begins the id of a failed step among the tests."""
+
+
+def report_of(night: Night) -> RunReport:
+    """Return the report of the suites, if they ran, with each failed step as one more test."""
+    began = night.steps[0].began
+    report = night.tested.report if night.tested else None
+    if report is None:
+        report = RunReport(
+            "failed",
+            began,
+            0.0,
+            settings=tuple(night.project.settings.in_force()) if night.project else (),
+            software={"nomad_testkit": this_release()},
+            origin=origin(os.environ, Path.cwd()),
+            substitutions=tuple(stored_substitutions(night.places.artifacts)),
+        )
+    outcome: RunOutcome = "passed" if night.passed else "failed"
+    return replace(
+        report,
+        outcome="interrupted" if night.is_interrupted else outcome,
+        began=began,
+        seconds=time.time() - began,
+        tests=(*report.tests, *(_as_test(step, night) for step in night.failed_steps)),
+        notes=tuple(notes(night)),
+    )
+
+
+def _as_test(step: Step, night: Night) -> TestRecord:
+    error = step.error
+    assert error is not None
+    if isinstance(error, KeyboardInterrupt):
+        cause = message = f"the night was interrupted in its step {step.name}"
+    elif isinstance(error, TestkitError):
+        cause, message = headline(error), full_message(error)
+    else:
+        cause = message = f"nomad_testkit failed with {type(error).__name__}: {full_message(error)}"
+    has_log = isinstance(error, PackerError) and error.log
+    return TestRecord(
+        f"{STEP}{step.name}",
+        "failed",
+        began=step.began,
+        call_seconds=step.seconds,
+        finished=True,
+        headline=redact(cause),
+        message=redact(message),
+        evidence=redact(message) if message != cause else "",
+        artifacts=str(night.places.packer_log.parent.absolute()) if has_log else "",
+        command="nomad-testkit nightly",
+    )
+
+
+def notes(night: Night) -> list[str]:
+    """List what a reader would otherwise take for tested."""
+    verdict = night.verdict
+    return [f"no rollout: {verdict.no_rollout}"] if verdict and verdict.no_rollout else []
+
+
+def named_amis(night: Night) -> dict[str, str]:
+    """Return the AMIs under test by their names in the outputs."""
+    amis = night.built.amis if night.built else {}
+    return {name or SINGLE: ami for name, ami in amis.items()}
+
+
+def facts(night: Night) -> dict[str, Any]:
+    """Return the verdict in JSON types."""
+    report = report_of(night)
+    amis = night.built.amis if night.built else {}
+    old = night.built.start.amis if night.built else {}
+    return {
+        "passed": night.passed,
+        "releasable": night.is_releasable,
+        "ami": amis.get(""),
+        "amis": named_amis(night),
+        "from_ami": old.get(""),
+        "from_amis": {name or SINGLE: ami for name, ami in old.items()},
+        "suites": list(night.plan.suites) if night.plan else [],
+        "steps": [
+            {"name": step.name, "passed": _has_passed(step, night), "seconds": round(step.seconds, 1)}
+            for step in night.steps
+        ],
+        "failures": [
+            {"cause": cause.sentence, "tests": [test.nodeid for test in cause.tests]} for cause in causes(report)
+        ],
+        "notes": list(report.notes),
+        "report": str(night.places.report),
+        "substitutions": list(report.substitutions),
+    }
+
+
+def _has_passed(step: Step, night: Night) -> bool:
+    if step.name == "suites" and night.tested is not None:
+        return step.error is None and night.tested.status == 0
+    return step.error is None
+
+
+def outcome_line(night: Night) -> str:
+    """Return the verdict in one line."""
+    if night.kept:
+        return f"{'passed' if night.passed else 'failed'}: {night.kept.outcome}"
+    step = night.failed_steps[-1]
+    if night.is_interrupted:
+        return f"interrupted in the step {step.name}"
+    return f"failed in the step {step.name}: {_as_test(step, night).headline}"
+
+
+def last_lines(night: Night) -> list[str]:
+    """Return the end of the terminal's output."""
+    report = report_of(night)
+    lines = [outcome_line(night), *report.notes, f"report: {night.places.report}"]
+    if night.places.packer_log.exists():
+        lines.append(f"Packer's log: {night.places.packer_log}")
+    if night.is_releasable and named_amis(night):
+        lines.append(f"var file: {night.places.var_file}")
+    if night.built and night.kept and not night.passed:
+        for name, new in night.built.amis.items():
+            if old := night.built.start.amis.get(name):
+                lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
+    return [*lines, *closing_lines(report.substitutions)]
