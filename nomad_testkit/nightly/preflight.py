@@ -15,6 +15,7 @@ from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import missing_variables
 from nomad_testkit.provision.terraform.guards.preflight import preflight as refuse_undeployable
+from nomad_testkit.provision.terraform.validation import validate_example
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
 
@@ -61,6 +62,8 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     example.preflight(settings.terraform)
     # The variables that will get tonight's AMIs are not missing.
     refuse_undeployable(example, replace(settings, ami=_NOT_BUILT_YET) if recipes else settings)
+    if list(plan.suites) != ["ami"]:
+        validate_example(example, settings, progress)
     return plan
 
 

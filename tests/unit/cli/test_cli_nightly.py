@@ -19,8 +19,8 @@ from moto_account import launch, moto_account, snapshots
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.errors import PackerError
-from nomad_testkit.nightly import suites
+from nomad_testkit.errors import ExampleError, PackerError
+from nomad_testkit.nightly import preflight, suites
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
@@ -95,6 +95,7 @@ def nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nights]:
         monkeypatch.setattr(nightly_amis, "open_target", lambda *_, **__: nullcontext(SimpleNamespace(client=client)))
         monkeypatch.setattr(Recipe, "built", made.built)
         monkeypatch.setattr(suites, "run_session", made.run_session)
+        monkeypatch.setattr(preflight, "validate_example", lambda *_: None)  # unit tests have no Terraform
         yield made
 
 
@@ -258,6 +259,14 @@ def fail_pytest(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
     return "no-such-option"
 
 
+def fail_validation(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
+    def refuse(*_: object) -> None:
+        raise ExampleError("undeclared variable")
+
+    monkeypatch.setattr(preflight, "validate_example", refuse)
+    return "undeclared variable"
+
+
 def fail_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
     nights.builds = [PackerError("\x1b[31m<no-such-package>")]
     return "no-such-package"
@@ -279,6 +288,7 @@ def fail_keep(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
     [
         (fail_settings, "preflight", 2),
         (fail_preflight, "preflight", 2),
+        (fail_validation, "preflight", 2),
         (fail_pytest, "preflight", 2),
         (fail_build, "build", 1),
         (fail_suites, "suites", 1),
