@@ -36,6 +36,7 @@ _LIMITS = {
 }
 """By the event of a task, what an embedded host cannot provide, since it is a container itself."""
 _UNKNOWN_REGISTRY = re.compile(r"Failed to pull.*lookup .*(no such host|server misbehaving)")
+_MODE_NOT_ALLOWED = re.compile(r'cannot apply \\?"(pid|ipc|uts|userns)_mode\\?" configuration')
 _DEPENDENCY = re.compile(r"(?:vault|nomad|kv|health|catalog)\.[\w.]+\([^()]*\)")
 _DENIED = re.compile(r"[Cc]ode: 403")
 _LOGS_READ = 3
@@ -106,6 +107,8 @@ def _explained(cluster: ClusterView, job: Job, alloc: Allocation, errors: str | 
     limit = next((what for pattern, what in _LIMITS.items() if re.search(pattern, event)), None)
     if limit and not unmet(cluster, "embedded"):
         event += f" (a limit of the embedded target: its hosts do not support {limit})"
+    if mode := _MODE_NOT_ALLOWED.search(event):
+        event += f" (since Nomad 2.0.4, the client's docker plugin must list this mode in allowed_modes.{mode[1]})"
     if _UNKNOWN_REGISTRY.search(event) and not unmet(cluster, "embedded"):
         event += " (`nomad-testkit image load` makes an image available to embedded hosts)"
     return replace(alloc, event=event)

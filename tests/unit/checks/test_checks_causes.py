@@ -103,6 +103,12 @@ def test_limits_are_named_only_on_the_embedded_target(message: str, target: str)
     assert ("a limit of the embedded target" in str(verdict)) is (target == "embedded")
 
 
+def test_a_refused_namespace_mode_names_the_setting_of_nomad_2() -> None:
+    message = 'Failed to create container configuration for image "a": cannot apply "pid_mode" configuration'
+    cluster = with_event("batch-out-of-memory", "Driver Failure", message)
+    assert BatchCompleted(cluster.job).verdict(cluster) == broken("allowed_modes.pid")
+
+
 VAULT_LOG = """agent: (view) vault.read(secret/data/PATH): vault.read(secret/data/PATH): Error making API request.
 URL: GET http://vault:8200/v1/secret/data/PATH
 Code: 403. Errors:
