@@ -36,6 +36,8 @@ jobs:
           - terraform-extensive
           - upstream
           - versions
+        include:
+          - suite: latest  # in no tier, because it needs HashiCorp's release site
     steps:
       - uses: actions/checkout@v7
         with:
