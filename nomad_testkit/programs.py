@@ -69,15 +69,16 @@ def find(name: str) -> str | None:
     return shutil.which(name, os.F_OK if name.startswith("/") else os.X_OK, path)
 
 
-def requirement(name: str, *, optional: bool = False) -> Requirement:
+def requirement(name: str, *, optional: bool = False, purpose: str = "") -> Requirement:
     """Look for a program or file of a Debian package."""
     place, package = find(name), PACKAGES[name]
+    what = f"{name} ({purpose})" if purpose else name
     if place is None:
-        return Requirement(name, f"apt-get install {package}", package=package, optional=optional)
+        return Requirement(what, f"apt-get install {package}", package=package, optional=optional)
     if not name.startswith("/") and shutil.which(name) is None:  # programs are started by their names
         where, remedy = f"{place}, which is not in PATH", f"add {Path(place).parent} to PATH"
-        return Requirement(name, remedy, where=where, optional=optional)
-    return Requirement.met(name, place, optional=optional)
+        return Requirement(what, remedy, where=where, optional=optional)
+    return Requirement.met(what, place, optional=optional)
 
 
 def missing(*names: str) -> list[Requirement]:

@@ -95,9 +95,9 @@ def built(
     In an AWS account, a copy of the template is built, with the run's name and tags; see `amis.packer`. On the
     embedded target, substitutes stand in for what only the team's account has, such as its subnet.
 
-    Raise PreflightError if no Packer fits, UsageError for a wrong variable, no choice among several builds or
-    missing consent, PackerError with Packer's output if it rejects the template (before anything is created) or the
-    build fails, and TeardownError if something is left.
+    Raise PreflightError if no Packer fits or Ansible is missing, UsageError for a wrong variable, no choice among
+    several builds or missing consent, PackerError with Packer's output if it rejects the template (before anything is
+    created) or the build fails, and TeardownError if something is left.
     """
     environment = packer.environment(
         endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
@@ -147,9 +147,11 @@ def built(
             _staged(upload, prepared.agents),
             target.in_place_of_aws() as more,
             prepared.changes.copy(filled, tags) as recipe,
+            prepared.ansible.environment(binary.version, environment) as for_ansible,
             _claimed(run, tags, target, progress) as made,
         ):
-            ami = sources.supplied(partial(_build, binary, recipe, {**environment, **more}, target, progress, made))
+            complete = {**environment, **more, **for_ansible}
+            ami = sources.supplied(partial(_build, binary, recipe, complete, target, progress, made))
         run.journal.created(IMAGE, name, ami)
         simulated.state(run.run_id)
         if template is None and target.is_real_account:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import os
 import re
-from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit import programs
 from nomad_testkit.downloads import source_images
-from nomad_testkit.errors import Requirement
+from nomad_testkit.errors import Requirement, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.settings import ENV_PREFIX, NO_DOWNLOADS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
@@ -19,7 +18,7 @@ _CONTAINERS = re.compile(r'"?driver"?\s*[=:]\s*"(docker|podman)"', re.IGNORECASE
 
 
 def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list[Requirement]:
-    """Check Packer, OpenTofu, and on the embedded target what egress and source images need."""
+    """Check Packer, Ansible, OpenTofu, and on the embedded target what egress and source images need."""
     from nomad_testkit.amis.build import default_template
     from nomad_testkit.amis.packer import choice
     from nomad_testkit.provision.terraform import tool
@@ -32,6 +31,8 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
         tool.requirement(settings.terraform, folder or Path(), progress, optional=not (folder or settings.terraform)),
         _program("ssh", "`nomad-testkit ssh`", optional=True),
     ]
+    for template in ini.paths("nomad_template"):
+        needs += [one for one in _for_ansible(template) if one not in needs]
     if settings.target == "embedded":
         needs.append(_program("slirp4netns", "egress", optional=not settings.egress))
         disk_tools = [name for name in source_images.PROGRAMS if name not in programs.NEEDED]
@@ -53,6 +54,18 @@ def on_demand_in_use(settings: Settings, ini: IniFiles) -> set[str]:
     return {programs.PACKAGES[name] for name in used}
 
 
+def _for_ansible(path: Path) -> list[Requirement]:
+    from nomad_testkit.amis.packer.ansible import Ansible
+    from nomad_testkit.amis.packer.outline import Outline
+    from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
+
+    template = Template(path)
+    try:
+        return Ansible.of(Outline.read(template.argument(FIRST_WITH_PLUGINS)), template).requirements()
+    except TestkitError:  # the row of Packer, or the build, reports a template that cannot be read
+        return []
+
+
 def _configuration(ini: IniFiles) -> Path | None:
     """Return the directory of the project's example if it is in Terraform."""
     from nomad_testkit.provision.terraform.example import TerraformExample
@@ -64,7 +77,7 @@ def _configuration(ini: IniFiles) -> Path | None:
 
 
 def _program(name: str, purpose: str, *, optional: bool) -> Requirement:
-    return replace(programs.requirement(name, optional=optional), what=f"{name} ({purpose})")
+    return programs.requirement(name, optional=optional, purpose=purpose)
 
 
 def _has(file: Path, pattern: re.Pattern[str]) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
+from nomad_testkit.amis.packer.ansible import set_user
 from nomad_testkit.amis.packer.choice import Choice
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.private_copy import drop_plugins, written
@@ -24,7 +25,7 @@ class Adapted:
     substitutions: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, template: Template, choice: Choice, embedded: Target | None = None) -> Adapted:
+    def of(cls, template: Template, choice: Choice, embedded: Target | None = None, ansible_user: str = "") -> Adapted:
         """Work out the changes for a template with its values; only an embedded target gets substitutes."""
         outline, lines = Outline.read(template.argument(choice.binary.version)), []
         if embedded:
@@ -35,7 +36,8 @@ class Adapted:
             lines = substitute(outline, template.only, values, embedded)
             lines = [redact(sensitive.hide(template.secrets.hide(line))) for line in lines]
         drop_plugins(outline, choice.built_in)
-        return cls(outline if lines or choice.built_in else None, tuple(lines))
+        set_user(outline, ansible_user)
+        return cls(outline if lines or choice.built_in or ansible_user else None, tuple(lines))
 
     @contextmanager
     def copy(self, template: Template, tags: Mapping[str, str] | None = None) -> Iterator[Template]:

@@ -41,6 +41,7 @@ class Checked:
     """Where Packer will copy the AMI, as far as the template tells."""
     built_in: Collection[str] = ()
     """The required plugins for which Packer's built-in ones stand in."""
+    ansible_user: str = ""
 
     @classmethod
     def of(
@@ -76,7 +77,9 @@ class Checked:
                 if tags
             }
             tags = tags or {RUN_TAG: run_id}
-            changes = Changes(run_id, tags, target.region, target.endpoint_url, self.allowed, groups, self.built_in)
+            changes = Changes(
+                run_id, tags, target.region, target.endpoint_url, self.allowed, groups, self.built_in, self.ansible_user
+            )
             yield replace(template, path=stack.enter_context(private_copy(self.outline.argument, changes)))
 
 

@@ -10,13 +10,11 @@ from pathlib import Path
 
 from nomad_testkit.amis.packer import program
 from nomad_testkit.amis.packer.needs import BUILT_IN, OFFICIAL, Needs, Plugin
-from nomad_testkit.amis.packer.program import Binary, Template
+from nomad_testkit.amis.packer.program import FIRST_WITHOUT_PLUGINS, Binary, Template
 from nomad_testkit.downloads.agents.tools import ToolUnavailable, cached_tool, get_tool
 from nomad_testkit.downloads.agents.versions import PACKER_VERSION, PACKER_WITH_PLUGINS, is_newer, named_versions
 from nomad_testkit.errors import LATER, PackerError, PreflightError, Requirement
 from nomad_testkit.events import Progress
-
-_FIRST_WITHOUT_PLUGINS = (1, 10)
 
 
 @dataclass(frozen=True)
@@ -122,7 +120,7 @@ def _fitted(binary: Binary, template: Path, installs: bool) -> Choice:
 
 
 def _lacking(binary: Binary, plugins: tuple[str, ...]) -> list[str]:
-    if not plugins or binary.version < _FIRST_WITHOUT_PLUGINS:
+    if not plugins or binary.version < FIRST_WITHOUT_PLUGINS:
         return []
     installed = program.installed_plugins(binary)
     return [name for name in plugins if name not in installed]

@@ -181,6 +181,12 @@ class Outline:
         types = {name: one.implied_type for name, one in self.declared.items() if one.type or not one.required}
         return Values(variables, self.locals, is_hcl(self.argument), types, self.folder, Path.cwd())
 
+    def login(self, template: Template) -> str:
+        """Return the chosen build's `ssh_username`; empty if only Packer can tell."""
+        values = self.values(template)
+        names = {values.of(build.value("ssh_username")) for build in self.amazon_builds(template.only)}
+        return name if len(names) == 1 and isinstance(name := names.pop(), str) and name != UNKNOWN else ""
+
     def declarations(self) -> Declarations:
         """Return what `packer.inspect` would."""
         values = self.values(Template(self.argument))

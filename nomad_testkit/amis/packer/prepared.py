@@ -8,6 +8,7 @@ from functools import partial
 
 from nomad_testkit.amis.packer import program
 from nomad_testkit.amis.packer.adapted import Adapted
+from nomad_testkit.amis.packer.ansible import Ansible
 from nomad_testkit.amis.packer.checked import FIRST_THAT_TAGS, Checked
 from nomad_testkit.amis.packer.choice import Choice, choose
 from nomad_testkit.amis.packer.guard import AS_IT_IS
@@ -16,8 +17,8 @@ from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 from nomad_testkit.amis.packer.substitutes import open_variables
 from nomad_testkit.downloads.agents import Agent, get_agents
+from nomad_testkit.errors import MISSING, PreflightError
 from nomad_testkit.events import Progress
-from nomad_testkit.hcl.blocks import UNKNOWN
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import Target
@@ -35,6 +36,7 @@ class Prepared:
     unnamed: Template
     """The template with all values but those of a run."""
     changes: Checked | Adapted
+    ansible: Ansible
 
     @classmethod
     def of(
@@ -66,15 +68,19 @@ class Prepared:
             inputs = replace(inputs, offered=open_variables(outline, inputs.template.only, embedded))
         agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
         unnamed = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
+        ansible = Ansible.of(outline, unnamed)
         if not is_guarded:
+            _require(ansible)
             choice = choice or get_packer()
-            return cls(choice, inputs, agents, unnamed, Adapted.of(unnamed, choice, embedded))
+            return cls(choice, inputs, agents, unnamed, Adapted.of(unnamed, choice, embedded, ansible.user), ansible)
         # The guard comes first, since choosing a Packer installs and runs the template's plugins.
         Checked.of(outline, unnamed, FIRST_THAT_TAGS, target, allowed)
+        _require(ansible)
         choice = get_packer()
         version = choice.binary.version
         checked = Checked.of(Outline.read(given.argument(version)), unnamed, version, target, allowed)
-        return cls(choice, inputs, agents, unnamed, replace(checked, built_in=choice.built_in))
+        checked = replace(checked, built_in=choice.built_in, ansible_user=ansible.user)
+        return cls(choice, inputs, agents, unnamed, checked, ansible)
 
     @property
     def checked(self) -> Checked | None:
@@ -85,12 +91,15 @@ class Prepared:
         """Return a line for each plugin and each resource that something else stands in for."""
         return [
             *self.choice.substitutions(),
+            *self.ansible.substitutions(),
             *(self.changes.substitutions if isinstance(self.changes, Adapted) else ()),
         ]
 
     def login(self) -> str:
         """Return the chosen build's `ssh_username`; empty if only Packer can tell."""
-        outline = Outline.read(self.unnamed.argument(self.choice.binary.version))
-        values = outline.values(self.unnamed)
-        names = {values.of(build.value("ssh_username")) for build in outline.amazon_builds(self.unnamed.only)}
-        return name if len(names) == 1 and isinstance(name := names.pop(), str) and name != UNKNOWN else ""
+        return Outline.read(self.unnamed.argument(self.choice.binary.version)).login(self.unnamed)
+
+
+def _require(ansible: Ansible) -> None:
+    if missing := [one for one in ansible.requirements() if one.state == MISSING]:
+        raise PreflightError(missing)

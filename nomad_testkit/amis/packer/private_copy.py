@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from nomad_testkit.amis.packer.ansible import set_user
 from nomad_testkit.amis.packer.guard import ACCESS, AMI_BUILDERS, AS_IT_IS, WITHHELD, is_outside
 from nomad_testkit.amis.packer.needs import required_plugins
 from nomad_testkit.amis.packer.outline import Build, Outline
@@ -33,6 +34,8 @@ class Changes:
     """By the plain name of a build, the security group that replaces Packer's temporary one."""
     built_in: Collection[str] = ()
     """The required plugins for which Packer's built-in ones stand in."""
+    ansible_user: str = ""
+    """The user for Ansible provisioners that have none."""
 
     def removes(self, build: Build, key: str) -> bool:
         """Return whether the copy lacks one of the user's settings."""
@@ -72,6 +75,7 @@ def private_copy(argument: Path, changes: Changes) -> Iterator[Path]:
     outline = Outline.read(argument)
     _edit(outline, changes)
     drop_plugins(outline, changes.built_in)
+    set_user(outline, changes.ansible_user)
     with written(outline) as copy:
         if wrong := list(_unlike(Outline.read(copy), changes, len(outline.builds))):
             raise PackerError(

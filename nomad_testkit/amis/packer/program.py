@@ -31,6 +31,8 @@ CLEANUP_SECONDS = 120.0
 """Seconds that an interrupted Packer may take to terminate its instance."""
 FIRST_WITH_PLUGINS = (1, 7)
 """The first version that reads a folder as a template, which can require plugins. Older ones read one file."""
+FIRST_WITHOUT_PLUGINS = (1, 10)
+"""The first version that has no plugins built in."""
 _QUIET = {"CHECKPOINT_DISABLE": "1", "PACKER_NO_COLOR": "1"}
 _BUILD_ERRORED = re.compile(r"Build '[^']*' errored[^:]*: ")
 _PROVISIONER_FAILED = "Provisioning step had errors"

@@ -76,6 +76,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
         (LEGACY, "1.11.2", ONLINE, "1.9.5", []),
         (requiring(), "1.6.6", ONLINE, "1.15.1", []),
         (requiring(), "1.11.2", ONLINE, "bin", []),
+        (requiring().replace("  sources", '  provisioner "ansible" {}\n  sources'), "", ONLINE, "1.9.5", []),
         (requiring(), "1.11.2", OFFLINE, "1.9.5", ["amazon"]),
         (requiring(), "1.9.5", OFFLINE, "bin", ["amazon"]),
         (requiring(">= 1.12"), "1.11.2", ONLINE, "1.15.1", []),
