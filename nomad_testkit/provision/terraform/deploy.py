@@ -38,6 +38,7 @@ from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
+from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.stand_in import (
@@ -204,6 +205,7 @@ def guarded_copy(
             line = f"the embedded EC2's owner stands in for the role that the provider {name} assumes"
             substitutions.state(line, context.progress)
         ignore_run_tags(workspace.directory)
+        drop_verified_hashes(workspace.directory)  # on AWS, `down` may install the providers anew on another machine
     return workspace, needs_key_pair
 
 
