@@ -41,10 +41,15 @@ def own_cluster(settings: Settings, example: Example, target: Target, **sizes: i
         if getattr(settings, name) is None and len(variables) == 1 and variables[0] not in (None, *settings.var):
             settings = replace(settings, **{name: size})  # type: ignore[arg-type]
     with deployed(settings, example.with_settings(settings), target=target, progress=log.info) as cluster:
-        for agent in cluster.agents:
-            client, path = getattr(cluster, agent), "/v1/operator/autopilot/configuration"
-            client.put(path, {**client.get(path), "ServerStabilizationTime": PEER_RETURNS})
+        hasten_votes(cluster)
         yield cluster
+
+
+def hasten_votes(cluster: Cluster) -> None:
+    """Let autopilot give a healthy server its vote after PEER_RETURNS. Raises AgentApiError."""
+    for agent in cluster.agents:
+        client, path = getattr(cluster, agent), "/v1/operator/autopilot/configuration"
+        client.put(path, {**client.get(path), "ServerStabilizationTime": PEER_RETURNS})
 
 
 def need_agent(example: Example, agent: AgentName) -> None:

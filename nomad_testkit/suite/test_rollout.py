@@ -10,17 +10,18 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from nomad_testkit import Cluster, Example, Settings, diff_amis, reapply
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged, roll
 from nomad_testkit.operations.rollout.baseline import prepared_rehearsal
 from nomad_testkit.operations.rollout.rolling import require_image
-from nomad_testkit.suite.own_clusters import need_spare_server, own_cluster
+from nomad_testkit.suite.own_clusters import hasten_votes, need_spare_server, own_cluster
 from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
 from nomad_testkit.targets import Target, as_target, open_target, own_image_for
 
@@ -120,6 +121,11 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 reapply(nomad_cluster, ami=new_ami, before_apply=begin)  # it plans while the jobs settle
             else:
                 begin()
+            # Nomad's snapshots lack this setting, so `aged` has undone it. Not earlier: unlike `roll`, an instance
+            # refresh does not wait for votes, and has to work with the cluster's own time.
+            if not nomad_settings.attach:
+                with suppress(AgentApiError):  # it only saves time; `roll` reports unhealthy servers
+                    hasten_votes(nomad_cluster)
             roll(nomad_cluster, ami=new_ami, groups=groups)
     except TestkitError as error:
         if not isinstance(error, UsageError):

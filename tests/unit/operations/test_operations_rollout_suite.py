@@ -68,7 +68,10 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize(
     ("has_terraform", "steps"),
-    [(True, ["plan", "begin", "snapshots", "apply", "roll"]), (False, ["begin", "snapshots", "roll"])],
+    [
+        (True, ["plan", "begin", "snapshots", "apply", "hasten", "roll"]),
+        (False, ["begin", "snapshots", "hasten", "roll"]),
+    ],
 )
 def test_only_the_plan_comes_before_the_rehearsal_begins(
     monkeypatch: pytest.MonkeyPatch, has_terraform: bool, steps: list[str]
@@ -81,6 +84,7 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
         done.append("apply")
 
     monkeypatch.setattr(bundled, "reapply", reapply)
+    monkeypatch.setattr(bundled, "hasten_votes", lambda _: done.append("hasten"))
     monkeypatch.setattr(bundled, "roll", lambda *_, **__: done.append("roll"))
     monkeypatch.setattr(bundled, "prepared_rehearsal", lambda *_, **__: nullcontext(lambda: done.append("begin")))
     monkeypatch.setattr(bundled, "aged", lambda _: nullcontext(Mock(take_snapshots=lambda: done.append("snapshots"))))
