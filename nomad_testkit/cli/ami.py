@@ -76,7 +76,8 @@ def build(
     """Build an AMI with Packer, and print its id for `nomad-testkit up EXAMPLE --ami ID`.
 
     On the embedded target, the AMI is stored on this machine and is available in every embedded EC2 until
-    `nomad-testkit ami delete ID`.
+    `nomad-testkit ami delete ID`. With nomad_builds, every build runs and prints NAME=ID for `up --amis`; --only NAME
+    chooses one.
     """
     from nomad_testkit.amis.export import exported
     from nomad_testkit.amis.recipe import Recipe
@@ -90,21 +91,33 @@ def build(
     is_own = template is None or any((file.parent / one).resolve() == template.resolve() for one in named)
     if named and not is_own:
         say(f"--template is not the nomad_template of {file.name}, so its nomad_template_* settings do not apply")
-    recipe = Recipe.of(ini) if is_own else Recipe(template)
-    var_files = (*recipe.var_files, *(file.absolute() for file in var_files))
-    recipe = replace(recipe, only=only or recipe.only, var_files=var_files, variables=variables)
+    recipes = Recipe.every(ini) if is_own else {"": Recipe(template)}
+    if only and "" not in recipes:
+        if only not in recipes:
+            raise UsageError(f"--only: found no build {only} in nomad_builds; {near_miss(only, recipes)}")
+        recipes, only = {"": recipes[only]}, None
+    built = {}
     with (
         ExitStack() as stored,
-        left_up() as leave,
         progress() as shown,
         open_target(settings, progress=shown) as target,
-        recipe.built(settings, target=target, progress=shown) as made,
+        ExitStack() as builds,
     ):
-        if isinstance(target, EmbeddedTarget):
-            stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=shown))
-        else:
-            leave(made.run_id)
-    answer({"ami": made.ami_id, "run_id": made.run_id}, made.ami_id, as_json=as_json)
+        for name, recipe in recipes.items():
+            files = (*recipe.var_files, *(file.absolute() for file in var_files))
+            chosen = replace(recipe, only=only or recipe.only, var_files=files, variables=variables)
+            built[name] = builds.enter_context(chosen.built(settings, target=target, progress=shown))
+        for made in built.values():  # only a complete set is kept
+            if isinstance(target, EmbeddedTarget):
+                stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=shown))
+            else:
+                leave = stored.enter_context(left_up())
+                leave(made.run_id)
+    facts = {name: {"ami": made.ami_id, "run_id": made.run_id} for name, made in built.items()}
+    if "" in built:
+        answer(facts[""], built[""].ami_id, as_json=as_json)
+    else:
+        answer({"amis": facts}, "\n".join(f"{name}={made.ami_id}" for name, made in built.items()), as_json=as_json)
 
 
 @ami.command("import", short_help="Create an AMI from a directory, archive or disk.")

@@ -105,6 +105,10 @@ def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFi
         say(f"the settings in {file} are for AWS, and apply only with --target aws")
         ini = IniFiles({})
     settings = ini.settings(options, environ, skip=[*map(str.lower, _NOT_HERE), *(() if fits else OF_EXAMPLE)])
+    if settings.amis and fits:
+        from nomad_testkit.amis.sets import with_ami_labels
+
+        settings = with_ami_labels(settings, ini)
     sources = {name: source.replace("option --nomad-", "option --") for name, source in settings.sources.items()}
     return replace(settings, sources=sources | ({"example": "EXAMPLE"} if example else {}))
 

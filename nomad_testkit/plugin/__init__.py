@@ -21,6 +21,7 @@ from nomad_testkit.plugin.session import (
     FINISHING,
     SETTINGS,
     WORKERS,
+    ini_files_of,
     join_workers,
     load_settings,
     usable_settings,
@@ -112,7 +113,11 @@ def pytest_report_collectionfinish(config: pytest.Config, items: Sequence[pytest
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Parametrize a test with the topologies of its marks."""
+    """Parametrize a test with the topologies of its marks, and with each of several AMIs."""
+    if "nomad_ami" in metafunc.fixturenames and not _overrides(metafunc.definition, "nomad_ami"):
+        with suppress(TestkitError):  # the fixture reports it
+            if len(names := _ami_names(metafunc.config)) > 1:
+                metafunc.parametrize("nomad_ami", names, indirect=True, scope="session")
     is_argument = topologies.MARKER in metafunc.fixturenames
     if not is_argument and "request" not in metafunc.fixturenames:
         return
@@ -179,6 +184,16 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: Any) -> Ge
             fixturedef.cached_result = (None, fixturedef.cache_key(request), (error, None))
             raise error
     return value
+
+
+def _ami_names(config: pytest.Config) -> list[str]:
+    """List the AMIs that the settings give, or else those that the repository builds."""
+    from nomad_testkit.amis.recipe import Recipe
+
+    settings = config.stash[SETTINGS]
+    if not isinstance(settings, Settings) or settings.ami:
+        return []
+    return list(settings.amis or Recipe.every(ini_files_of(config)))
 
 
 def _asked_for(node: Any) -> tuple[str, ...]:
@@ -264,7 +279,7 @@ def _check_examples(settings: Settings, items: list[pytest.Item]) -> None:
             topologies.refuse_another(example, asked, topology)
             example.preflight(settings.terraform)
             # Not always: fixtures of earlier releases' users may set TF_VAR_…
-            if settings.var_file or settings.setup or settings.apply_first or not example.knows_roles:
+            if settings.var_file or settings.setup or settings.apply_first or settings.amis or not example.knows_roles:
                 from nomad_testkit.provision.terraform.guards.preflight import preflight
 
                 preflight(example, settings)

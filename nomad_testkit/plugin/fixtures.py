@@ -13,7 +13,15 @@ import pytest
 from nomad_testkit.errors import PackerError, PreflightError, UsageError
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.failures import refusal
-from nomad_testkit.plugin.session import ASKED_FOR, FINISHING, join_workers, progress_of, recipe_of, usable_settings
+from nomad_testkit.plugin.session import (
+    ASKED_FOR,
+    FINISHING,
+    ini_files_of,
+    join_workers,
+    progress_of,
+    recipe_of,
+    usable_settings,
+)
 from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 
 if TYPE_CHECKING:
@@ -62,7 +70,7 @@ def nomad_target(nomad_settings: Settings, pytestconfig: pytest.Config) -> Itera
     from nomad_testkit.plugin import xdist_cluster
     from nomad_testkit.targets.embedded.built_with import record_builds
 
-    record_builds(nomad_settings.ami)
+    record_builds(nomad_settings.ami, *nomad_settings.amis.values())
     ask_for_roles(pytestconfig)
     with (
         _refused_without_traceback(),
@@ -142,13 +150,31 @@ def nomad_template(pytestconfig: pytest.Config) -> Path | None:
 
 @pytest.fixture(scope="session")
 def nomad_ami(
-    nomad_settings: Settings, nomad_template: Path | None, nomad_target: Target, pytestconfig: pytest.Config
+    nomad_settings: Settings,
+    nomad_template: Path | None,
+    nomad_target: Target,
+    pytestconfig: pytest.Config,
+    request: pytest.FixtureRequest,
 ) -> Iterator[str]:
-    """The AMI id from --nomad-ami; without it, Packer builds an AMI that is deleted after the session."""
+    """The AMI id from --nomad-ami; without it, Packer builds an AMI that is deleted after the session.
+
+    With --nomad-amis or nomad_builds, a test runs once for each AMI.
+    """
     from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.plugin import xdist_cluster
 
     workers, progress = join_workers(pytestconfig), progress_of(pytestconfig)
+    name = getattr(request, "param", None)
+    if nomad_settings.amis:
+        yield nomad_settings.amis[name or next(iter(nomad_settings.amis))]
+        return
+    with _refused_without_traceback():
+        recipes = Recipe.every(ini_files_of(pytestconfig))
+    if "" not in recipes and not nomad_settings.ami and nomad_template is None:
+        building = recipes[name or next(iter(recipes))].built(nomad_settings, target=nomad_target, progress=progress)
+        with _refused_without_traceback(), _interrupted(pytestconfig), building as made:
+            yield made.ami_id
+        return
     if (recipe := recipe_of(pytestconfig)).template != nomad_template:
         recipe = Recipe(nomad_template)
     with (

@@ -55,7 +55,12 @@ def ini_mistakes(config: pytest.Config) -> list[str]:
 
 def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ, *, with_own: bool = True) -> Settings:
     """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
-    settings = ini_files_of(config, with_own=with_own).settings(vars(config.option), environ)
+    ini = ini_files_of(config, with_own=with_own)
+    settings = ini.settings(vars(config.option), environ)
+    if settings.amis or settings.from_amis:
+        from nomad_testkit.amis.sets import with_ami_labels
+
+        settings = with_ami_labels(settings, ini)
     if settings.example and Path(settings.example).is_dir():
         from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.cluster.secrets import LOGIN, RunSecrets
+from nomad_testkit.errors import SettingsError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.provision.apply import Context
@@ -35,7 +36,11 @@ class Ec2Provisioner(Provisioner):
         """Deploy the request's example."""
         example, run, target, settings = request.example, self.run, self.target, request.settings
         assert example is not None
-        user = login_user(example, settings, target, settings.ami or example.ami_id)
+        if settings.amis and example.uses_modules:
+            source = settings.source(f"amis {next(iter(settings.amis))}")
+            raise SettingsError(f"{source}: found {example.file}; an AMI for each role needs an example of *.tf")
+        ami = settings.ami or next(iter(settings.amis.values()), example.ami_id)
+        user = login_user(example, settings, target, ami)
         if user != example.ssh_user and "ssh_user" in example.declarations:
             example = example.replace(ssh_user=user)
         tags, key_path = expiry_tags(target.time_limit), (example.ssh_private_key_file or run.key_path).absolute()

@@ -340,6 +340,15 @@ class Settings:
     from_example: Path | None = setting_field(
         None, read.folder, "FOLDER", "earlier version of the Terraform example, which rollout tests start from"
     )
+    ami_for: Mapping[str, str] = setting_field(
+        {},
+        read.AMI_FOR,
+        "PLACE=NAME",
+        "which of several AMIs a lookup, variable, resource or module gets, such as var.pool_ami=client; repeatable",
+        repeatable=True,
+    )
+    ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
+    """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
 
     def __post_init__(self) -> None:
         if self.var:
@@ -414,6 +423,15 @@ class Settings:
             # Each of the two says which agent, so only that of the higher precedence counts.
             both = {name: chosen[name][2] for name in (f"{agent}_version", f"{agent}_binary") if name in chosen}
             for name in [name for name in both if both[name] > min(both.values())]:
+                del chosen[name]
+        for one, several in (("ami", "amis"), ("from_ami", "from_amis")):
+            named = [name for name in chosen if name.partition(" ")[0] == several]
+            if one not in chosen or not named:
+                continue
+            _, source, rank = min((chosen[name] for name in named), key=lambda found: found[2])
+            if rank == chosen[one][2]:
+                wrong.append(f"{chosen[one][1]} gives all hosts one AMI, which contradicts {source}; leave out one")
+            for name in named if rank > chosen[one][2] else [one]:  # only the higher precedence counts
                 del chosen[name]
         if wrong:
             lines = "".join(f"\n  - {line}" for line in wrong)
@@ -518,7 +536,7 @@ AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 OF_EXAMPLE = (
     *("ami", "from_ami", "servers", "clients", "other_hosts"),
     *("var", "var_file", "provider_version", "credential", "bootstrap_acls", "setup", "apply_first"),
-    *("workspace", "amis", "from_amis", "from_example"),
+    *("workspace", "amis", "from_amis", "from_example", "ami_for"),
 )
 """The settings that fit only one example."""
 SOURCES = ("source_mirror", "source_stand_in")

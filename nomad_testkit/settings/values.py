@@ -215,6 +215,7 @@ AMI = matching(r"ami-([0-9a-f]{8}|[0-9a-f]{17})", "an AMI id such as ami-0123456
 NAMED_AMI = assignment(
     r"\s*\w[\w-]*\s*=\s*ami-([0-9a-f]{8}|[0-9a-f]{17})\s*", "NAME=AMI, such as server=ami-0123456789abcdef0"
 )
+AMI_FOR = assignment(r"\s*[\w.-][^=]*=\s*\w[\w-]*\s*", "PLACE=NAME, such as var.pool_ami=client")
 ACCOUNT = matching(r"[0-9]{12}", "the id of an AWS account, such as 123456789012")
 VPC = matching(r"vpc-([0-9a-f]{8}|[0-9a-f]{17})", "the id of a VPC such as vpc-0123456789abcdef0")
 URL = matching(r"https?://[^/\s?#]+/?", "the URL of an AWS API such as http://127.31.255.254")

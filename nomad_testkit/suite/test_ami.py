@@ -61,11 +61,12 @@ def test_the_agent_is_the_version_that_was_asked_for(
 ) -> None:
     wanted, binary = getattr(nomad_settings, f"{agent}_version"), getattr(nomad_settings, f"{agent}_binary")
     named = nomad_settings.source(f"{agent}_version") != "default"
-    if named and agent not in nomad_ami_host.agents:
+    # The AMI of one role may lack an agent that another has.
+    if named and agent not in nomad_ami_host.agents and not nomad_settings.amis:
         require_none([Defect(f"ami-{agent}-version", f"found no {agent}; expected version {wanted}", "missing")])
     found = installed(nomad_ami_host, agent)
     # Only a template with the kit's installer is known to take the default version.
-    if not named and (nomad_settings.ami or not by_our_installer(nomad_ami_host, found)):
+    if not named and (nomad_settings.ami or nomad_settings.amis or not by_our_installer(nomad_ami_host, found)):
         wanted = "any"
     elif binary or wanted == "latest":
         wanted = get_agent(agent, wanted if named else None, binary=binary, progress=print).version

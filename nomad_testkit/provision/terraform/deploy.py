@@ -26,6 +26,7 @@ from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.terraform.account.first_stage import refuse_unplanned
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
+from nomad_testkit.provision.terraform.ami_sets.giving import give_amis
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
 from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module, source_files
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
@@ -366,11 +367,15 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
     }
     for what, variables in chosen.items():
         given |= variables
+        if what == image and settings.amis:  # `give_amis` replaces these, and says so
+            continue
         if told := [name + (" (instead of your value)" if name in example.assigned else "") for name in variables]:
             context.progress(f"{what} goes into the variable{'s' if len(told) > 1 else ''} {', '.join(told)}")
         if what != image and (replaced := [name for name in variables if example.variables.get(name)]):
             substitutions.record([f"{what} stands in for the value of {', '.join(replaced)} in {example.folder.name}"])
     _replace_network(workspace, values, context)
+    if settings.amis:
+        given = give_amis(values, given, workspace.folder, target, context.progress)
     workspace.give({name: value for name, value in given.items() if name in declared})
     _override_images(workspace, values, context)
     is_own = "ssh_key_name" in inputs.variables_of(inputs.uses(values.root, inputs.OWN_KEY_PAIR))

@@ -126,17 +126,23 @@ def reporting_stand_in(workspace: Workspace, target: Target, run_id: str, progre
     try:
         yield
     finally:
-        for image in ((workspace.folder / _IMAGE).exists() and _replaced(target, run_id)) or ():
-            what, image_id = image["Description"], image["ImageId"]
-            which = "the kit's minimal Debian 12" if image.get("Public") else "the image under test"
-            substitutions.state(
-                f"{which}, {image_id}, stands in for {what}, which is not in the embedded EC2", progress
-            )
+        report_stand_in(workspace, target, run_id, progress)
+
+
+def report_stand_in(workspace: Workspace, target: Target, run_id: str, progress: Progress) -> None:
+    """Report what the image under test has stood in for."""
+    for image in ((workspace.folder / _IMAGE).exists() and _replaced(target, run_id)) or ():
+        what, image_id = image["Description"], image["ImageId"]
+        which = "the kit's minimal Debian 12" if image.get("Public") else "the image under test"
+        substitutions.state(f"{which}, {image_id}, stands in for {what}, which is not in the embedded EC2", progress)
 
 
 def report_unused_image(state: State, context: Context) -> None:
     """Report an image under test that no resource uses, as when a lookup finds the imported image it was built from."""
     ami, target = context.settings.ami, context.target
+    for one in context.settings.amis.values():
+        if not any(one in str(resource.values) for resource in state.resources):
+            substitutions.state(substitutions.unused_image(one), context.progress)
     if not ami or any(ami in str(resource.values) for resource in state.resources):
         return
     if all(image["ImageId"] != ami for image in (target.own_image and _replaced(target, context.run.run_id)) or ()):

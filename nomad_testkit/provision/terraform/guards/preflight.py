@@ -17,6 +17,7 @@ from nomad_testkit.hcl.syntax import unquoted
 from nomad_testkit.hcl.var_files import in_file
 from nomad_testkit.provision.terraform.account.first_stage import refuse_undeclared
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
+from nomad_testkit.provision.terraform.ami_sets.matching import match
 from nomad_testkit.provision.terraform.config.configuration import Declared
 from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
@@ -78,6 +79,8 @@ def refuse(values: Values, region: str | None, *, is_setup: bool = False) -> Non
         problems.append(_without_consent(values, only="import"))
     if any(problems):
         raise ExampleError("\n".join(f"{values.example.folder}: {problem}" for problem in problems if problem))
+    if values.settings.amis:
+        match(values, values.settings.amis).require_clear(values.example.folder)
 
 
 def notices(values: Values, region: str) -> Iterator[str]:

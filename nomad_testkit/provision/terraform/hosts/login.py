@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -41,7 +41,7 @@ def with_login(applied: Applied, context: Context, secrets: RunSecrets | None = 
         applied.example,
         context,
         find_key=partial(_stored_key, state=applied.state, secrets=secrets, own=context.run.key_path.absolute()),
-        find_users=partial(_users, context.target),
+        find_users=partial(_users, context.target, context.settings.amis.values()),
         bastions=sorted(applied.others, key=lambda group: not is_bastion(group)),
     )
 
@@ -73,7 +73,7 @@ def _private_keys(state: State, public: list[str]) -> Iterator[str]:
         yield from (text for text in values.values() if isinstance(text, str) and "PRIVATE KEY-----" in text)
 
 
-def _users(target: Target, images: Iterable[str]) -> dict[str, str]:
+def _users(target: Target, of_roles: Collection[str], images: Iterable[str]) -> dict[str, str]:
     """Return the default user of each AMI whose origin is known."""
     users = {}
     for image_id in images:
@@ -81,6 +81,9 @@ def _users(target: Target, images: Iterable[str]) -> dict[str, str]:
         with suppress(*AWS_ERRORS):
             facts = (target.is_real_account and find_image(target.client("ec2"), image_id)) or {}
         text = f"{facts.get('Name', '')} {facts.get('Description', '')}".lower()
-        if user := next((user for words, user in _USERS.items() if re.search(words, text)), None):
+        user = next((user for words, user in _USERS.items() if re.search(words, text)), None)
+        if user is None and image_id in of_roles:  # each may be of another distribution
+            user = target.login_user(image_id)
+        if user:
             users[image_id] = user
     return users

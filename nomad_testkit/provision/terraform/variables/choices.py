@@ -18,7 +18,7 @@ from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE, in_environment
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import Workspace
-from nomad_testkit.settings import Settings
+from nomad_testkit.settings import NO_DOWNLOADS, Settings
 from nomad_testkit.targets.base import Target, find_image
 
 
@@ -28,6 +28,10 @@ def choices_of(example: TerraformExample, settings: Settings) -> dict[str, Any]:
         "given": dict(example.given),
         "environment": [name for name in in_environment(os.environ) if name in example.configuration.variables],
         "ami": settings.ami,
+        "amis": dict(settings.amis),
+        "ami_for": dict(settings.ami_for),
+        "ami_labels": dict(settings.ami_labels),
+        "source_mirror": settings.source_mirror,
         "workspace": settings.workspace,
         "provider_version": dict(settings.provider_version),
         "allow_outside": list(settings.allow_outside or ()),
@@ -46,6 +50,7 @@ def next_settings(
     ami: str | None,
     allow_outside: Collection[str],
     provider_version: Mapping[str, str],
+    amis: Mapping[str, str] | None = None,
 ) -> Settings:
     """Return the settings of the earlier apply with these changes. Raise UsageError for an unknown AMI."""
     if ami is not None and not (str(ami).startswith("ami-") and find_image(target.client("ec2"), ami)):
@@ -55,7 +60,11 @@ def next_settings(
     return Settings(
         target=target.name,
         region=target.region,
-        ami=ami or chosen["ami"],
+        ami=None if amis else ami or chosen["ami"],
+        amis={} if ami else {**chosen.get("amis", {}), **(amis or {})},
+        ami_for=chosen.get("ami_for", {}),
+        ami_labels=chosen.get("ami_labels", {}),
+        source_mirror=chosen.get("source_mirror", NO_DOWNLOADS),
         workspace=chosen.get("workspace"),
         provider_version={**chosen["provider_version"], **provider_version},
         allow_outside=(*chosen["allow_outside"], *names),

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _NAMES = ("cluster_name", "nomad_cluster_name", "consul_cluster_name")
 _LISTS = ("allowed_inbound_cidr_blocks", "allowed_ssh_cidr_blocks")
 _WELL_KNOWN = ("nomad_testkit_run", "aws_region", "region", *_NAMES, "cluster_tag_value", "ssh_key_name", *_LISTS)
-_NO_AGENT = re.compile(r"bastion|jump|(?<![a-z])(nat|vpn)(?![a-z])", re.IGNORECASE)
+NO_AGENT = re.compile(r"bastion|jump|(?<![a-z])(nat|vpn)(?![a-z])", re.IGNORECASE)
 _LIST = re.compile(r"(list|set)(\((string|any)\))?|")
 Variables = Mapping[str, list[Path]]
 
@@ -66,7 +66,7 @@ class Values:
 
     def supplied(self) -> set[str]:
         """Return the required variables that need no value from the user."""
-        images = self.image_variables if self.embedded or self.chosen_image else {}
+        images = self.image_variables if self.embedded or self.chosen_image or self.settings.amis else {}
         traced = (images, self._region_variables, inputs.key_pair_variables(self.root))
         whole = {name for variables in traced for name, paths in variables.items() if () in paths}
         return {*whole, *filter(self._takes_suggestion, _WELL_KNOWN), *self._open_network}
@@ -128,7 +128,7 @@ class Values:
         """List the arguments of resources that need the chosen image, and that no variable reaches."""
         if not self.chosen_image or "ami_id" in self.image_variables:
             return []
-        found = [use for use in self.image_uses if use.block.kind == "resource" and not _NO_AGENT.search(use.address)]
+        found = [use for use in self.image_uses if use.block.kind == "resource" and not NO_AGENT.search(use.address)]
         return [use for use in found if not any(origin.variable for origin in use.origins)]
 
     def key_pairs(self, run_id: str, target: Target) -> dict[str, Any]:
@@ -232,7 +232,7 @@ class Values:
         """Return whether an AMI variable is for hosts without agents, or one that upstream's `ami_id` is beside."""
         addresses = [use.address for use in self.image_uses if name in inputs.variables_of([use])]
         beside = self.upstream and name != "ami_id" and "ami_id" in self.image_variables
-        return beside or bool(_NO_AGENT.search(name)) or (bool(addresses) and all(map(_NO_AGENT.search, addresses)))
+        return beside or bool(NO_AGENT.search(name)) or (bool(addresses) and all(map(NO_AGENT.search, addresses)))
 
     def _is_optional(self, name: str) -> bool:
         return not self.example.configuration.variables[name].required or name in self.example.assigned
