@@ -3,6 +3,7 @@
     pytest --pyargs nomad_testkit.suite -m rollout --nomad-from-ami OLD --nomad-ami NEW --nomad-jobs jobs/
 
 The test has a cluster to itself. Without --nomad-ami the new AMI is the example's, or else the target's own.
+--nomad-from-amis and --nomad-amis roll an AMI for each role; --nomad-from-example starts from an earlier configuration.
 """
 
 from __future__ import annotations
@@ -11,19 +12,18 @@ import logging
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from nomad_testkit import Cluster, Example, Settings, diff_amis, reapply
+from nomad_testkit import Cluster, Example, Settings, diff_amis
 from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
-from nomad_testkit.operations import aged, roll
+from nomad_testkit.operations import aged
 from nomad_testkit.operations.rollout.baseline import prepared_rehearsal
-from nomad_testkit.operations.rollout.rolling import require_image
+from nomad_testkit.provision.terraform.changes.rollout_change import Change, Impossible, starting_settings
 from nomad_testkit.suite.own_clusters import hasten_votes, need_spare_server, own_cluster
 from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
-from nomad_testkit.targets import Target, as_target, open_target, own_image_for
+from nomad_testkit.targets import Target, as_target, open_target
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -36,48 +36,42 @@ CLIENTS = 2
 
 
 @pytest.fixture(scope="session")
-def old_ami(nomad_settings: Settings, pytestconfig: pytest.Config) -> str:
-    """The AMI of --nomad-from-ami. A run that asks for the rollout alone must not pass without one."""
-    if nomad_settings.from_ami is None:
+def before(nomad_settings: Settings, pytestconfig: pytest.Config) -> Settings:
+    """The settings of the cluster to start from. A run that asks for the rollout alone must not pass without them."""
+    if not (nomad_settings.from_ami or nomad_settings.from_amis or nomad_settings.from_example):
         if re.fullmatch(r"\W*rollout\W*", pytestconfig.getoption("markexpr")):
             pytest.fail("-m rollout: found no AMI to start from; expected --nomad-from-ami AMI", pytrace=False)
         pytest.skip("needs an AMI to start from; see --nomad-from-ami")
-    return nomad_settings.from_ami
+    return starting_settings(nomad_settings)
 
 
 @pytest.fixture(scope="session")
-def nomad_target(nomad_settings: Settings, old_ami: str, request: Any) -> Iterator[Target]:
+def nomad_target(before: Settings, request: Any) -> Iterator[Target]:
     """A target that deploys the old AMI.
 
     It has the session's scope so that `nomad_registry` may use it. Yet it ends with this module, and so do the fixtures
     that use it: later tests have another target.
     """
     request._pyfuncitem.getparent(pytest.Module).addfinalizer(lambda: request._fixturedef.finish(request))
-    with open_target(replace(nomad_settings, ami=old_ami), progress=log.info) as target:
+    with open_target(before, progress=log.info) as target:
         yield target
 
 
 @pytest.fixture(scope="module")
-def new_ami(nomad_settings: Settings, nomad_example: Example, nomad_target: Target, old_ami: str) -> str:
-    """The AMI to roll out. Both are checked before anything is deployed."""
-    new = nomad_settings.ami or nomad_example.ami_id or own_image_for(nomad_target, nomad_example)
-    if not new or new == old_ami:
-        found = f"{new} twice" if new else "no new AMI"
-        pytest.fail(f"expected another AMI in --nomad-ami than in --nomad-from-ami, found {found}", pytrace=False)
-    for option, ami in (("--nomad-from-ami", old_ami), ("--nomad-ami", new)):
-        try:
-            require_image(nomad_target, ami)
-        except UsageError as error:
-            raise pytest.fail.Exception(f"{option}: {error}", pytrace=False) from None
-    return new
+def change(nomad_settings: Settings, nomad_example: Example, nomad_target: Target, before: Settings) -> Change:
+    """What is rolled out. It is checked before anything is deployed."""
+    try:
+        return Change.of(before, nomad_settings, nomad_example, nomad_target)
+    except Impossible as error:
+        pytest.skip(str(error))
+    except UsageError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
 
 
 @pytest.fixture(scope="module")
-def nomad_cluster(
-    nomad_settings: Settings, nomad_example: Example, nomad_target: Target, old_ami: str, new_ami: str
-) -> Iterator[Cluster]:
-    """A cluster of the old AMI."""
-    with own_cluster(replace(nomad_settings, ami=old_ami), nomad_example, nomad_target, clients=CLIENTS) as cluster:
+def nomad_cluster(change: Change, nomad_target: Target) -> Iterator[Cluster]:
+    """A cluster of the old AMIs, or of the earlier configuration."""
+    with own_cluster(change.before, change.earlier, nomad_target, clients=CLIENTS) as cluster:
         yield cluster
 
 
@@ -91,21 +85,19 @@ def _images_and_vault(request: pytest.FixtureRequest, nomad_cluster: Cluster, no
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,
-    old_ami: str,
-    new_ami: str,
+    change: Change,
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
 ) -> None:
     need_spare_server(nomad_cluster)
-    # An example may give a group an AMI of its own, such as one for GPUs.
-    groups = sorted({host.instance.group for host in nomad_cluster.hosts if host.instance.image_id == old_ami})
-    assert groups, f"no host runs {old_ami}; expected an example that takes its AMI from a variable"
     try:
+        hosts = change.outdated(nomad_cluster)
+        assert hosts, f"no host runs {change.old_amis()}; expected an example that takes its AMI from a variable"
         with (
             aged(nomad_cluster) as used,
             prepared_rehearsal(
                 nomad_cluster,
-                ami=new_ami,
-                groups=groups,
+                ami=change.only_ami,
+                groups=sorted({host.instance.group for host in hosts}),
                 waivers=_nomad_waivers,
                 jobs=nomad_settings.jobs or example_job_files(nomad_cluster),
                 job_var_files=nomad_settings.job_var_file,
@@ -117,19 +109,19 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 begin_rehearsal()
                 used.take_snapshots()  # now with the jobs
 
-            if nomad_cluster.has("reapply"):  # its own way first; `roll` replaces the hosts that this leaves
-                reapply(nomad_cluster, ami=new_ami, before_apply=begin)  # it plans while the jobs settle
-            else:
-                begin()
+            change.apply(nomad_cluster, begin)  # it plans while the jobs settle
             # Nomad's snapshots lack this setting, so `aged` has undone it. Not earlier: unlike `roll`, an instance
             # refresh does not wait for votes, and has to work with the cluster's own time.
             if not nomad_settings.attach:
                 with suppress(AgentApiError):  # it only saves time; `roll` reports unhealthy servers
                     hasten_votes(nomad_cluster)
-            roll(nomad_cluster, ami=new_ami, groups=groups)
+            change.replace_hosts(nomad_cluster, hosts)
+    except Impossible as error:
+        pytest.skip(str(error))
     except TestkitError as error:
         if not isinstance(error, UsageError):
-            error.add_note(_difference(nomad_cluster, nomad_settings, old_ami, new_ami))
+            for old, new in change.pairs:
+                error.add_note(_difference(nomad_cluster, nomad_settings, old, new))
         raise
 
 

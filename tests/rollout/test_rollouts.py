@@ -20,6 +20,7 @@ from nomad_testkit.faults.scaling import scale_in
 from nomad_testkit.jobs.job import prepare
 from nomad_testkit.operations import rehearsal, require_healthy, roll
 from nomad_testkit.operations.health import WITHIN
+from nomad_testkit.provision.terraform.changes.rollout_change import Change
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.suite.own_clusters import own_cluster
 from nomad_testkit.targets import as_target
@@ -112,7 +113,9 @@ def test_nomad_is_upgraded_without_a_lost_request(
         scale_in(cluster, instance_id)
 
     monkeypatch.setattr("nomad_testkit.operations.rollout.replacement.scale_in", watched)
-    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(nomad_cluster, nomad_settings, old, new, ())
+    assert nomad_cluster.example is not None
+    change = Change(Settings(ami=old), nomad_cluster.example, Settings(ami=new), nomad_cluster.example)
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(nomad_cluster, nomad_settings, change, ())
     assert seen == [("servers", 4, 2)] * 3 + [("clients", 3, 3)] * 2, "each successor was there first"
     nomad_cluster.require(RunsVersion("nomad", NEW))
     for group in scaling_groups(as_target(nomad_cluster.target).client("autoscaling"), nomad_cluster.run_id):

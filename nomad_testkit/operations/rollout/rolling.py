@@ -91,6 +91,54 @@ def roll(
     return replaced
 
 
+def renew(cluster: Cluster, hosts: Collection[Host], *, within: float = WITHIN) -> list[Host]:
+    """Replace some hosts as `roll` does, by hosts of the latest version of their group's own launch template.
+
+    This completes a `reapply`: the new hosts get its AMIs and its user data. There is no rollback, since the earlier
+    configuration is gone. Raise as `roll`.
+    """
+    replacer = Replacer(cluster, True, within, _ignore)
+    cluster.needs("ec2")
+    replaced: list[Host] = []
+    try:
+        cluster.refresh()
+        old = {host.instance_id for host in hosts}
+        left = [host for host in cluster.hosts if host.instance_id in old]
+        names = list(dict.fromkeys(host.instance.group for host in left))
+        scaling = _scaling_groups(cluster, names)
+        _require_rollable(cluster, names)
+        cluster.require(*server_checks(cluster), HostsJoined(tuple(cluster.hosts)), within=within)
+        for stage in stages(cluster, names):
+            own = {name: scaling[name] for name in stage}
+            with Repairs() as repairs:
+                for group in own.values():
+                    suspend(cluster, group["AutoScalingGroupName"], _INTERFERING, repairs)
+                    if template := _template_of(group):
+                        latest = source_of(group, {**template, "Version": "$Latest"})
+                        update(cluster, group["AutoScalingGroupName"], **latest)
+                replaced += _replace_all(replacer, own, [host for host in left if host.instance.group in own], 1)
+    except AWS_ERRORS as error:
+        raise DeployError(f"the rollout stopped: {describe_error(error)}") from error
+    finally:
+        if cluster.save is not None:
+            cluster.save(cluster)
+    return replaced
+
+
+def ungrouped(cluster: Cluster, hosts: Collection[Host]) -> list[Host]:
+    """List those of some hosts that no auto scaling group would replace. Raise AWS_ERRORS."""
+    groups = scaling_groups(as_target(cluster.target).client("autoscaling"), cluster.run_id)
+    grouped = {instance_id for group in groups for instance_id in members(group)}
+    return [host for host in hosts if host.instance_id not in grouped]
+
+
+def _template_of(group: Json) -> Json | None:
+    """Return a group's launch template; None if it has a launch configuration."""
+    mixed = group.get("MixedInstancesPolicy", {}).get("LaunchTemplate", {})
+    template: Json | None = group.get("LaunchTemplate") or mixed.get("LaunchTemplateSpecification")
+    return template
+
+
 def stages(cluster: Cluster, names: Sequence[str]) -> list[list[str]]:
     """Order groups for a rollout. The groups of one set of servers, such as one in each zone, are rolled together."""
     nomad = [name for name in names if name in cluster.roles.nomad_servers]
@@ -234,7 +282,7 @@ def launch_data(cluster: Cluster, group: Json) -> dict[str, Any]:
             f"{group['AutoScalingGroupName']} has launch templates for single instance types; expected one for the "
             "group, since a rollout has one AMI"
         )
-    if template := group.get("LaunchTemplate") or mixed.get("LaunchTemplateSpecification"):
+    if template := _template_of(group):
         answer = (
             as_target(cluster.target)
             .client("ec2")

@@ -11,8 +11,12 @@ import pytest
 
 from nomad_testkit import Example, Settings
 from nomad_testkit.errors import DeployError, HostError
+from nomad_testkit.provision.terraform.changes import rollout_change
+from nomad_testkit.provision.terraform.changes.rollout_change import Change
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+CHANGE = Change(Settings(ami="ami-1"), Mock(), Settings(ami="ami-2"), Mock())
 
 
 @pytest.mark.parametrize(
@@ -31,11 +35,10 @@ def test_without_an_old_ami_nothing_is_deployed(
 
 @pytest.mark.parametrize(("topology", "image"), [("colocated", "ami-plain"), ("docker", "ami-docker")])
 def test_the_default_new_ami_fits_the_example(monkeypatch: pytest.MonkeyPatch, topology: str, image: str) -> None:
-    monkeypatch.setattr(bundled, "require_image", Mock())
+    monkeypatch.setattr(rollout_change, "require_image", Mock())
     monkeypatch.setattr(EmbeddedTarget, "_with_docker", lambda _: "ami-docker")
     example, target = Example.load(f"nomad-consul-{topology}-cluster"), EmbeddedTarget(Mock(), own_image="ami-plain")
-    fixture: Any = bundled.new_ami
-    assert fixture.__wrapped__(Settings(), example, target, "ami-old") == image
+    assert Change.of(Settings(ami="ami-old"), Settings(), example, target).only_ami == image
 
 
 @pytest.mark.parametrize(
@@ -51,7 +54,8 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
             raise diff
         return diff
 
-    fakes: dict[str, Any] = {"roll": roll, "diff_amis": diff_amis}
+    monkeypatch.setattr(rollout_change, "roll", roll)
+    fakes: dict[str, Any] = {"diff_amis": diff_amis}
     fakes["prepared_rehearsal"] = lambda *_, **__: nullcontext(Mock())
     fakes["aged"] = lambda _: nullcontext(Mock())
     for name, fake in fakes.items():
@@ -61,7 +65,7 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
         hosts=[host], example=None, agents=(), has=lambda _: False, target=Mock(), ssh_user="admin"
     )
     with pytest.raises(DeployError, match="stopped") as caught:
-        bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), "ami-1", "ami-2", ())
+        bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), CHANGE, ())
     (added,) = caught.value.__notes__
     assert ("nomad-testkit ami diff ami-1 ami-2" in added, added.endswith(note)) == (True, True)
 
@@ -83,12 +87,12 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
         before_apply()
         done.append("apply")
 
-    monkeypatch.setattr(bundled, "reapply", reapply)
+    monkeypatch.setattr(rollout_change, "reapply", reapply)
+    monkeypatch.setattr(rollout_change, "roll", lambda *_, **__: done.append("roll"))
     monkeypatch.setattr(bundled, "hasten_votes", lambda _: done.append("hasten"))
-    monkeypatch.setattr(bundled, "roll", lambda *_, **__: done.append("roll"))
     monkeypatch.setattr(bundled, "prepared_rehearsal", lambda *_, **__: nullcontext(lambda: done.append("begin")))
     monkeypatch.setattr(bundled, "aged", lambda _: nullcontext(Mock(take_snapshots=lambda: done.append("snapshots"))))
     host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
     cluster: Any = SimpleNamespace(hosts=[host], example=None, agents=(), has=lambda _: has_terraform)
-    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), "ami-1", "ami-2", ())
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), CHANGE, ())
     assert done == steps

@@ -71,7 +71,12 @@ from nomad_testkit.provision.terraform.hosts.role_discovery import RoleDiscovery
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
-from nomad_testkit.provision.terraform.stand_in import report_recorded, stand_in_of
+from nomad_testkit.provision.terraform.stand_in import (
+    fetch_looked_up_images,
+    report_recorded,
+    report_stand_in,
+    stand_in_of,
+)
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.state_bucket import state_kept
 from nomad_testkit.provision.terraform.tool import checked
@@ -137,12 +142,14 @@ def reapply(
     within: float = 3600.0,
     progress: Progress = logger.info,
     before_apply: Callable[[], object] | None = None,
+    amis: Mapping[str, str] | None = None,
 ) -> Reapplied:
     """Apply a cluster's Terraform configuration again, and watch until its groups have settled and it is healthy.
 
     `variables`, `var_files`, `ami` and `directory`, such as the module's next version, change the inputs; all others
     stay those of the last apply. `allow_outside` and `provider_version` add to the settings of these names.
     `before_apply` is called once the plan is accepted, before anything changes.
+    `amis` has new AMIs for some roles, by the names of the setting `amis`.
 
     Raise QuorumAtRisk, before anything changes, if the plan takes down a quorum of servers at once and
     `allow_quorum_loss` is not set; Lacking if Terraform did not deploy the cluster; UsageError for other bad input;
@@ -155,13 +162,15 @@ def reapply(
     if ami and variables.get("ami_id", ami) != ami:
         raise UsageError(f"found ami={ami!r} and ami_id={variables['ami_id']!r}; expected only one of them")
     ami = variables.get("ami_id") or ami
+    if ami and amis:
+        raise UsageError(f"found ami={ami!r} and amis={amis!r}; expected only one of them")
 
     def say(line: str) -> None:
         progress(redact(line))
 
     with termination_raises(), _next_folder(run, cluster) as (earlier, scratch):
         settings = next_settings(
-            earlier, target, ami=ami, allow_outside=allow_outside, provider_version=provider_version or {}
+            earlier, target, ami=ami, allow_outside=allow_outside, provider_version=provider_version or {}, amis=amis
         )
         folder = Path(directory or earlier.origin).absolute()
         example = next_example(earlier, folder, variables, [Path(file).absolute() for file in var_files], scratch)
@@ -187,6 +196,8 @@ def reapply(
             workspace = replace(workspace, secrets=[*workspace.secrets, *earlier.secrets])
             with running_again(workspace, run.run_id, target, context.tags) as runner:
                 names = groups_by_address(cluster, state := workspace.state(runner))
+                if directory and not target.is_real_account:  # it may look up other images than the earlier one
+                    fetch_looked_up_images(workspace, runner, example, context, deadline)
                 plan = _plan(workspace, runner, example, context, deadline, first) if first else {}
                 is_staged = bool(changes_in(plan, str))
                 if not is_staged:
@@ -219,6 +230,8 @@ def reapply(
                                 changes += accept(plan, first)
                                 _apply(workspace, runner, context, deadline)
                     state = workspace.state(runner)
+                if directory and not target.is_real_account:
+                    report_stand_in(workspace, target, run.run_id, say)
                 settle(watch, example, state, names, context, deadline, allow_quorum_loss=allow_quorum_loss)
     now = {host.instance_id for host in cluster.hosts}
     result = Reapplied(

@@ -1,0 +1,84 @@
+"""What the rollout suite starts from, and what it applies."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from configurations import write
+
+from nomad_testkit.errors import CheckFailed, QuorumAtRisk, UsageError
+from nomad_testkit.examples.example import Example
+from nomad_testkit.provision.terraform.changes import rollout_change
+from nomad_testkit.provision.terraform.changes.rollout_change import Change, Impossible, starting_settings
+from nomad_testkit.settings import Settings
+
+NEW = {"server": "ami-3", "client": "ami-4"}
+MAIN = 'resource "aws_instance" "server" { ami = "a" }\nresource "aws_instance" "client" { ami = "b" }\n'
+
+
+def change_of(folder: Path, main: str = MAIN, **given: Any) -> Change:
+    ec2 = SimpleNamespace(describe_images=lambda **_: {"Images": [{}]})
+    target: Any = SimpleNamespace(client=lambda _: ec2)
+    after = Settings(**given)
+    return Change.of(starting_settings(after), after, Example.load(write(folder / "new", main=main)), target)
+
+
+def cluster_of(*images: str) -> Any:
+    hosts = [SimpleNamespace(instance_id=one, instance=SimpleNamespace(image_id=one, group=one)) for one in images]
+    return SimpleNamespace(hosts=hosts, consul_servers=[], nomad_servers=[])
+
+
+@pytest.mark.parametrize(
+    ("given", "pairs"),
+    [
+        ({"amis": NEW, "from_amis": {"server": "ami-1", "client": "ami-2"}}, "1>3 2>4"),
+        ({"amis": NEW, "from_amis": {"server": "ami-1", "gone": "ami-2"}}, "1>3"),
+        ({"amis": NEW, "from_ami": "ami-1"}, "1>3 1>4"),
+        ({"ami": "ami-3", "from_amis": {"server": "ami-1", "client": "ami-2"}}, "1>3 2>3"),
+        ({"ami": "ami-3", "from_ami": "ami-1"}, "1>3"),
+    ],
+)
+def test_each_role_gets_its_new_ami(tmp_path: Path, given: dict[str, Any], pairs: str) -> None:
+    assert " ".join(f"{old[-1]}>{new[-1]}" for old, new in change_of(tmp_path, **given).pairs) == pairs
+
+
+def test_the_same_set_is_an_error_and_another_is_skipped(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="found ami-3, ami-4 twice") as raised:
+        change_of(tmp_path, amis=NEW, from_amis=NEW)
+    assert not isinstance(raised.value, Impossible)
+    with pytest.raises(Impossible, match="no earlier AMI"):
+        change_of(tmp_path, amis=NEW, from_amis={"other": "ami-1"})
+
+
+def test_a_host_that_keeps_its_old_ami_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rollout_change, "renew", lambda *_: None)
+    change, cluster = change_of(tmp_path, amis=NEW, from_amis={"server": "ami-1"}), cluster_of("ami-1", "ami-4")
+    assert change.outdated(cluster) == cluster.hosts[:1]
+    with pytest.raises(CheckFailed, match="runs ami-1"):
+        change.replace_hosts(cluster, cluster.hosts[:1])
+
+
+def test_a_new_variable_reaches_only_the_new_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(cluster: object, variables: object, **how: Any) -> None:
+        assert (variables, how["directory"]) == ({"size": "big"}, tmp_path / "new")
+        raise QuorumAtRisk("3 of 3 servers")
+
+    monkeypatch.setattr(rollout_change, "reapply", refuse)
+    old = write(tmp_path / "old", main=MAIN)
+    change = change_of(tmp_path, MAIN + 'variable "size" {}\n', from_example=old, var={"size": "big"})
+    assert (change.earlier.folder, change.before.var) == (old, {})
+    with pytest.raises(Impossible, match="3 of 3 servers"):
+        change.apply(cluster_of(), print)
+
+
+def test_a_host_that_nothing_replaces_is_skipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rollout_change, "ungrouped", lambda _, hosts: list(hosts))
+    change, cluster = change_of(tmp_path, from_example=write(tmp_path / "old", main=MAIN)), cluster_of("ami-1")
+    with pytest.raises(Impossible, match="does not replace them"):
+        change.replace_hosts(cluster, change.outdated(cluster))
+
+
+def test_an_earlier_configuration_that_needs_other_settings_is_skipped(tmp_path: Path) -> None:
+    with pytest.raises(Impossible, match="no value for 1 required variable"):
+        change_of(tmp_path, from_example=write(tmp_path / "old", main=MAIN + 'variable "gone" {}\n'))
