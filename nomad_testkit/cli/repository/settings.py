@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from nomad_testkit.amis.recipe import BUILDS
 from nomad_testkit.cli.repository import var_files
 from nomad_testkit.cli.repository.clusters import count_hosts, environment_of_cluster, find_clusters
 from nomad_testkit.cli.repository.environments import Environment
 from nomad_testkit.cli.repository.files import ini_path
 from nomad_testkit.cli.repository.jobs import FoundJobs
+from nomad_testkit.cli.repository.roles import RoleBuild, find_roles
 from nomad_testkit.cli.repository.templates import FoundTemplate, find_templates
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.provision.terraform.ami_sets.words import named_in
 from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.settings.ini_files import IniFiles, read_keys
 
@@ -45,12 +48,15 @@ class RepositorySettings:
             found._add_cluster(clusters)
         else:
             found.notes.append("found no Terraform for AWS: only the AMI is tested until you set nomad_example")
-        if templates:
-            found._add_template(templates)
-        else:
+        if not templates:
             found.notes.append(
-                "found no Packer template for AWS: the bundled one is built until you set nomad_template"
+                "found no Packer template for AWS: nothing is built, and the hosts boot the image that the "
+                "configuration asks for, until you set nomad_template"
             )
+        elif roles := find_roles(templates, next(iter(clusters), None), root):
+            found._add_roles(roles, templates)
+        else:
+            found._add_template(templates)
         found.add_jobs()
         found.lines += [
             "# Hosts may download packages while they are built and while they boot.",
@@ -109,6 +115,27 @@ class RepositorySettings:
             self.lines.append(f"nomad_template_cwd = {self._path(template.folder)}")
         files = var_files.find_var_files(template.folder, self.root, var_files.PACKER)
         self._add_var_file("nomad_template_var_file", files, template.folder, template.variables)
+
+    def _add_roles(self, roles: Mapping[str, RoleBuild], templates: Sequence[FoundTemplate]) -> None:
+        self.template = ", ".join(dict.fromkeys(self._path(build.template.path) for build in roles.values()))
+        self.lines += ["# An AMI for each role: NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]...", f"{BUILDS} ="]
+        unused: list[Path] = []
+        for name, build in roles.items():
+            folder = build.template.folder
+            files = var_files.find_var_files(folder, self.root, var_files.PACKER)
+            # A file that is named after another role is not this one's.
+            own = [one for one in files if named_in(one.name, roles) in ([], [name])]
+            small = [one for one in own if var_files.environment_of_file(one, folder) == Environment.SMALL]
+            chosen = [one for one in small if var_files.assigned_in(one, build.template.variables)][:1]
+            self.lines.append(f"    {build.line(name, self.root, chosen)}")
+            unused += [one for one in own if one not in chosen and one not in unused]
+        self.notes.append(f"a night builds an AMI for each role: {', '.join(roles)}")
+        others = [RoleBuild(one, glob) for one in templates for glob in one.builds]
+        others = [one for one in others if one not in roles.values() and str(one.template.path).isprintable()]
+        self.lines += [f"#   {one.line(one.name(self.root) or 'NAME', self.root)}" for one in others[:_OTHERS]]
+        if others:
+            self.notes.append(f"also found other builds for {BUILDS}, and left them as comments")
+        self._suggest("nomad_template_var_file", unused)
 
     def _add_var_file(self, key: str, files: Sequence[Path], folder: Path, declared: Collection[str]) -> None:
         """Choose a file of a small environment. Any other may be for production, and so is only a comment."""
