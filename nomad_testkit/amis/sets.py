@@ -44,7 +44,7 @@ def match_ami_set(example: Example, settings: Settings, recipes: Mapping[str, Re
     if NONE in recipes:
         raise SettingsError(f"found a build with the name {NONE}, which means no AMI in nomad_ami_for; rename it")
     settings = replace(settings, ami_labels=labels_of(recipes))
-    root = Module.read(example.folder)
+    root = Module.read(example.folder, workspace=settings.workspace)
     return match(terraform.Values(example, root, settings, settings.target == "embedded"), recipes)
 
 

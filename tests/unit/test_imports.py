@@ -63,7 +63,9 @@ INSIDE = {
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
     "test_reboot": "operations.reboot operations.reboot.coming_back operations.project_jobs.verdicts suite.own_jobs",
-    "test_rollout": "operations.rollout.baseline provision.terraform.changes.rollout_change suite.own_clusters suite.own_jobs",
+    "test_rollout": (
+        "operations.rollout.baseline provision.terraform.changes.rollout_change suite.own_clusters suite.own_jobs"
+    ),
     "test_upgrade": "downloads.agents.versions suite.own_clusters",
 }
 
