@@ -14,7 +14,8 @@ from nomad_testkit.cli.group import main
 @click.option(
     "--terraform", "besides", flag_value="terraform", help="Print the extra permissions for Terraform examples."
 )
-def iam_policy(besides: Literal["packer", "terraform"] | None) -> None:
+@click.option("--promote", "besides", flag_value="promote", help="Print the policy of a separate role for `promote`.")
+def iam_policy(besides: Literal["packer", "terraform", "promote"] | None) -> None:
     """Print the minimal IAM policy for deploying and destroying a cluster.
 
     The policy uses the partition of your AWS region, such as China or GovCloud.

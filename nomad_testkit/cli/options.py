@@ -55,11 +55,11 @@ def not_empty(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
     return value
 
 
-def settings_options(*names: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Add the options of some settings, and of every setting for AWS, to a command."""
+def settings_options(*names: str, every_aws: bool = True) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add the options of some settings, and by default of every setting for AWS, to a command."""
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
-        rows = [row for row in table() if row.name in names or row.name.startswith("aws_")]
+        rows = [row for row in table() if row.name in names or (every_aws and row.name.startswith("aws_"))]
         for setting in reversed(rows):
             kind: dict[str, Any] = {"metavar": setting.metavar, "type": SettingValue(setting)}
             kind = {**kind, "multiple": setting.repeatable} if setting.metavar else {"is_flag": True}

@@ -17,6 +17,7 @@ from nomad_testkit.runs.tags import (
     KEY_PAIR,
     LAUNCH_TEMPLATE,
     NEVER,
+    PROMOTED_TAG,
     ROLE,
     RUN_TAG,
     SECURITY_GROUP,
@@ -279,6 +280,9 @@ def _was_made_from(group: Mapping[str, Any], template: Resource) -> bool:
 def _resources(kind: str, found: Iterable[Mapping[str, Any]]) -> Iterator[Resource]:
     look = KINDS[kind]
     for facts in found:
+        # It is production's now, even if it still has the name or the tags of its run.
+        if kind in (IMAGE, SNAPSHOT) and tag_value(facts.get("Tags", ()), PROMOTED_TAG):
+            continue
         state = facts.get("State", facts.get("Status", ""))
         state = state["Name"] if isinstance(state, dict) else state
         name, tags, made = facts.get(look.name, ""), facts.get("Tags", ()), facts.get(look.created)

@@ -9,11 +9,11 @@ from typing import Any, Literal
 
 from nomad_testkit.modules.bundle import examples_dir, fixtures_dir
 
-Besides = Literal["packer", "terraform"]
+Besides = Literal["packer", "terraform", "promote"]
 
 
 def policy_file(besides: Besides | None = None) -> Path:
-    """Return the policy that deployments need, or the one that Packer or examples in Terraform need in addition."""
+    """Return the policy that deployments need, what Packer or Terraform need in addition, or that of promotion."""
     return examples_dir() / "nightly" / f"iam-policy{f'-{besides}' if besides else ''}.json"
 
 

@@ -103,7 +103,7 @@ def test_options_say_what_is_wrong_with_a_setting(monkeypatch: pytest.MonkeyPatc
 
 def test_policies_are_printed_as_the_nightly_has_them() -> None:
     folder = examples_dir() / "nightly"
-    for suffix in ("", "-packer", "-terraform"):
+    for suffix in ("", "-packer", "-terraform", "-promote"):
         printed = call("iam-policy", *([f"-{suffix}"] if suffix else [])).stdout
         assert printed == (folder / f"iam-policy{suffix}.json").read_text()
 

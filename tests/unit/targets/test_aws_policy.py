@@ -14,6 +14,7 @@ from nomad_testkit.targets.aws.policy import Besides, needed_permissions, policy
 # Of a managed policy, spaces not counted (IAM User Guide, "IAM and AWS STS quotas").
 MOST_CHARACTERS = 6144
 FILES: tuple[Besides | None, ...] = (None, "packer", "terraform")
+EVERY: tuple[Besides | None, ...] = (*FILES, "promote")
 FREE = {"sts:GetCallerIdentity"}
 """It needs no permission (API Reference of AWS STS)."""
 
@@ -56,7 +57,7 @@ def test_a_policy_allows_the_seen_calls_and_fits_into_a_managed_one(besides: Bes
     assert len(json.dumps(statements(besides), separators=(",", ":"))) < MOST_CHARACTERS - 50
 
 
-ACTIONS = [(one, action) for besides in FILES for one in statements(besides) for action in one["Action"]]
+ACTIONS = [(one, action) for name in EVERY for one in statements(name) for action in one["Action"]]
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,101 @@
+"""Promote the AMIs of a night that passed on AWS."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from nomad_testkit.cli.group import answer, json_option, main, say
+from nomad_testkit.cli.options import not_empty, settings_of, settings_options
+from nomad_testkit.settings import values
+
+if TYPE_CHECKING:
+    from nomad_testkit.nightly.promote import Promoted
+
+
+def _amis(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> list[tuple[str | None, str]]:
+    """Parse [ROLE=]AMI."""
+    amis = []
+    for text in given:
+        role, _, ami = text.rpartition("=")
+        try:
+            amis.append((role or None, values.AMI(ami)))
+        except ValueError as expected:
+            raise click.BadParameter(f"found {text!r}, expected {expected}", ctx, param) from None
+    return amis
+
+
+def _tags(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
+    """Parse KEY=VALUE."""
+    tags = {}
+    for text in given:
+        key, sign, value = text.partition("=")
+        if not (key.strip() and sign):
+            raise click.BadParameter(f"found {text!r}, expected KEY=VALUE", ctx, param)
+        tags[key] = value
+    return tags
+
+
+@main.command(short_help="Give production an AMI that passed a night on AWS.")
+@click.argument("amis", nargs=-1, required=True, metavar="[ROLE=]AMI...", callback=_amis)
+@click.option("--name", metavar="NAME", callback=not_empty, help="Set the AMI's tag Name.")
+@click.option("--tag", "tags", multiple=True, metavar="KEY=VALUE", callback=_tags, help="Set a tag; can be repeated.")
+@click.option("--ssm-parameter", metavar="NAME", callback=not_empty, help="Put the AMI's id into this SSM parameter.")
+@click.option(
+    "--copy-as",
+    metavar="NAME",
+    callback=not_empty,
+    help="Also copy the AMI under this name, with the same tags, for lookups by name: EC2 cannot rename an AMI.",
+)
+@settings_options("target", "region", "aws_account", "aws_endpoint_url", every_aws=False)
+@json_option
+def promote(
+    amis: list[tuple[str | None, str]],
+    name: str | None,
+    tags: dict[str, str],
+    ssm_parameter: str | None,
+    copy_as: str | None,
+    as_json: bool,
+    **given: Any,
+) -> None:
+    """Take AMIs that passed a night on AWS out of every clean-up, and publish them for production.
+
+    If one of them did not pass, nothing is changed. The command can be repeated, also after an interruption. An AMI of
+    the embedded target cannot be promoted.
+
+    For a set, specify each AMI as ROLE=AMI, and put {role} into names, tag values and the parameter.
+    """
+    from nomad_testkit.nightly import promote as promotion
+
+    if name is not None:
+        tags = {**tags, "Name": name}
+    releases = promotion.releases_of(amis, tags=tags, parameter=ssm_parameter, copy_name=copy_as)
+    promoted = promotion.promote(settings_of(given), releases, say)
+    lines = [line for one in promoted for line in _lines(one)]
+    if name is not None and copy_as is None:
+        lines.append(
+            "EC2 cannot rename an AMI: look it up by the filter tag:Name, or add --copy-as for the filter name"
+        )
+    answer({"promoted": list(map(_facts, promoted))}, "\n".join(lines), as_json=as_json)
+
+
+def _facts(one: Promoted) -> dict[str, Any]:
+    return {
+        "ami": one.release.ami_id,
+        "since": one.since,
+        "tags": dict(one.release.tags),
+        "ssm_parameter": one.release.parameter,
+        "previous_ami": one.previous,
+        "copy": one.copy_id,
+    }
+
+
+def _lines(one: Promoted) -> list[str]:
+    lines = [f"{one.release.ami_id} is promoted"]
+    lines += [f"  tag {key} = {value}" for key, value in one.release.tags.items()]
+    if one.copy_id:
+        lines.append(f"  copy {one.copy_id}, named {one.release.copy_name}")
+    if one.release.parameter:
+        lines.append(f"  parameter {one.release.parameter}" + (f", which was {one.previous}" if one.previous else ""))
+    return lines
