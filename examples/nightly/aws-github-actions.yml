@@ -6,6 +6,12 @@ on:
     - cron: "17 2 * * *"
     - cron: "47 7 * * *" # the job `sweep` alone
   workflow_dispatch:
+  # As the second stage of a release.
+  workflow_call:
+    outputs:
+      amis:
+        description: The ids of the AMIs that passed, separated by spaces.
+        value: ${{ jobs.aws.outputs.amis }}
 
 # No job's token can do anything that the job does not ask for below.
 permissions: {}
@@ -18,14 +24,19 @@ jobs:
     if: github.event.schedule != '47 7 * * *'
     runs-on: ubuntu-24.04
     timeout-minutes: 175
+    # A green night's AMIs. For a set, add a line for each: ami_server: ${{ steps.night.outputs.ami_server }}
+    outputs:
+      passed: ${{ steps.night.outputs.passed }}
+      ami: ${{ steps.night.outputs.ami }}
+      amis: ${{ steps.night.outputs.amis }}
     # The role trusts this environment alone: see README.md.
     environment: nomad-nightly
     permissions:
       contents: read
       id-token: write
     env:
-      # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
-      TOOLS: terraform/1.9.8
+      # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
+      TOOLS: ""
       NOMAD_TESTKIT_TARGET: aws
       NOMAD_TESTKIT_REGION: ${{ vars.NOMAD_TESTKIT_REGION }}
       NOMAD_TESTKIT_TIMEOUT: "900"
@@ -39,7 +50,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.12"
+          python-version: "3.11"
           cache: pip
       - name: Install nomad-testkit
         run: |
@@ -70,6 +81,7 @@ jobs:
       # The last good AMI is in the account, with a tag of this name.
       # `exec`, because a cancelled job signals only the step's own process.
       - name: Build, test and roll out
+        id: night
         timeout-minutes: 150
         run: PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$GITHUB_REPOSITORY"
       # Whatever ended the tests: none of their hosts stays in the account. A cancelled step is killed after 10 seconds,
@@ -97,15 +109,15 @@ jobs:
       id-token: write
     env:
       # The night's version: it destroys from the state of a lost run.
-      # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
-      TOOLS: terraform/1.9.8
+      # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
+      TOOLS: ""
     steps:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.12"
+          python-version: "3.11"
           cache: pip
       - name: Install nomad-testkit
         run: |

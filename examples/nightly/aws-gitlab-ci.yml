@@ -13,8 +13,8 @@
     AWS_ID_TOKEN:
       aud: https://gitlab.com
   variables:
-    # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
-    TOOLS: terraform/1.9.8
+    # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
+    TOOLS: ""
     # boto3 takes the role AWS_ROLE_ARN, a variable of the project, with the token in this file.
     AWS_WEB_IDENTITY_TOKEN_FILE: /run/aws-id-token
     AWS_ROLE_SESSION_NAME: nomad-nightly-$CI_PIPELINE_ID
@@ -49,7 +49,7 @@ nomad-aws:
     NOMAD_TESTKIT_AWS_MAX_TIME: "7200"
   script:
     # Nothing is changed in any other account, whatever credentials are found.
-    - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
+    - NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)" && export NOMAD_TESTKIT_AWS_ACCOUNT
     - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
     # The last good AMI is in the account, with a tag of this name.
     - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$CI_PROJECT_PATH"
@@ -62,6 +62,8 @@ nomad-aws:
     paths: [nomad-artifacts]
     reports:
       junit: nomad-artifacts/junit.xml
+      # A green night's AMIs, for later jobs: NIGHTLY_AMIS, and NIGHTLY_AMI or NIGHTLY_AMI_<ROLE>.
+      dotenv: nomad-artifacts/amis.env
     expire_in: 1 week
     access: developer
 
@@ -72,6 +74,6 @@ nomad-sweep:
     - if: $CI_PIPELINE_SOURCE == "schedule" && $SWEEP == "only"
   script:
     # Nothing is changed in any other account, whatever credentials are found.
-    - export NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)"
+    - NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)" && export NOMAD_TESTKIT_AWS_ACCOUNT
     - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
     - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --expired --region "$NOMAD_TESTKIT_REGION"

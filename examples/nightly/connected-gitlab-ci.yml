@@ -1,7 +1,7 @@
 # A job for .gitlab-ci.yml: in the pipelines of a schedule, the checks, the audit and the harmless tests on an existing
 # cluster. Nomad's and Consul's own variables, such as NOMAD_ADDR and NOMAD_TOKEN, are those of the project.
 staging:
-  image: python:3.12
+  image: python:3.11
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   timeout: 20 minutes

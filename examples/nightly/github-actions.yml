@@ -4,12 +4,37 @@ name: nomad
 
 on:
   push:
+    branches: ["**"]
+    # Add other files that your AMI or cluster is made of. Every scheduled night tests all of them.
+    paths:
+      - "**/*.tf"
+      - "**/*.tf.json"
+      - "**/*.tofu"
+      - "**/*.tfvars"
+      - "**/*.hcl"
+      - "**/*.nomad"
+      - "**/*.sh"
+      - "**/*.service"
+      - "**/*.tpl"
+      - "**/*.tmpl"
+      - "**/*.tftpl"
+      - "**/*.j2"
+      - "**/*.toml"
+      - "**/*.ini"
+      - "**/ansible/**/*"
+      - "**/packer/**/*"
+      - "**/terraform/**/*"
+      - "requirements.txt"
+      - ".github/workflows/nomad.yml"
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  # As the first stage of a release.
+  workflow_call:
 
 permissions:
   contents: read
+  actions: read # to look for an earlier night
 
 concurrency:
   group: nomad-${{ github.event_name == 'push' }}-${{ github.ref }}
@@ -18,11 +43,16 @@ concurrency:
 jobs:
   embedded:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 80
+    # A green night's AMIs. They exist only in this job and its cache; production needs those of a night on AWS.
+    outputs:
+      passed: ${{ steps.night.outputs.passed }}
+      ami: ${{ steps.night.outputs.ami }}
+      amis: ${{ steps.night.outputs.amis }}
     env:
-      # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
-      TOOLS: terraform/1.9.8
-      # Agents, the base image and the last good AMI. Only root can keep their files' owners, hence one archive.
+      # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
+      TOOLS: ""
+      # Agents, images, the history and the kept AMIs. Only root can keep their files' owners, hence one archive.
       KEPT: /var/cache/nomad-testkit
       NOMAD_TESTKIT_CACHE: /var/cache/nomad-testkit/cache
       NOMAD_TESTKIT_STATE: /var/cache/nomad-testkit/state
@@ -32,7 +62,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.12"
+          python-version: "3.11"
           cache: pip
       - name: Install nomad-testkit
         run: |
@@ -53,29 +83,44 @@ jobs:
           path: nomad-testkit.tar.zst
           key: nomad-testkit-${{ runner.arch }}-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: nomad-testkit-${{ runner.arch }}-
-      - name: Unpack the last good night
+      - name: Unpack the last night
+        id: unpack
         run: |
           sudo mkdir -p "$KEPT"
           if [ -e nomad-testkit.tar.zst ]; then
             sudo tar --extract --zstd --numeric-owner --xattrs --xattrs-include='*' -f nomad-testkit.tar.zst -C "$KEPT"
             rm nomad-testkit.tar.zst
           fi
+      # After a green night, a missing last good AMI means that the cache was lost, and the verdict warns of it.
+      - name: Look for an earlier green night
+        continue-on-error: true
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          found=$(gh run list --workflow nomad --event schedule --status success --limit 1 --json number --jq length)
+          if [ "$found" != 0 ]; then echo NIGHTLY_EXPECT_LAST_GOOD=true >> "$GITHUB_ENV"; fi
       - name: Prepare the machine
         run: |
           as_root() { sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" "$@"; }
           as_root nomad-testkit doctor --fix
       # `exec`, because a cancelled job signals only the step's own process. sudo passes the signal on.
       - name: Build, test and roll out
+        id: night
+        timeout-minutes: 55
         run: exec sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" nomad-testkit nightly
       - name: Destroy what is left
+        id: sweep
         if: always()
         run: exec sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" nomad-testkit sweep --wait 4m
-      # Only a night that passes changes the last good AMI.
+      # A red night too, for its history and its AMI: it does not change the last good one.
       - name: Pack this night
-        if: github.event_name != 'push'
+        id: pack
+        if: >-
+          !cancelled() && github.event_name != 'push'
+          && steps.unpack.outcome == 'success' && steps.sweep.outcome == 'success'
         run: sudo tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.tar.zst -C "$KEPT" .
       - uses: actions/cache/save@v5
-        if: github.event_name != 'push'
+        if: always() && steps.pack.outcome == 'success'
         with:
           path: nomad-testkit.tar.zst
           key: nomad-testkit-${{ runner.arch }}-${{ github.run_id }}-${{ github.run_attempt }}

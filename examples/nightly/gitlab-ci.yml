@@ -1,30 +1,39 @@
 # .gitlab-ci.yml: build the AMI, test it and its cluster, and rehearse the rollout from the last good AMI.
 # It all runs on the runner, without an AWS account. The settings are pytest's: nomad_example and nomad_template.
-# Create a pipeline schedule for the nights.
+# Create a pipeline schedule for the nights. After the first green one, give the schedule the variable
+# NIGHTLY_EXPECT_LAST_GOOD = true: the verdict then warns if the cache was lost.
 nomad-embedded:
   image: debian:12
-  # A runner with a virtual machine of its own, or Docker's executor with `privileged = true`.
-  tags: [privileged]
-  timeout: 60 minutes
+  # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
+  # `privileged = true`, write its tag instead.
+  tags: [saas-linux-small-amd64]
+  timeout: 80 minutes
   rules:
-    # Only a night that passes changes the last good AMI.
-    - if: $CI_PIPELINE_SOURCE == "push"
-      variables:
-        CACHE_POLICY: pull
     - if: ($CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web") && $SWEEP != "only"
   variables:
-    # The Terraform that your team uses. nomad-testkit downloads Packer, and OpenTofu if this is empty.
-    TOOLS: terraform/1.9.8
-    # Agents, the base image and the last good AMI. Only root can keep their files' owners, hence one archive.
-    KEPT: /var/cache/nomad-testkit
-    NOMAD_TESTKIT_CACHE: /var/cache/nomad-testkit/cache
-    NOMAD_TESTKIT_STATE: /var/cache/nomad-testkit/state
-    CACHE_POLICY: pull-push
+    # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
+    TOOLS: ""
+    # Agents, images, the history and the kept AMIs. Only root can keep their files' owners, hence one archive.
+    # Beside the checkout, which is on a volume: a host's overlay cannot be stacked on the container's.
+    KEPT: ${CI_PROJECT_DIR}.nomad-testkit
+    NOMAD_TESTKIT_CACHE: ${CI_PROJECT_DIR}.nomad-testkit/cache
+    NOMAD_TESTKIT_STATE: ${CI_PROJECT_DIR}.nomad-testkit/state
+    # GitLab skips after_script once the job's time is up, and by default gives it five minutes.
+    RUNNER_SCRIPT_TIMEOUT: 60m
+    RUNNER_AFTER_SCRIPT_TIMEOUT: 10m
+  # A red night's too, for its history and its AMI: it does not change the last good one.
   cache:
-    key: nomad-testkit-$CI_COMMIT_REF_SLUG
-    fallback_keys: [nomad-testkit-$CI_DEFAULT_BRANCH]
-    paths: [nomad-testkit.tar.zst]
-    policy: $CACHE_POLICY
+    - key: nomad-testkit-$CI_COMMIT_REF_SLUG
+      fallback_keys: [nomad-testkit-$CI_DEFAULT_BRANCH]
+      paths: [nomad-testkit.tar.zst]
+      when: always
+    # A copy for pushes to unprotected branches, which cannot read the first. They can overwrite it, so no night on a
+    # protected branch reads it.
+    - key: nomad-testkit-$CI_COMMIT_REF_SLUG
+      unprotect: true
+      paths: [nomad-testkit.tar.zst]
+      policy: push
+      when: always
   before_script:
     - apt-get -q update
     - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates curl git unzip zstd
@@ -40,24 +49,64 @@ nomad-embedded:
         rm "$zip"
       done
   script:
+    # The volume may still have an earlier job's files. The archive stays until a whole new one replaces it.
     - |
+      rm -rf --one-file-system "$KEPT"
       mkdir -p "$KEPT"
       if [ -e nomad-testkit.tar.zst ]; then
         tar --extract --zstd --numeric-owner --xattrs --xattrs-include='*' -f nomad-testkit.tar.zst -C "$KEPT"
-        rm nomad-testkit.tar.zst
       fi
+      touch nomad-testkit.unpacked
     - export PATH="$PWD/.venv/bin:$PATH"
     - nomad-testkit doctor --fix
-    # No `exec`, since a command follows; GitLab signals every process of a cancelled job.
+    # GitLab signals every process of a cancelled job.
     - nomad-testkit nightly
-    - tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.tar.zst -C "$KEPT" .
   after_script:
-    - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --wait 4m
+    - PATH="$PWD/.venv/bin:$PATH" nomad-testkit sweep --wait 4m
+    - |
+      if [ -e nomad-testkit.unpacked ] && [ "$CI_PIPELINE_SOURCE" != push ] && [ "$CI_JOB_STATUS" != canceled ]; then
+        tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.new -C "$KEPT" .
+        mv nomad-testkit.new nomad-testkit.tar.zst
+      fi
   artifacts:
     # A green night too: GitLab compares its tests with the next one's.
     when: always
     paths: [nomad-artifacts]
     reports:
       junit: nomad-artifacts/junit.xml
+      # A green night's AMIs. They exist only in this job and its cache; production needs those of a night on AWS.
+      dotenv: nomad-artifacts/amis.env
     expire_in: 1 week
     access: developer
+
+# A push starts from the last night, and saves nothing.
+nomad-push:
+  extends: nomad-embedded
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "push" && $CI_COMMIT_BRANCH
+      # Add other files that your AMI or cluster is made of. Every scheduled night tests all of them.
+      changes:
+        - "**/*.tf"
+        - "**/*.tf.json"
+        - "**/*.tofu"
+        - "**/*.tfvars"
+        - "**/*.hcl"
+        - "**/*.nomad"
+        - "**/*.sh"
+        - "**/*.service"
+        - "**/*.tpl"
+        - "**/*.tmpl"
+        - "**/*.tftpl"
+        - "**/*.j2"
+        - "**/*.toml"
+        - "**/*.ini"
+        - "**/ansible/**/*"
+        - "**/packer/**/*"
+        - "**/terraform/**/*"
+        - "requirements.txt"
+        - ".gitlab-ci.yml"
+        - ".gitlab/nomad.yml"
+  cache:
+    - key: nomad-testkit-$CI_DEFAULT_BRANCH
+      paths: [nomad-testkit.tar.zst]
+      policy: pull

@@ -1,9 +1,14 @@
 # .gitlab-ci.yml: your own tests on every push. They boot a whole cluster on the runner, which needs root.
 nomad:
   image: debian:12
-  # A runner with a virtual machine of its own, or Docker's executor with `privileged = true`.
-  tags: [privileged]
+  # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
+  # `privileged = true`, write its tag instead.
+  tags: [saas-linux-small-amd64]
   timeout: 30 minutes
+  variables:
+    # Beside the checkout, which is on a volume: a host's overlay cannot be stacked on the container's.
+    NOMAD_TESTKIT_CACHE: ${CI_PROJECT_DIR}.nomad-testkit/cache
+    NOMAD_TESTKIT_STATE: ${CI_PROJECT_DIR}.nomad-testkit/state
   script:
     - apt-get -q update
     - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates git

@@ -38,6 +38,9 @@ class Runner:
         self.cache = machine.with_name(f"{machine.name}-cache")
         self.checkout, self.kept = machine / "platform", machine / "kept"
         self.output = ""
+        self.outputs: dict[str, str] = {}
+        """What the job hands to later ones."""
+        self.had_green_night = machine.with_name(f"{machine.name}-green")
 
     def night(self, ci: str, event: str = "schedule") -> bool:
         """Run the job, and return whether it passed."""
@@ -45,39 +48,53 @@ class Runner:
         shutil.copytree(self.repository, self.checkout)
         (self.checkout / ".venv").symlink_to(self.programs)
         write_program(self.machine / "bin/sudo", SUDO)  # the tests are root already, or need not be
+        write_program(self.machine / "bin/gh", f"#!/bin/sh\necho {int(self.had_green_night.exists())}\n")
         self.output = ""
-        return self._github(event) if ci == "github" else self._gitlab(event)
+        passed = self._github(event) if ci == "github" else self._gitlab(event)
+        if passed and event == "schedule":
+            self.had_green_night.touch()
+        return passed
 
     def _github(self, event: str) -> bool:
         (job,) = load(self.checkout / ".github/workflows/nomad.yml")["jobs"].values()
-        passed = True
-        for step in job["steps"]:
-            conditions = {None: passed, "always()": True, "github.event_name != 'push'": passed and event != "push"}
-            if not conditions[step.get("if")]:
+        passed, context = True, {"github.event_name": event}
+        exported = self.machine / "github-env"
+        for number, step in enumerate(job["steps"]):
+            if not _applies(step.get("if", "success()"), context, passed=passed):
                 continue
+            works, outputs = True, self.machine / f"github-output-{number}"
             if "run" in step and not INSTALLS.search(step["run"]):
-                passed &= self._shell(step["run"], job["env"])
+                files = {"GITHUB_ENV": str(exported), "GITHUB_OUTPUT": str(outputs)}
+                works = self._shell(step["run"], job["env"] | _assignments(exported) | files)
             elif step.get("uses", "").startswith("actions/cache/"):
                 self._copy_cache(step["with"]["path"], save="/save@" in step["uses"])
+            passed &= works or step.get("continue-on-error", False)
+            context[f"steps.{step.get('id')}.outcome"] = "success" if works else "failure"
+            context |= {f"steps.{step.get('id')}.outputs.{key}": value for key, value in _assignments(outputs).items()}
+        self.outputs = {name: context.get(value.strip("${ }"), "") for name, value in job["outputs"].items()}
         return passed
 
     def _gitlab(self, event: str) -> bool:
-        (job,) = load(self.checkout / ".gitlab-ci.yml").values()
-        rule = next(rule for rule in job["rules"] if f'== "{event}"' in rule["if"])
-        variables = job["variables"] | rule.get("variables", {})
-        (path,) = job["cache"]["paths"]
+        jobs = load(self.checkout / ".gitlab-ci.yml")
+        (job,) = (one for one in jobs.values() if any(f'== "{event}"' in rule["if"] for rule in one["rules"]))
+        job = jobs.get(job.get("extends"), {}) | job
+        variables = job["variables"] | {"CI_PIPELINE_SOURCE": event}
+        cache = job["cache"][0]
+        (path,) = cache["paths"]
         self._copy_cache(path, save=False)
         lines = [line for line in (*job["before_script"], *job["script"]) if not INSTALLS.search(line)]
         passed = self._shell("\n".join(lines), variables)
-        self._shell("\n".join(job["after_script"]), variables)  # GitLab ignores its status
-        if passed and "push" in variables[job["cache"]["policy"].removeprefix("$")]:
+        status = {"CI_JOB_STATUS": "success" if passed else "failed"}
+        self._shell("\n".join(job["after_script"]), variables | status)  # GitLab ignores its status
+        if (passed or cache.get("when") == "always") and "push" in cache.get("policy", "pull-push"):
             self._copy_cache(path, save=True)
+        self.outputs = _assignments(self.checkout / job["artifacts"]["reports"]["dotenv"])
         return passed
 
     def _copy_cache(self, path: str, *, save: bool) -> None:
-        if save:
+        if save and (self.checkout / path).exists():
             shutil.move(self.checkout / path, self.cache)
-        elif self.cache.exists():
+        elif not save and self.cache.exists():
             shutil.copy(self.cache, self.checkout / path)
 
     def _shell(self, script: str, variables: Mapping[str, str]) -> bool:
@@ -94,6 +111,26 @@ class Runner:
         self.output += done.stdout
         print(done.stdout)
         return done.returncode == 0
+
+
+def _applies(condition: str, context: Mapping[str, str], *, passed: bool) -> bool:
+    """Evaluate a step's `if` in a job that is not cancelled; only `&&` of statuses and comparisons is known."""
+    statuses = {"success()": passed, "always()": True, "!cancelled()": True}
+    terms = [term.strip() for term in condition.split("&&")]
+    if statuses.keys().isdisjoint(terms):
+        terms.append("success()")
+
+    def is_true(term: str) -> bool:
+        if term in statuses:
+            return statuses[term]
+        name, operator, value = term.split()
+        return (context.get(name) == value.strip("'")) == {"==": True, "!=": False}[operator]
+
+    return all(map(is_true, terms))
+
+
+def _assignments(file: Path) -> dict[str, str]:
+    return dict(line.split("=", 1) for line in file.read_text().splitlines()) if file.exists() else {}
 
 
 def commands(definition: Any) -> Iterator[str]:

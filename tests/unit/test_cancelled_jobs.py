@@ -13,7 +13,8 @@ from workflows import INSTALLS, SUDO, load, write_program
 
 from nomad_testkit.modules.bundle import examples_dir
 
-WORKFLOWS = sorted(examples_dir().glob("*/*.yml"))
+WORKFLOWS = sorted(path for path in examples_dir().glob("*/*.yml") if not path.name.startswith("release-"))
+"""Those of a release run their tests in the others."""
 PROGRAM = f"""#!/bin/sh
 case "${{0##*/}} $*" in
   *nightly* | *pytest*) exec {sys.executable} -ISc '

@@ -1,26 +1,33 @@
 """The workflows: their shell steps work, with stand-ins for the programs, and they name only what the project has."""
 
 import hashlib
+import json
 import os
 import re
 import shlex
 import subprocess
 import zipfile
+from collections.abc import Callable
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
-from command_line import call
-from workflows import Runner, commands, load, write_program
+from workflows import INSTALLS, Runner, commands, load, write_program
 
 from nomad_testkit.cli import main
+from nomad_testkit.cli.init import adopt
+from nomad_testkit.cli.repository.settings import RepositorySettings
 from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.programs import PACKAGES
 from nomad_testkit.settings import Settings, table
+from nomad_testkit.targets.aws.policy import policy_text
 
 FOLDER = examples_dir() / "nightly"
-WORKFLOWS = sorted([*examples_dir().glob("*/*.yml"), *Path(__file__).parents[2].glob(".github/workflows/*.yml")])
+ROOT = Path(__file__).parents[2]
+BUNDLED = sorted(examples_dir().glob("*/*.yml"))
+WORKFLOWS = sorted([*BUNDLED, *ROOT.glob(".github/workflows/*.yml")])
 OPTIONS = {setting.option: setting for setting in table()}
 VARIABLES = {setting.variable for setting in table()} | {"NOMAD_TESTKIT_CACHE", "NOMAD_TESTKIT_STATE"}
 GITHUB, GITLAB = load(FOLDER / "aws-github-actions.yml"), load(FOLDER / "aws-gitlab-ci.yml")
@@ -31,28 +38,118 @@ NODE_24 |= {"configure-aws-credentials": 6}
 NIGHT = """#!/bin/sh
 [ "$1" = nightly ] || exit 0
 mkdir -p "$NOMAD_TESTKIT_STATE" nomad-artifacts
-echo "from: $(cat "$NOMAD_TESTKIT_STATE/good")"
-echo "$TONIGHT" > "$NOMAD_TESTKIT_STATE/good"
-[ "$TONIGHT" != red ]
+echo "earlier: $(cat "$NOMAD_TESTKIT_STATE/history" | xargs)"
+echo "expected: $NIGHTLY_EXPECT_LAST_GOOD"
+echo "$TONIGHT" >> "$NOMAD_TESTKIT_STATE/history"
+[ "$TONIGHT" != red ] || exit 1
+echo "NIGHTLY_AMIS=$TONIGHT" > nomad-artifacts/amis.env
+echo "amis=$TONIGHT" >> "${GITHUB_OUTPUT:-/dev/null}"
 """
+ON_BOTH = pytest.mark.parametrize("ci", ["github", "gitlab"])
+Night = Callable[..., Runner]
 
 
-@pytest.mark.parametrize("ci", ["github", "gitlab"])
-def test_only_a_night_that_passes_is_kept_for_the_next(
-    ci: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def night(ci: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Night:
+    """Run the workflow that `init` writes, with a stand-in for a night that fails if it is called red."""
     (repository := tmp_path / "repository").mkdir()
     (repository / "main.tf").write_text('resource "aws_instance" "nomad" {}')
-    assert call("init", str(repository), "--ci", ci).exit_code == 0
+    adopt(repository, RepositorySettings(repository), ci)
     write_program(tmp_path / "venv/bin/nomad-testkit", NIGHT)
-    write_program(tmp_path / "venv/bin/python", "#!/bin/sh\n")
     write_program(tmp_path / "tools/zstd", '#!/bin/sh\nexec gzip "$@"\n')
     monkeypatch.setenv("PATH", str(tmp_path / "tools"), prepend=os.pathsep)
-    nights = []
-    for event, tonight in [("schedule", "one"), ("schedule", "red"), ("push", "pushed"), ("schedule", "two")]:
+
+    def run(tonight: str, event: str = "schedule") -> Runner:
         runner = Runner(repository, tmp_path / "machine", {"TONIGHT": tonight}, tmp_path / "venv")
-        nights.append((runner.night(ci, event), *re.findall("from: (.*)", runner.output)))
-    assert nights == [(True, ""), (False, "one"), (True, "one"), (True, "one")]
+        assert runner.night(ci, event) == (tonight != "red")
+        return runner
+
+    return run
+
+
+@ON_BOTH
+def test_every_night_is_kept_for_the_next_and_a_push_is_not(night: Night) -> None:
+    runs = [night("one"), night("red"), night("pushed", "push"), night("two")]
+    assert [re.findall("earlier: (.*)", run.output) for run in runs] == [[""], ["one"], ["one red"], ["one red"]]
+    assert [run.outputs.get("amis", run.outputs.get("NIGHTLY_AMIS", "")) for run in runs] == [
+        "one",
+        "",
+        "pushed",
+        "two",
+    ]
+
+
+@ON_BOTH
+def test_a_job_that_cannot_unpack_does_not_replace_the_cache(night: Night) -> None:
+    cache = night("one").cache
+    cache.write_bytes(damaged := cache.read_bytes()[:-20])
+    assert "earlier:" not in night("red").output
+    assert cache.read_bytes() == damaged
+
+
+@pytest.mark.parametrize("ci", ["github"])
+def test_a_last_good_ami_is_expected_after_a_green_night(night: Night) -> None:
+    runs = [night("red"), night("one")]
+    runs[-1].cache.unlink()
+    assert [re.findall("expected: (.*)", run.output) for run in (*runs, night("two"))] == [[""], [""], ["true"]]
+
+
+def test_both_systems_run_on_the_same_pushes() -> None:
+    github = load(FOLDER / "github-actions.yml")["on"]["push"]["paths"]
+    (rule,) = load(FOLDER / "gitlab-ci.yml")["nomad-push"]["rules"]
+    assert set(github) ^ set(rule["changes"]) == {".github/workflows/nomad.yml", ".gitlab-ci.yml", ".gitlab/nomad.yml"}
+
+
+def test_gitlabs_nights_never_read_a_cache_that_any_branch_can_write() -> None:
+    own, shared = load(FOLDER / "gitlab-ci.yml")["nomad-embedded"]["cache"]
+    assert (own.get("unprotect"), shared["unprotect"], shared["policy"]) == (None, True, "push")
+
+
+@pytest.mark.parametrize("folder", ["nightly", "own-tests"])
+def test_gitlabs_hosts_are_on_the_volume_of_the_checkout(folder: str) -> None:
+    variables = next(iter(load(examples_dir() / folder / "gitlab-ci.yml").values()))["variables"]
+    assert all(variables[f"NOMAD_TESTKIT_{name}"].startswith("${CI_PROJECT_DIR}.") for name in ("CACHE", "STATE"))
+
+
+@pytest.mark.parametrize("path", BUNDLED, ids=lambda path: f"{path.parent.name}/{path.name}")
+def test_a_workflow_has_only_versions_that_are_tested(path: Path) -> None:
+    """Python and Debian are those of CI, and runners and actions those of this project's own workflows."""
+    text = path.read_text()
+    own = "".join(one.read_text() for one in ROOT.glob(".github/workflows/*.yml"))
+    ((debian, python),) = re.findall(
+        r"(?m)^\| machine \| Debian (\d+), \w+, Python ([\d.]+)", (ROOT / "docs/support.md").read_text()
+    )
+    assert set(re.findall(r'python-version: "(.*)"', text)) <= {python}
+    assert set(re.findall(r"image: (.*)", text)) <= {f"debian:{debian}", f"python:{python}"}
+    assert set(re.findall(r"TOOLS: (.*)", text)) <= {'""'}, "the kit downloads the versions that it is tested with"
+    assert [runner for runner in re.findall(r"runs-on: .*", text) if runner not in own] == []
+    for action, version in re.findall(r"uses: (\S+)@(\S+)", text):
+        assert f"{action}@{version}" in own or f"{action}@" not in own
+
+
+@pytest.mark.parametrize("name", ["release-github-actions.yml", "release-gitlab-ci.yml"])
+def test_a_release_promotes_the_amis_of_its_night_in_the_account_of_its_role(name: str, tmp_path: Path) -> None:
+    script = "\n".join(one for one in commands(load(FOLDER / name)) if not INSTALLS.search(one))
+    write_program(tmp_path / ".venv/bin/nomad-testkit", '#!/bin/sh\nprintf "%s\\n" "$@"\n')
+    role, amis = "arn:aws:iam::123456789012:role/nomad-promote", ["ami-0123abcd", "ami-4567abcd"]
+    environment = {"PATH": os.defpath, "AWS_WEB_IDENTITY_TOKEN_FILE": "token", "NIGHTLY_AMIS": " ".join(amis)}
+    environment |= {"ROLE_ARN": role, "NOMAD_PROMOTE_ROLE_ARN": role, "AWS_ROLE_ARN": "that of the night"}
+    command, *words = subprocess.check_output(["bash", "-ec", script], cwd=tmp_path, env=environment, text=True).split()
+    given = main.commands[command].make_context(command, words).params
+    assert (given["amis"], given["target"], given["aws_account"]) == ([(None, a) for a in amis], "aws", "123456789012")
+    allowed = json.loads(policy_text("promote"))["Statement"][-1]["Resource"]
+    assert fnmatch(f"arn:aws:ssm:us-east-1:123456789012:parameter{given['ssm_parameter']}", allowed)
+
+
+def test_only_the_night_on_aws_leads_to_a_promotion() -> None:
+    jobs = load(FOLDER / "release-github-actions.yml")["jobs"]
+    assert [job.get("needs") for job in jobs.values()] == [None, "embedded", "aws"]
+    assert jobs["promote"]["steps"][-1]["env"]["NIGHTLY_AMIS"] == "${{ needs.aws.outputs.amis }}"
+    assert GITHUB["on"]["workflow_call"]["outputs"]["amis"]["value"] == "${{ jobs.aws.outputs.amis }}"
+    jobs = load(FOLDER / "release-gitlab-ci.yml")
+    assert jobs["nomad-aws"]["needs"] == [{"job": "nomad-embedded", "artifacts": False}]
+    assert jobs["nomad-promote"]["needs"] == ["nomad-aws"]
+    assert GITLAB["nomad-aws"]["artifacts"]["reports"]["dotenv"] == "nomad-artifacts/amis.env"
 
 
 @pytest.mark.parametrize("intact", [True, False])
@@ -101,7 +198,7 @@ def test_a_cluster_that_is_there_is_connected_checked_and_tested(name: str) -> N
 
 
 def test_the_token_can_do_the_least() -> None:
-    assert load(FOLDER / "github-actions.yml")["permissions"] == {"contents": "read"}
+    assert load(FOLDER / "github-actions.yml")["permissions"] == {"contents": "read", "actions": "read"}
     assert GITHUB["permissions"] == {}
     assert [job["permissions"] for job in GITHUB["jobs"].values()] == [{"contents": "read", "id-token": "write"}] * 2
 
