@@ -25,6 +25,7 @@ from nomad_testkit.provision.terraform.environment import variable_text
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import require_own_backend, yield_to_overrides
 from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.provider_cache import prune_providers
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.tool import Tool
@@ -221,7 +222,9 @@ class Workspace:
         variables = self.var_files() if runner.tool.product == "OpenTofu" else []
         arguments = ["init", "-input=false", "-no-color", *options, *variables]
         try:
-            return runner.work(arguments, deadline=deadline, progress=progress)
+            status, said = runner.work(arguments, deadline=deadline, progress=progress)
+            prune_providers(plugins, self.directory, progress)
+            return status, said
         finally:
             lock.release()
 
