@@ -14,16 +14,13 @@ if TYPE_CHECKING:
     from nomad_testkit.nightly.promote import Promoted
 
 
-def _amis(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> list[tuple[str | None, str]]:
-    """Parse [ROLE=]AMI."""
-    amis = []
+def _amis(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
     for text in given:
-        role, _, ami = text.rpartition("=")
         try:
-            amis.append((role or None, values.AMI(ami)))
+            values.AMI(text)
         except ValueError as expected:
             raise click.BadParameter(f"found {text!r}, expected {expected}", ctx, param) from None
-    return amis
+    return given
 
 
 def _tags(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
@@ -38,7 +35,7 @@ def _tags(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) ->
 
 
 @main.command(short_help="Give production an AMI that passed a night on AWS.")
-@click.argument("amis", nargs=-1, required=True, metavar="[ROLE=]AMI...", callback=_amis)
+@click.argument("amis", nargs=-1, required=True, metavar="AMI...", callback=_amis)
 @click.option("--name", metavar="NAME", callback=not_empty, help="Set the AMI's tag Name.")
 @click.option("--tag", "tags", multiple=True, metavar="KEY=VALUE", callback=_tags, help="Set a tag; can be repeated.")
 @click.option("--ssm-parameter", metavar="NAME", callback=not_empty, help="Put the AMI's id into this SSM parameter.")
@@ -51,7 +48,7 @@ def _tags(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) ->
 @settings_options("target", "region", "aws_account", "aws_endpoint_url", every_aws=False)
 @json_option
 def promote(
-    amis: list[tuple[str | None, str]],
+    amis: tuple[str, ...],
     name: str | None,
     tags: dict[str, str],
     ssm_parameter: str | None,
@@ -64,14 +61,13 @@ def promote(
     If one of them did not pass, nothing is changed. The command can be repeated, also after an interruption. An AMI of
     the embedded target cannot be promoted.
 
-    For a set, specify each AMI as ROLE=AMI, and put {role} into names, tag values and the parameter.
+    For a set, {role} in names, tag values and the parameter stands for each AMI's name in the set, such as server.
     """
     from nomad_testkit.nightly import promote as promotion
 
     if name is not None:
         tags = {**tags, "Name": name}
-    releases = promotion.releases_of(amis, tags=tags, parameter=ssm_parameter, copy_name=copy_as)
-    promoted = promotion.promote(settings_of(given), releases, say)
+    promoted = promotion.promote(settings_of(given), amis, promotion.Names(tags, ssm_parameter, copy_as), say)
     lines = [line for one in promoted for line in _lines(one)]
     if name is not None and copy_as is None:
         lines.append(
@@ -82,20 +78,20 @@ def promote(
 
 def _facts(one: Promoted) -> dict[str, Any]:
     return {
-        "ami": one.release.ami_id,
+        "ami": one.ami_id,
         "since": one.since,
-        "tags": dict(one.release.tags),
-        "ssm_parameter": one.release.parameter,
+        "tags": dict(one.names.tags),
+        "ssm_parameter": one.names.parameter,
         "previous_ami": one.previous,
         "copy": one.copy_id,
     }
 
 
 def _lines(one: Promoted) -> list[str]:
-    lines = [f"{one.release.ami_id} is promoted"]
-    lines += [f"  tag {key} = {value}" for key, value in one.release.tags.items()]
+    lines = [f"{one.ami_id} is promoted"]
+    lines += [f"  tag {key} = {value}" for key, value in one.names.tags.items()]
     if one.copy_id:
-        lines.append(f"  copy {one.copy_id}, named {one.release.copy_name}")
-    if one.release.parameter:
-        lines.append(f"  parameter {one.release.parameter}" + (f", which was {one.previous}" if one.previous else ""))
+        lines.append(f"  copy {one.copy_id}, named {one.names.copy_name}")
+    if one.names.parameter:
+        lines.append(f"  parameter {one.names.parameter}" + (f", which was {one.previous}" if one.previous else ""))
     return lines

@@ -7,13 +7,13 @@ parameter. A lookup by the name itself needs a copy.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from nomad_testkit.amis.keep import ID_TAG, PASSED_TAG
+from nomad_testkit.amis.keep import ID_TAG, PASSED_TAG, ROLE_TAG, SET_TAG
 from nomad_testkit.errors import DeployError, TestkitError, UsageError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.tags import EXPIRES_TAG, PROMOTED_TAG, RUN_TAG, tag_list, tag_specification, tag_value
@@ -44,10 +44,9 @@ _TWO_STAGES = (
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
-    """An AMI, and how production is to find it. Without any of these ways, production uses its id."""
+class Names:
+    """How production is to find an AMI. Without any of these, it uses the id."""
 
-    ami_id: str
     tags: Mapping[str, str] = field(default_factory=dict)
     parameter: str | None = None
     """The SSM parameter that gets its id."""
@@ -58,7 +57,8 @@ class Release:
 class Promoted:
     """What production now finds."""
 
-    release: Release
+    ami_id: str
+    names: Names
     since: str
     """The time of its first promotion."""
     copy_id: str | None
@@ -66,54 +66,26 @@ class Promoted:
     """The AMI that the parameter named before, if it was another."""
 
 
-def releases_of(
-    amis: Sequence[tuple[str | None, str]], *, tags: Mapping[str, str], parameter: str | None, copy_name: str | None
-) -> list[Release]:
-    """Return the release of each AMI, given as its role and its id. Raise UsageError for what AWS would refuse."""
-    releases = []
-    for role, ami in amis:
-        fill = partial(_with_role, role, ami)
-        filled = {key: fill(value) for key, value in tags.items()}
-        releases.append(Release(ami, filled, parameter and fill(parameter), copy_name and fill(copy_name)))
-        _check_names(releases[-1])
-    shared = {
-        "the Name tag": [one.tags.get("Name") for one in releases],
-        "the parameter": [one.parameter for one in releases],
-        "the name of a copy": [one.copy_name for one in releases],
-    }
-    for what, names in shared.items():
-        if twice := next((name for name in names if name and names.count(name) > 1), None):
-            raise UsageError(
-                f"several AMIs would share {what}, {twice}; specify each as ROLE=AMI, and put {ROLE} into the name"
-            )
-    return releases
-
-
-def _with_role(role: str | None, ami: str, text: str) -> str:
-    if role is None and ROLE in text:
-        raise UsageError(f"{text!r} has {ROLE}, but {ami} has no role; specify it as ROLE={ami}")
-    return text.replace(ROLE, role or "")
-
-
-def _check_names(release: Release) -> None:
-    for key, value in release.tags.items():
+def _check_names(names: Names) -> None:
+    """Raise UsageError for what AWS would refuse halfway through a promotion."""
+    for key, value in names.tags.items():
         if key.lower().startswith(("aws:", "nomad-testkit-")):
             raise UsageError(f"the tag {key} is reserved; expected a key without the prefix aws: or nomad-testkit-")
         if len(key) > _LONGEST_KEY or len(value) > _LONGEST_VALUE:
             limits = f"{_LONGEST_KEY} characters in its key, and {_LONGEST_VALUE} in its value"
             raise UsageError(f"the tag {key} is too long; expected at most {limits}")
-    if release.parameter is not None and not _PARAMETER.fullmatch(release.parameter):
+    if names.parameter is not None and not _PARAMETER.fullmatch(names.parameter):
         expected = "a name such as /amis/nomad, of letters, digits and _.-/, that does not begin with aws or ssm"
-        raise UsageError(f"the SSM parameter is {release.parameter!r}; expected {expected}")
-    if release.copy_name is not None and not _AMI_NAME.fullmatch(release.copy_name):
+        raise UsageError(f"the SSM parameter is {names.parameter!r}; expected {expected}")
+    if names.copy_name is not None and not _AMI_NAME.fullmatch(names.copy_name):
         expected = "3 to 128 letters, digits, spaces and ()[]./-'@_"
-        raise UsageError(f"the name of the copy is {release.copy_name!r}; expected {expected}")
+        raise UsageError(f"the name of the copy is {names.copy_name!r}; expected {expected}")
 
 
-def promote(settings: Settings, releases: Sequence[Release], progress: Progress) -> list[Promoted]:
+def promote(settings: Settings, amis: Sequence[str], names: Names, progress: Progress) -> list[Promoted]:
     """Check all AMIs, protect all, and only then publish them. A second call finishes an interrupted one.
 
-    Raise UsageError for another target or account, and TestkitError if an AMI is refused or a request fails.
+    Raise UsageError for a wrong target, account or name, and TestkitError if an AMI is refused or a request fails.
     """
     if settings.target != "aws":
         raise UsageError(f"the target is {settings.target}; for an AMI in an account, pass --target aws. {_TWO_STAGES}")
@@ -122,11 +94,14 @@ def promote(settings: Settings, releases: Sequence[Release], progress: Progress)
     session = AwsSession(region, endpoint_url=settings.aws_endpoint_url)
     identity = session.identity()
     refuse_another_account(identity, settings, done="changed", purpose="AMIs may be promoted")
-    promotions = [_Promotion(one, session.client, identity.account, session.region, progress) for one in releases]
     outcome = _UNCHANGED
     try:
-        if refusals := [line for one in promotions for line in one.refusals()]:
-            raise TestkitError("\n".join([*refusals, _UNCHANGED]))
+        images = {ami: find_image(session.client("ec2"), ami) or {} for ami in amis}
+        _refuse([_not_passed(ami, image, identity.account, session.region) for ami, image in images.items()])
+        _refuse([_not_one_set(images)])
+        promotions = [_Promotion(image, _names_of(image, names), session, progress) for image in images.values()]
+        _require_distinct([one.names for one in promotions])
+        _refuse([reason for one in promotions for reason in (one.check_copy(), one.check_parameter())])
         outcome = "the promotion is not complete; run the command again to finish it"
         # A copy takes minutes. The parameters come last, so that those of a set change within seconds of each other.
         for step in (_Promotion.protect, _Promotion.copy, _Promotion.await_copy, _Promotion.tag, _Promotion.point):
@@ -135,50 +110,81 @@ def promote(settings: Settings, releases: Sequence[Release], progress: Progress)
     except AWS_ERRORS as error:
         policy = "`nomad-testkit iam-policy --promote` prints the permissions that it needs"
         raise DeployError(f"{describe_error(error)}\n{outcome}. {policy}") from error
-    return [Promoted(one.release, one.since, one.copy_id, one.previous) for one in promotions]
+    return [Promoted(one.ami, one.names, one.since, one.copy_id, one.previous) for one in promotions]
+
+
+def _refuse(reasons: Sequence[str | None]) -> None:
+    if any(reasons):
+        raise TestkitError("\n".join([*filter(None, reasons), _UNCHANGED]))
+
+
+def _not_passed(ami: str, image: Mapping[str, Any], account: str, region: str) -> str | None:
+    """Return why an AMI cannot be promoted; `image` is empty if the region does not have it."""
+    if not image and imported_image(ami):
+        return f"{ami} is not in account {account}. {_TWO_STAGES}"
+    if image.get("OwnerId") != account:
+        return (
+            f"account {account} owns no AMI {ami} in {region}. A later night may have deleted it; an AMI of an "
+            "embedded night is in no account, and cannot be promoted"
+        )
+    tags = image.get("Tags", ())
+    tested = tag_value(tags, ID_TAG)
+    if not tested:
+        return f"{ami} did not pass a night: no night has built it"
+    if tested != ami:
+        return f"{ami} did not pass a night: it is a copy of {tested}, with that AMI's tags"
+    if not tag_value(tags, PASSED_TAG):
+        return f"{ami} did not pass a night: its night failed, ran only some tests, or has not ended"
+    if image["State"] != "available":
+        return f"{ami} is {image['State']}, expected available"
+    return None
+
+
+def _not_one_set(images: Mapping[str, Mapping[str, Any]]) -> str | None:
+    if len({tag_value(image["Tags"], SET_TAG) for image in images.values()} - {""}) > 1:
+        return f"{', '.join(images)} are from the sets of different nights, and did not pass together"
+    return None
+
+
+def _names_of(image: Mapping[str, Any], names: Names) -> Names:
+    """Put an AMI's role into the names. Raise UsageError."""
+    role = tag_value(image["Tags"], ROLE_TAG)
+
+    def fill(text: str) -> str:
+        if ROLE in text and not role:
+            raise UsageError(f"{text!r} has {ROLE}, but {image['ImageId']} is not part of a set, and has no role")
+        return text.replace(ROLE, role)
+
+    tags = {key: fill(value) for key, value in names.tags.items()}
+    filled = Names(tags, names.parameter and fill(names.parameter), names.copy_name and fill(names.copy_name))
+    _check_names(filled)
+    return filled
+
+
+def _require_distinct(every: Sequence[Names]) -> None:
+    shared = {
+        "the Name tag": [one.tags.get("Name") for one in every],
+        "the parameter": [one.parameter for one in every],
+        "the name of a copy": [one.copy_name for one in every],
+    }
+    for what, names in shared.items():
+        if twice := next((name for name in names if name and names.count(name) > 1), None):
+            raise UsageError(f"several AMIs would share {what}, {twice}; for a set, put {ROLE} into it")
 
 
 class _Promotion:
-    """The steps for one AMI. Each does only what is still missing, and raises boto3's errors."""
+    """The steps for one AMI that has passed. Each does only what is still missing, and raises boto3's errors."""
 
-    def __init__(
-        self, release: Release, client: Callable[[str], Any], account: str, region: str, progress: Progress
-    ) -> None:
-        self.release, self.ami, self.account, self.region = release, release.ami_id, account, region
-        self.client, self.ec2, self.progress = client, client("ec2"), progress
-        self.image: Mapping[str, Any] = {}
+    def __init__(self, image: Mapping[str, Any], names: Names, session: AwsSession, progress: Progress) -> None:
+        self.image, self.ami, self.names, self.region = image, str(image["ImageId"]), names, session.region
+        self.client, self.ec2, self.progress = session.client, session.client("ec2"), progress
         self.since = ""
         self.copy_id: str | None = None
         self.previous: str | None = None
 
-    def refusals(self) -> list[str]:
-        """Read the AMI, its copy and its parameter, and list the reasons not to promote it."""
-        reasons = (self._refuse_image(), self._refuse_copy(), self._refuse_parameter())
-        return [reason for reason in reasons if reason]
-
-    def _refuse_image(self) -> str | None:
-        self.image = find_image(self.ec2, self.ami) or {}
-        if not self.image and imported_image(self.ami):
-            return f"{self.ami} is not in account {self.account}. {_TWO_STAGES}"
-        if self.image.get("OwnerId") != self.account:
-            return (
-                f"account {self.account} owns no AMI {self.ami} in {self.region}. A later night may have deleted it; "
-                "an AMI of an embedded night is in no account, and cannot be promoted"
-            )
-        tags = self.image.get("Tags", ())
-        tested = tag_value(tags, ID_TAG)
-        if not tested:
-            return f"{self.ami} did not pass a night: no night has built it"
-        if tested != self.ami:
-            return f"{self.ami} did not pass a night: it is a copy of {tested}, with that AMI's tags"
-        if not tag_value(tags, PASSED_TAG):
-            return f"{self.ami} did not pass a night: its night failed, ran only some tests, or has not ended"
-        if self.image["State"] != "available":
-            return f"{self.ami} is {self.image['State']}, expected available"
-        return None
-
-    def _refuse_copy(self) -> str | None:
-        name = self.release.copy_name
+    def check_copy(self) -> str | None:
+        """Look for the copy of an earlier call, and return why none can be made."""
+        name = self.names.copy_name
         if name is None:
             return None
         for image in self.ec2.describe_images(Owners=["self"], Filters=[{"Name": "name", "Values": [name]}])["Images"]:
@@ -187,19 +193,20 @@ class _Promotion:
             self.copy_id = image["ImageId"]
         return None
 
-    def _refuse_parameter(self) -> str | None:
+    def check_parameter(self) -> str | None:
+        """Read the parameter's present AMI, and return why it cannot be written."""
         found = self._parameter()
         if found and found["Type"] != "String":
-            return f"the parameter {self.release.parameter} is a {found['Type']}, expected a String"
+            return f"the parameter {self.names.parameter} is a {found['Type']}, expected a String"
         if found and found["Value"] != self.ami and re.fullmatch("ami-[0-9a-f]+", found["Value"]):
             self.previous = found["Value"]
         return None
 
     def _parameter(self) -> Mapping[str, Any]:
-        if self.release.parameter is None:
+        if self.names.parameter is None:
             return {}
         try:
-            return dict(self.client("ssm").get_parameter(Name=self.release.parameter)["Parameter"])
+            return dict(self.client("ssm").get_parameter(Name=self.names.parameter)["Parameter"])
         except AWS_ERRORS as error:
             if code_of(error) != "ParameterNotFound":
                 raise
@@ -224,11 +231,11 @@ class _Promotion:
 
     def copy(self) -> None:
         """Start the copy. It has its tags from the start, so that a second call recognizes it."""
-        if self.release.copy_name is None or self.copy_id:
+        if self.names.copy_name is None or self.copy_id:
             return
-        tags = tag_specification("image", {**self.release.tags, ID_TAG: self.ami, PROMOTED_TAG: self.since})
+        tags = tag_specification("image", {**self.names.tags, ID_TAG: self.ami, PROMOTED_TAG: self.since})
         source = {"SourceImageId": self.ami, "SourceRegion": self.region}
-        self.copy_id = self.ec2.copy_image(Name=self.release.copy_name, TagSpecifications=[tags], **source)["ImageId"]
+        self.copy_id = self.ec2.copy_image(Name=self.names.copy_name, TagSpecifications=[tags], **source)["ImageId"]
         self.progress(f"copying {self.ami} to {self.copy_id}")
 
     def await_copy(self) -> None:
@@ -246,8 +253,8 @@ class _Promotion:
 
     def tag(self) -> None:
         """Give the AMI production's tags."""
-        if self.release.tags:
-            patiently(partial(self.ec2.create_tags, Resources=[self.ami], Tags=tag_list(self.release.tags)))
+        if self.names.tags:
+            patiently(partial(self.ec2.create_tags, Resources=[self.ami], Tags=tag_list(self.names.tags)))
 
     def point(self) -> None:
         """Put the AMI's id into the parameter, and wait until SSM has accepted it."""
@@ -255,7 +262,7 @@ class _Promotion:
         def probe() -> Ok[None] | Pending:
             return Ok(None) if patiently(self._parameter).get("Value") == self.ami else Pending("it has not changed")
 
-        name = self.release.parameter
+        name = self.names.parameter
         if name is None or isinstance(probe(), Ok):
             return
         put = partial(self.client("ssm").put_parameter, Name=name, Value=self.ami, Type="String", Overwrite=True)

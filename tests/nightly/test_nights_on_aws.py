@@ -1,6 +1,7 @@
 """The target `aws`, with an embedded EC2 in place of the account and only the permissions of the bundled policies."""
 
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from typing import Any
@@ -45,7 +46,8 @@ def account(nomad_settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterat
     with EmbeddedEc2.start(region="us-east-1", images=[own, base]) as cloud:
         iam = cloud.client("iam")
         iam.create_user(UserName="nightly")
-        for policy in (policy_file(), policy_file("packer")):
+        # One user stands in for both roles; tests/unit/cli/test_cli_promote.py keeps them apart.
+        for policy in (policy_file(), policy_file("packer"), policy_file("promote")):
             iam.put_user_policy(UserName="nightly", PolicyName=policy.stem, PolicyDocument=policy.read_text())
         key = iam.create_access_key(UserName="nightly")["AccessKey"]
         monkeypatch.setenv("AWS_ACCESS_KEY_ID", key["AccessKeyId"])
@@ -89,5 +91,9 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
     assert (first["from_ami"], red["from_ami"], kept()) == (None, first["ami"], {first["ami"], red["ami"]})
     found = command("ami", "diff", first["ami"], red["ami"], "--json", *where)
     assert [(one["path"], one["lines"]) for one in found["files"]] == [("/etc/app.conf", [])]
+    promote = ["promote", "--ssm-parameter=/amis/nomad", *(one for one in where if not re.search("timeout|cidr", one))]
+    assert "did not pass a night" in command(*promote, red["ami"], exits=1)
+    command(*promote, first["ami"])
     green = night("true", 0)
-    assert (green["from_ami"], kept()) == (first["ami"], {green["ami"]})
+    assert (green["from_ami"], kept()) == (first["ami"], {first["ami"], green["ami"]})
+    assert cloud.client("ssm").get_parameter(Name="/amis/nomad")["Parameter"]["Value"] == first["ami"]

@@ -136,7 +136,7 @@ def test_a_release_promotes_the_amis_of_its_night_in_the_account_of_its_role(nam
     environment |= {"ROLE_ARN": role, "NOMAD_PROMOTE_ROLE_ARN": role, "AWS_ROLE_ARN": "that of the night"}
     command, *words = subprocess.check_output(["bash", "-ec", script], cwd=tmp_path, env=environment, text=True).split()
     given = main.commands[command].make_context(command, words).params
-    assert (given["amis"], given["target"], given["aws_account"]) == ([(None, a) for a in amis], "aws", "123456789012")
+    assert (given["amis"], given["target"], given["aws_account"]) == (tuple(amis), "aws", "123456789012")
     allowed = json.loads(policy_text("promote"))["Statement"][-1]["Resource"]
     assert fnmatch(f"arn:aws:ssm:us-east-1:123456789012:parameter{given['ssm_parameter']}", allowed)
 

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import nullcontext
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -12,11 +13,13 @@ from aws_user import ACCOUNT, be_a_user
 from botocore.client import BaseClient
 from command_line import call, json_answer
 
+from nomad_testkit.amis import keep
 from nomad_testkit.amis.build import keep_image
-from nomad_testkit.amis.keep import ID_TAG, NAME_TAG, PASSED_TAG
+from nomad_testkit.amis.keep import ID_TAG, NAME_TAG, PASSED_TAG, ROLE_TAG, SET_TAG
 from nomad_testkit.nightly import promote as promotion
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, IMAGE, PROMOTED_TAG, RUN_TAG, tag_list
+from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.packer_leftovers import ami_name
 from nomad_testkit.targets.aws.policy import policy_text
@@ -59,13 +62,15 @@ class Account:
             self.monkeypatch.setenv(name.upper(), value)
         return key
 
-    def built(self, *, passed: bool = True) -> str:
+    def built(self, *, passed: bool = True, role: str = "", night: str = "tonight") -> str:
         run = Run.new("")
         name = ami_name(run.run_id, 1)
         ami = str(self.ec2.copy_image(SourceImageId=AMI, SourceRegion=self.lab.region, Name=name)["ImageId"])
         run.journal.record(IMAGE, name, at="2000-01-01T00:00:00+00:00")
         keep_image(self.ec2, ami, run.run_id)
-        tags = {NAME_TAG: "platform", ID_TAG: ami} | ({PASSED_TAG: "2026-03-14T03:00:00+00:00"} if passed else {})
+        tags = {NAME_TAG: self.name, ID_TAG: ami} | ({PASSED_TAG: "2026-03-14T03:00:00+00:00"} if passed else {})
+        if role:
+            tags |= {ROLE_TAG: role, SET_TAG: night}
         self.ec2.create_tags(Resources=[ami], Tags=tag_list(tags))
         self.runs[ami] = run
         self.writes.clear()
@@ -137,8 +142,10 @@ def test_a_lookup_by_name_finds_one_copy(account: Account) -> None:
 
 
 def test_each_ami_of_a_set_gets_its_own_parameter(account: Account) -> None:
-    server, client = account.built(), account.built()
-    json_answer("promote", f"server={server}", f"client={client}", "--ssm-parameter", account.parameter + "/{role}")
+    server, client = account.built(role="server"), account.built(role="client")
+    result = call("promote", server, account.built(role="client", night="yesterday"))
+    assert (result.exit_code, account.writes, "did not pass together" in result.stderr) == (1, [], True)
+    json_answer("promote", server, client, "--ssm-parameter", account.parameter + "/{role}")
     assert [account.value(f"/{role}")["Value"] for role in ("server", "client")] == [server, client]
     assert account.writes == ["CreateTags", "DeleteTags"] * 2 + ["PutParameter"] * 2
 
@@ -181,7 +188,7 @@ def test_one_ami_that_did_not_pass_stops_the_whole_set(case: str, reason: str, a
         ("A --tag nomad-testkit-run=x", "is reserved"),
         ("A --tag stage", "expected KEY=VALUE"),
         (f"A --name {'x' * 257}", "is too long"),
-        ("server=", "expected an AMI id"),
+        ("nomad-42", "expected an AMI id"),
     ],
     ids=lambda text: text[:30],
 )
@@ -220,6 +227,16 @@ def test_an_interrupted_promotion_publishes_nothing_unprotected_and_can_be_finis
     json_answer("promote", ami, *account.everything)
     assert (account.value()["Value"], len(account.found("name"))) == (ami, 1)
     assert [account.tags(part).keys() & {RUN_TAG, EXPIRES_TAG, PROMOTED_TAG} for part in parts] == [{PROMOTED_TAG}] * 2
+
+
+def test_a_night_keeps_a_promoted_ami_as_its_last_good_one(account: Account) -> None:
+    ami = account.built()
+    json_answer("promote", ami)
+    account.monkeypatch.setattr(keep, "open_target", lambda *_, **__: nullcontext(account.lab))
+    amis = keep.NightlyAmis(Settings(), account.name, print)
+    (good,) = keep.last_good(amis.every())
+    amis.delete(good)
+    assert (good.ami_id, len(account.parts(ami))) == (ami, 2)
 
 
 @pytest.mark.parametrize("form", ["--expired", "--older-than=1s"])
