@@ -100,7 +100,7 @@ def _tell_github(night: Night, progress: Progress) -> None:
 
 
 def _job_summary(night: Night, report: RunReport) -> str:
-    counts = {kind: report.count(kind) for kind in ("passed", "failed", "error", "skipped")}  # type: ignore[arg-type]
+    counts = {kind: report.count(kind) for kind in ("passed", "failed", "error", "skipped")}
     failures = [
         github.Failure(cause.tests[0].nodeid if cause.tests else "", "", 0, cause.sentence) for cause in causes(report)
     ]

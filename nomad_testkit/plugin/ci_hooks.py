@@ -73,10 +73,10 @@ def _failures(reports: Iterable[Any], root: Path) -> Iterable[Failure]:
         line = (line or 0) + 1
         if crash is not None and Path(crash.path) == root / file:
             line = crash.lineno  # the line that failed says more than that of the test
-        yield Failure(report.nodeid, _in_repository(root / file, root), line, " ".join(cause.split()))
+        yield Failure(report.nodeid, in_repository(root / file, root), line, " ".join(cause.split()))
 
 
-def _in_repository(file: Path, root: Path) -> str:
+def in_repository(file: Path, root: Path) -> str:
     """Return a file's path in the repository; empty for an installed package, even in a virtual environment there."""
     path = Path(os.path.relpath(file, os.environ.get("GITHUB_WORKSPACE", root)))
     return "" if {"..", "site-packages", "dist-packages"} & set(path.parts) else str(path)

@@ -15,6 +15,8 @@ _REFERS = re.compile(r"^no [\w ]+: see (?P<nodeid>.+)$", re.IGNORECASE)
 """The headline of a test that failed with a fixture whose failure another test reports."""
 _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
 """Figures that differ between failures of the same cause."""
+_OF_ONE_CLUSTER = re.compile(r"\b(nt-\d{8}-\w+|i-[0-9a-f]{8,17}|\d+(\.\d+){3})\b|(?<=[a-z])-\d+\b")
+"""The ids, addresses and numbers of hosts, which differ between deployments that fail alike."""
 _VERDICT = "verdict: "
 """The beginning of an evidence section that repeats the error."""
 _EVIDENCE = re.compile(r"^evidence: .+$", re.MULTILINE)
@@ -51,8 +53,9 @@ def causes(report: RunReport) -> tuple[Cause, ...]:
         # A test may want a deployment to fail.
         if cluster.outcome == "failed" and outcomes.get(cluster.failed_in, True):
             sentence = cluster.cause or _first_line(cluster.error)
-            by_key[cluster.run_id] = Cause(sentence, _more(cluster.error, sentence), cluster)
-            keys[cluster.failed_in] = cluster.run_id
+            key = _OF_ONE_CLUSTER.sub("", _MEASURED.sub("", sentence))  # a night deploys its example twice
+            by_key.setdefault(key, Cause(sentence, _more(cluster.error, sentence), cluster))
+            keys[cluster.failed_in] = key
     for test in bad:
         reported = _REFERS.match(test.headline)
         key = keys.get(test.nodeid) or (keys.get(reported["nodeid"]) if reported else None)

@@ -27,6 +27,7 @@ from nomad_testkit.runs.substituted import store_substitutions, stored_substitut
 from nomad_testkit.substitutions import record, unused_image
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.aws import patience
+from nomad_testkit.targets.embedded import capacity
 
 
 class Nights:
@@ -39,6 +40,7 @@ class Nights:
         self.verdict: bool | BaseException = True
         self.options: Sequence[str] = ()
         self.substituted: list[str] = []
+        self.old_user_data: list[str] = []
         self.builds: list[BaseException | None] = []
         """How the next builds end."""
 
@@ -70,6 +72,7 @@ class Nights:
 
     def run_session(self, options: Sequence[str], *, quiet: bool) -> suites.Tested:
         self.options = options
+        self.old_user_data = [Path(folder, "boot.sh").read_text() for folder in self.given("--nomad-from-example")]
         if isinstance(self.verdict, BaseException):
             raise self.verdict
         outcome: Any = "passed" if self.verdict else "failed"
@@ -399,17 +402,8 @@ def test_without_a_template_the_rollout_starts_from_the_last_good_configuration(
     assert nights.given("--nomad-ami") == nights.given("--nomad-from-example") == []
     for text, passes, start in (("red", False, "first"), ("second", True, "first"), ("third", False, "second")):
         without_template.write_text(text)
-        nights.verdict, seen = passes, []
-
-        def run_session(options: Sequence[str], *, quiet: bool, seen: list[str] = seen) -> suites.Tested:
-            tested = nights.run_session(options, quiet=quiet)
-            seen.append(Path(*nights.given("--nomad-from-example"), "boot.sh").read_text())
-            return tested
-
-        with pytest.MonkeyPatch.context() as patched:
-            patched.setattr(suites, "run_session", run_session)
-            nights.night(passes)
-        assert seen == [start]
+        nights.night(passes)
+        assert nights.old_user_data == [start]
     assert [file.read_text() for file in Path("state/nights").rglob("boot.sh")] == ["second"]
 
 
@@ -430,8 +424,8 @@ def test_the_rollout_runs_beside_the_other_suites_where_there_is_room(
     options: tuple[str, ...], hosts: int, beside: bool, nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1})
-    monkeypatch.setattr(suites.capacity, "memory", lambda: SimpleNamespace(hosts=hosts))
-    monkeypatch.setattr(suites.capacity, "inotify", lambda: None)
+    monkeypatch.setattr(capacity, "memory", lambda: SimpleNamespace(hosts=hosts))
+    monkeypatch.setattr(capacity, "inotify", lambda: None)
     assert call("nightly", "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd", *options).exit_code == 0
     assert ("--nomad-apart=rollout" in nights.options) == beside
     nights.night(True, "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd")

@@ -6,7 +6,7 @@ import pytest
 from made_reports import red_night
 
 from nomad_testkit.report.causes import causes, command, excerpt, repeatable, traceback
-from nomad_testkit.report.model import RunReport, TestRecord
+from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 
 
 def test_a_cause_is_told_once(tmp_path: Path) -> None:
@@ -56,3 +56,13 @@ def test_the_command_has_no_secret() -> None:
     report = RunReport("failed", 0, 1, arguments=("--nomad-var", "password=hunter2", "--db-token", "hunter2 b"))
     shown = command(report, TestRecord("a.py::test_it", "failed"))
     assert shown == "pytest a.py::test_it --nomad-var password=(hidden) --db-token '(hidden)'"
+
+
+@pytest.mark.parametrize(("second", "count"), [("servers-2 (i-0fedcba98) has no data_dir", 1), ("no leader", 2)])
+def test_deployments_that_fail_alike_are_one_cause(second: str, count: int) -> None:
+    sentences = ["servers-0 (i-012345678) has no data_dir", second]
+    clusters = tuple(
+        ClusterRecord(f"nt-{n}", "failed", 0, cause=one, failed_in=f"a::{n}") for n, one in enumerate(sentences)
+    )
+    tests = tuple(TestRecord(f"a::{n}", "error", headline=one) for n, one in enumerate(sentences))
+    assert len(causes(RunReport("failed", 0, 1, tests, clusters))) == count

@@ -1,0 +1,101 @@
+"""What a session does differently for `nightly`."""
+
+import pickle
+import sys
+import tempfile
+import xml.etree.ElementTree as ET
+from pathlib import Path
+
+import pytest
+from fake_clusters import FAKES, deployments_alone, log
+
+from nomad_testkit.plugin.ci_hooks import in_repository
+from nomad_testkit.report.model import RunReport
+
+TESTS = """
+import pytest
+
+@pytest.mark.parametrize("number", range(3))
+def test_cluster(nomad_cluster, number):
+    pass
+"""
+
+APART = """
+import time
+from pathlib import Path
+import pytest
+
+LOG = Path(__file__).with_name("log")
+
+def test_cluster(nomad_cluster):
+    pass
+
+@pytest.mark.rollout
+def test_rollout():
+    deadline = time.monotonic() + 120
+    while not (LOG.exists() and "destroy" in LOG.read_text()):
+        assert time.monotonic() < deadline, "the other worker's cluster waits for this test"
+        time.sleep(0.05)
+"""
+
+
+def session(pytester: pytest.Pytester, *options: str) -> RunReport:
+    """Run pytest as a night does, and return what it hands over."""
+    with tempfile.TemporaryFile() as result:
+        command = [sys.executable, "-m", "pytest", "-p", "nomad_testkit.plugin", "--nomad-report=page.html"]
+        command += [f"--nomad-night={result.fileno()}", *options]
+        with pytester.popen(command, stdout=None, stderr=None, pass_fds=[result.fileno()]) as process:
+            process.wait()
+        result.seek(0)
+        report: RunReport = pickle.load(result)  # noqa: S301
+    return report
+
+
+def test_a_cluster_that_does_not_start_is_one_failure(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployments_alone(pytester, monkeypatch)
+    monkeypatch.setenv("FAIL_DEPLOYMENT", "1")
+    pytester.makeconftest(FAKES)
+    pytester.makepyfile(test_some=TESTS)
+    report = session(pytester, "--junitxml=junit.xml")
+    assert (report.outcome, [test.outcome for test in report.tests]) == ("failed", ["error", "skipped", "skipped"])
+    assert report.tests[1].headline == "no cluster: see test_some.py::test_cluster[0]"
+    assert [one.tag for case in ET.parse(pytester.path / "junit.xml").iter("testcase") for one in case] == [
+        "error",
+        "skipped",
+        "skipped",
+    ]
+
+
+def test_the_rollout_has_a_worker_that_the_other_does_not_wait_for(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployments_alone(pytester, monkeypatch)
+    pytester.makeconftest(FAKES)
+    pytester.makepyfile(test_some=APART + "\ndef test_more(nomad_cluster):\n    pass\n")
+    report = session(pytester, "--numprocesses=2", "--nomad-apart=rollout")
+    workers = {test.nodeid.partition("::")[2]: test.worker for test in report.tests}
+    assert report.outcome == "passed"
+    assert workers["test_cluster"] == workers["test_more"] != workers["test_rollout"]
+    assert log(pytester) == ["open", "deploy", "destroy", "close"]
+
+
+def test_a_usage_error_reaches_the_report(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
+    deployments_alone(pytester, monkeypatch)
+    pytester.makepyfile(test_some=TESTS)
+    (problem,) = session(pytester, "--nomad-example=no-such-example").problems
+    assert "no-such-example" in problem
+
+
+@pytest.mark.parametrize(
+    ("file", "shown"),
+    [
+        ("/repo/tests/test_a.py", "tests/test_a.py"),
+        ("/repo/.venv/lib/python3.12/site-packages/nomad_testkit/suite/test_ami.py", ""),
+        ("/opt/nomad_testkit/suite/test_ami.py", ""),
+    ],
+)
+def test_an_annotation_points_only_into_the_repository(file: str, shown: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITHUB_WORKSPACE", "/repo")
+    assert in_repository(Path(file), Path("/elsewhere")) == shown
