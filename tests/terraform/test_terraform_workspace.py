@@ -126,6 +126,7 @@ def test_the_environment_of_a_user_does_not_disturb(tool: Tool, tmp_path: Path) 
     assert seen["TF_TOKEN_registry_example_com"] == "needed"
     # A shell passes on no name with a dash in it, but a provider is started by none.
     assert one.runner.environment["TF_AWS_DEFAULT_TAGS_nomad-testkit-run"] == "nt-1"
+    assert seen["GOGC"] == "300"
     assert seen["TF_PLUGIN_CACHE_DIR"] == str(tmp_path / "plugins")
 
 

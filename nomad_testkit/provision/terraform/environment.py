@@ -49,6 +49,8 @@ def environment(
             kept = {name: value for name, value in kept.items() if not bypassing([name])}
         kept["AWS_ENDPOINT_URL"] = endpoint_url
     kept.setdefault("TF_PLUGIN_CACHE_DIR", str(plugins))
+    # Each start of the AWS provider builds its whole schema; Go's default spends a third of that time on garbage.
+    kept.setdefault("GOGC", "300")
     return (
         kept
         | {
