@@ -25,8 +25,8 @@ log = logging.getLogger(__name__)
 
 PATIENCE = 60.0
 """Seconds after which a host boots without a slot: a suspended cloud never frees its own."""
-_PER_PROCESSOR = 2
-"""A boot also waits, for the network and the metadata."""
+_PER_PROCESSOR = 3
+"""A boot also waits, for the network and the metadata. With two, the last of nine hosts on two cores boots alone."""
 _LONGEST_BOOT = 20.0
 """Seconds; an image may keep a processor busy for good."""
 _IDLE = 0.05  # CPU-seconds in a second

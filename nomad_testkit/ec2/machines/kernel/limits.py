@@ -33,8 +33,9 @@ class Limits:
             return None
         soft, hard = struct.unpack("=QQ", call.memory(new, 16))
         actual = resource.prlimit(call.pid, kind)[1] % (UNLIMITED + 1)
-        is_root = call.user == self._base
-        if max(soft, hard) <= actual or not self._succeeds_on_ec2(kind, soft, hard, actual, is_root=is_root):
+        if max(soft, hard) <= actual:  # most calls; they skip the slow lookup of the user
+            return None
+        if not self._succeeds_on_ec2(kind, soft, hard, actual, is_root=call.user == self._base):
             return None
         resource.prlimit(call.pid, kind, (min(soft, actual), min(hard, actual)))
         if kind == resource.RLIMIT_NOFILE:
