@@ -6,21 +6,21 @@ import os
 import re
 import shlex
 import shutil
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from nomad_testkit.cli.group import answer, json_option, main
+from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.own_requirement import own_requirement
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
 
 if TYPE_CHECKING:
-    from nomad_testkit.cli.obstacles.review import Obstacle
+    from nomad_testkit.cli.obstacles.review import Review
     from nomad_testkit.cli.repository.settings import RepositorySettings
 
 CI = {
@@ -58,7 +58,8 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
     If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
     points to them, and a workflow that runs `nomad-testkit nightly`. It then lists the obstacles to the first night,
-    with the lines to paste. Run it again to see those that remain. Obstacles do not change the exit code.
+    with the lines to paste, and the errors of `tofu validate` and `packer validate` if this machine can run them. Run
+    it again to see those that remain. Obstacles do not change the exit code.
 
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
@@ -77,6 +78,8 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         found = RepositorySettings.existing(root, configured)
         if source("ci") == click.core.ParameterSource.DEFAULT and _is_set_up(folder):
             ci = "none"
+    elif found and found.example:
+        _choose_workspace(found, root / found.example)
     is_nightly = found is not None
     if found:
         written, command = adopt(folder, found, ci, configured)
@@ -87,7 +90,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     text = [f"created in {root}:", *(f"  {name}" for name in names)] if names else ["nothing was written"]
     requirement = own_requirement()
     facts: dict[str, object] = {"folder": str(root), "files": names, "requirement": requirement.line}
-    obstacles = _obstacles(found) if is_nightly else []
+    review = _review(found) if is_nightly else None
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
         text += [f"{key}: {facts[key]}" for key in ("example", "template") if facts[key]]
@@ -97,27 +100,43 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
     if names and requirement.warning:
         click.echo(f"warning: requirements.txt: {requirement.warning}", err=True)
-    if is_nightly:
-        facts["obstacles"] = [one.describe() for one in obstacles]
-        text += _shown(obstacles)
+    if review:
+        facts["obstacles"] = [one.describe() for one in review.obstacles]
+        facts |= {"validated": review.validated, "not_validated": review.unvalidated}
+        text += _shown(review)
     command = f"cd {shlex.quote(str(folder))} && {command}" if folder != Path() else command
     text += [f"next: {command}"]
     answer(facts, "\n".join(text), as_json=as_json)
 
 
-def _obstacles(found: RepositorySettings) -> list[Obstacle]:
+def _choose_workspace(found: RepositorySettings, folder: Path) -> None:
+    """Add the workspace of a small environment to the new settings, if the configuration is written for one."""
+    from nomad_testkit.cli.obstacles.workspaces import KEY, Workspaces
+    from nomad_testkit.provision.terraform.example import TerraformExample
+
+    with suppress(TestkitError, OSError):  # it is listed as an obstacle
+        if name := Workspaces.of(TerraformExample.of(folder)).clear_choice:
+            found.lines += ["# The value of terraform.workspace; the state stays the night's own.", f"{KEY} = {name}"]
+            found.notes.append(f"{KEY} is {name}, which seems to be a small environment")
+
+
+def _review(found: RepositorySettings) -> Review:
     """Check the night under the settings that are on disk now, and add the notes to those of the search."""
     from nomad_testkit.cli.obstacles.night import review_night
 
-    review = review_night(found.root)
+    review = review_night(found.root, say)
     found.notes += review.notes
-    return review.obstacles
+    return review
 
 
-def _shown(obstacles: Sequence[Obstacle]) -> list[str]:
+def _shown(review: Review) -> list[str]:
+    obstacles = review.obstacles
+    lines = [*review.validated, *(f"not validated: {line}" for line in review.unvalidated)]
+    if not obstacles and (review.unvalidated or not review.is_complete):
+        return [*lines, "the other checks passed, but the night may still stop at what was not validated or checked"]
     if not obstacles:
-        return ["found no obstacle to the night"]
-    lines = ["", f"{len(obstacles)} obstacle{'s' * (len(obstacles) > 1)} to the night:", ""]
+        return [*lines, "found no obstacle to the night"]
+    lines += ["", f"{len(obstacles)} obstacle{'s' * (len(obstacles) > 1)} to the night:", ""]
     for number, one in enumerate(obstacles, 1):
         lines += one.shown(number)
         lines += [""] * bool(lines[-1])

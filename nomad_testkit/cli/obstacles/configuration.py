@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.cli.obstacles.review import Remedy, Review
+from nomad_testkit.cli.obstacles.terraform_validation import validate_configuration
 from nomad_testkit.cli.obstacles.variables import VarFiles, add_missing, note_placeholders
 from nomad_testkit.cli.repository.var_files import TERRAFORM
 from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION, named_versions, satisfies
@@ -22,7 +23,7 @@ from nomad_testkit.hcl.syntax import expression, unquoted
 from nomad_testkit.provision.terraform import tool
 from nomad_testkit.provision.terraform.account.lookups import MissingLookup, missing_lookups
 from nomad_testkit.provision.terraform.config import configuration
-from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope
+from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
 from nomad_testkit.provision.terraform.config.module_tree import Module, blocks_in
 from nomad_testkit.provision.terraform.config.origins import ANY, origins
 from nomad_testkit.provision.terraform.config.regions import unmet
@@ -49,7 +50,8 @@ def check_configuration(review: Review, settings: Settings) -> None:
         return
     example, before = chosen_example(settings, ""), len(review.obstacles)
     if isinstance(example, TerraformExample):
-        values = Values(example, Module.read(example.folder), settings, settings.target == "embedded")
+        root = Module.read(example.folder, workspace=settings.workspace)
+        values = Values(example, root, settings, settings.target == "embedded")
         for kind, subject, check in (
             ("terraform-variables", "variables", _check_variables),
             ("terraform-modules", "modules", _check_modules),
@@ -59,6 +61,7 @@ def check_configuration(review: Review, settings: Settings) -> None:
             ("outside", "providers", _check_outside),
             ("lookups", "lookups", _check_lookups),
             ("ami-unused", "AMI", _check_ami),
+            ("configuration", "validation", validate_configuration),
         ):
             with review.checking(kind, f"the configuration's {subject}"):
                 check(review, values)
@@ -84,21 +87,13 @@ def _check_variables(review: Review, values: Values) -> None:
 def _check_modules(review: Review, values: Values) -> None:
     remote = []
     for module in values.root.walk():
-        for name in module.unread:
-            file = review.path(module.folder / name)
-            if name.endswith(".json"):
-                review.add("terraform-syntax", f"{file} is invalid JSON", Remedy("correct the file"))
-            else:  # Terraform may accept what python-hcl2 does not
-                review.note(f"not checked: {file}, which cannot be parsed here; `tofu validate` checks it")
-        for name, source in _absent_modules(module):
+        for name in module.unread:  # Terraform may accept what python-hcl2 does not
+            review.note(f"not searched for obstacles: {review.path(module.folder / name)}, which cannot be parsed here")
+        for _, source in _absent_modules(module):
             if not source.startswith(("./", "../")):
                 remote.append(re.sub(r"(?<=//)[^/@]*@|\?.*", "", source))  # either part may have a password
-            elif not (module.folder / source).is_dir():
-                what = f"{module.prefix}module.{name} has the source {source}, which does not exist"
-                action = "create it before the night; for a submodule, run `git submodule update --init`, also in CI"
-                review.add("terraform-modules", what, Remedy(action))
     if remote := list(dict.fromkeys(remote)):
-        review.note(f"each night downloads these modules, which were not checked: {', '.join(remote)}")
+        review.note(f"each night downloads these modules, which were not searched for obstacles: {', '.join(remote)}")
     configuration.root(values.example.folder)
 
 
@@ -125,14 +120,6 @@ def _absent_modules(module: Module) -> list[tuple[str, str]]:
     return [(name, unquoted(str(module.merged("module", name).get("source")))) for name in absent]
 
 
-def _scopes(scope: Scope) -> Iterator[Scope]:
-    """Yield the scope of each module that has an instance."""
-    yield scope
-    for name in scope.module.children:
-        for called in filter(None, map(Instance.called, scope.instances("module", name)[:1])):
-            yield from _scopes(called)
-
-
 def _root_scope(values: Values) -> Scope:
     """Return the scope of the root module, without sensitive variables: what is computed gets printed."""
     declared = values.example.configuration.variables
@@ -144,9 +131,10 @@ def _root_scope(values: Values) -> Scope:
 
 
 def _check_paths(review: Review, values: Values) -> None:
+    """List missing files: `validate` knows no variable's value, reads no archive, and has no line to paste."""
     folder = values.example.folder
     missing: dict[Path, str] = {}
-    for scope in _scopes(_root_scope(values)):
+    for scope in _root_scope(values).scopes():
         places = {"module": str(scope.module.folder.absolute()), "root": ".", "cwd": "."}
         for block in (one for one in scope.module.blocks if one.kind != "variable"):
             is_switched = bool({"count", "for_each"} & block.body.keys())
@@ -191,7 +179,7 @@ def _check_regions(review: Review, values: Values) -> None:
 
 def _check_other_regions(review: Review, values: Values, region: str) -> None:
     others, variables = {}, {}
-    for scope in _scopes(_root_scope(values)):
+    for scope in _root_scope(values).scopes():
         for block in (one for one in scope.module.of_kind("provider", "aws") if _is_used(scope.module, one)):
             with suppress(UnknownError):
                 if (other := scope.value(block.body.get("region"))) not in (None, "", region):
@@ -256,4 +244,4 @@ def _check_ami(review: Review, values: Values) -> None:
         review.note(f"{what}, unless a downloaded module has one")
         return
     action = "set nomad_example to the configuration that starts the hosts, or give them their AMI from a variable"
-    review.add("ami-unused", what, Remedy(action, ['variable "ami_id" { type = string }']))
+    review.add("ami-unused", what, Remedy(action))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit import programs
@@ -10,27 +11,32 @@ from nomad_testkit.amis.inspection.defects import RULES
 from nomad_testkit.audit import rules
 from nomad_testkit.audit.waivers import parse_waivers
 from nomad_testkit.cli.obstacles.configuration import check_configuration
-from nomad_testkit.cli.obstacles.review import Remedy, Review
+from nomad_testkit.cli.obstacles.review import Remedy, Review, safe
 from nomad_testkit.cli.obstacles.template import check_template
+from nomad_testkit.cli.obstacles.workspaces import check_workspace
 from nomad_testkit.cli.project_needs import project_needs
 from nomad_testkit.ec2 import handle
 from nomad_testkit.errors import MISSING, Requirement, TestkitError
+from nomad_testkit.events import Progress
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import WAIVERS, IniFiles, conftests, refuse_foreign
 
 
-def review_night(root: Path) -> Review:
+def review_night(root: Path, progress: Progress) -> Review:
     """List what will stop a night in a folder. Never raise."""
-    review = Review(root, IniFiles({}))
+    review = Review(root, IniFiles({}), progress=progress)
     try:
         review.ini = IniFiles.find(root)
         refuse_foreign(review.ini.files, root)
-        settings = with_region(with_sensitive(review.ini.settings({}, os.environ)))
+        settings = with_sensitive(review.ini.settings({}, os.environ))
     except (TestkitError, OSError) as error:
         review.add("settings", str(error))
         review.note("not checked: the template and the configuration, until the settings can be used")
         return review
+    with review.checking("workspace", "the configuration's workspaces"):
+        settings = replace(settings, workspace=check_workspace(review, settings))
+    settings = with_region(settings)
     for kind, subject, check in (
         ("settings", "the waivers", _check_waivers),
         ("settings", "the template", check_template),
@@ -41,6 +47,8 @@ def review_night(root: Path) -> Review:
         with review.checking(kind, subject):
             if not (check is check_template and settings.ami):  # then nothing is built
                 check(review, settings)
+    review.validated = [safe(line) for line in dict.fromkeys(review.validated)]
+    review.unvalidated = [safe(line) for line in dict.fromkeys(review.unvalidated)]
     return review
 
 

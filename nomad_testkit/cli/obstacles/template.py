@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -14,9 +15,12 @@ from nomad_testkit.amis.packer.choice import requirement
 from nomad_testkit.amis.packer.inputs import BUILD
 from nomad_testkit.amis.packer.needs import Needs
 from nomad_testkit.amis.packer.outline import Build
-from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.amis.packer.substitutes import open_variables
+from nomad_testkit.amis.recipe import BUILDS, Recipe
 from nomad_testkit.amis.sources import source_note, source_obstacle
+from nomad_testkit.cli.obstacles.empty_account import empty_account
 from nomad_testkit.cli.obstacles.image import check_image
+from nomad_testkit.cli.obstacles.packer_validation import validate_template
 from nomad_testkit.cli.obstacles.review import Remedy, Review
 from nomad_testkit.cli.obstacles.variables import VarFiles, add_missing, note_placeholders
 from nomad_testkit.cli.repository.reading import Effort, ReadTemplate
@@ -34,38 +38,45 @@ _ONLY = "nomad_template_only"
 
 
 def check_template(review: Review, settings: Settings) -> None:
-    """Check the template of the settings; the bundled one has no obstacles."""
-    recipe = Recipe.of(review.ini)
-    if recipe.template is None:
-        return
-    path = Path(os.path.normpath(recipe.template))
+    """Check the templates of the settings; the bundled one has no obstacles."""
+    for recipe in Recipe.every(review.ini).values():
+        if recipe.template is not None:
+            with review.checking("settings", review.path(recipe.template)):
+                _check_recipe(review, recipe, Path(os.path.normpath(recipe.template)), settings)
+
+
+def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings) -> None:
     read = ReadTemplate.of(path, recipe.var_files, recipe.cwd or review.root)
-    for line in read.outline.unread:
-        if "JSON" in line or "found no source" in line:
-            review.add("packer-syntax", f"{review.path(path)} is invalid: {line}", Remedy("correct the template"))
-        else:  # Packer may accept what python-hcl2 does not
-            review.note(f"not checked: a part of {review.path(path)} ({line}); `packer validate` checks it")
+    for line in read.outline.unread:  # Packer may accept what python-hcl2 does not
+        review.note(f"not searched for obstacles: a part of {review.path(path)} ({line})")
+    added = review.added
     with review.checking("packer-variables", "the template's variables"):
-        add_missing(review, path, _missing_variables(read), _HCL if read.values.is_hcl else _JSON, {})
+        missing = _missing_variables(read, recipe.only or "", settings)
+        add_missing(review, path, missing, _HCL if read.values.is_hcl else _JSON, {})
         note_placeholders(review, path, read.values.variables)
     with review.checking("packer", "the version of Packer"):
         _check_packer(review, path)
     builds = _chosen_builds(review, read, path, recipe.only)
+    for build in builds:
+        with review.checking("packer-paths", "the template's paths"):
+            _check_paths(review, read, build, path)
+    with review.checking("packer-syntax", "the template's validation"):
+        validate_template(review, path, recipe, settings, is_ready=review.added == added)
     if settings.target == "embedded":
         with review.checking("packer-lookups", "the template's data sources"):
             _check_data(review, read, builds, settings)
     for build in builds:
-        with review.checking("packer-paths", "the template's paths"):
-            _check_paths(review, read, build, path)
         with review.checking("source-image", "the source image"):
             (_check_source if settings.target == "embedded" else _check_account)(review, read, build, settings)
         with review.checking("ami-suite", "what the template leaves in the image"):
             check_image(review, read, build, settings)
 
 
-def _missing_variables(read: ReadTemplate) -> list[Declared]:
+def _missing_variables(read: ReadTemplate, only: str, settings: Settings) -> list[Declared]:
     unset = {name for name, value in read.values.variables.items() if value is None and name not in _SET_BY_RUN}
     unset -= set() if "aws_region" in read.outline.defaults else {"region"}
+    if settings.target == "embedded":
+        unset -= open_variables(read.outline, only, empty_account(settings.region)).keys()
     if not read.values.is_hcl:
         return [Declared(name) for name in read.values.variables if name in unset]
     required = [one for one in read.outline.declared.values() if one.required and one.name in unset]
@@ -89,9 +100,15 @@ def _chosen_builds(review: Review, read: ReadTemplate, path: Path, only: str | N
         best = _easiest(read.choices())
         found = f"no build that matches {only}" if only else "several builds"
         what = f"{review.path(path)} has {found}; choose one of {', '.join(builds)}"
-        review.add("packer-build", what, review.setting(_ONLY, best))
+        review.add("packer-build", what, _choosing(review, best, "{}"))
         return [builds[best]]
     return chosen
+
+
+def _choosing(review: Review, glob: str, action: str) -> Remedy:
+    if review.ini.get(BUILDS)[0]:
+        return Remedy(action.replace("{}", f"write {shlex.quote(glob)} after the template in its line of {BUILDS}"))
+    return review.setting(_ONLY, glob, action=action)
 
 
 def _easiest(choices: Mapping[str, Effort]) -> str:
@@ -102,7 +119,7 @@ def _check_source(review: Review, read: ReadTemplate, build: Build, settings: Se
     choices, place = read.choices(), build.blocks[0].place
     instead = []
     if choices[best := _easiest(choices)] < Effort.UNKNOWN:
-        instead = [review.setting(_ONLY, best, action="or choose a build whose source the kit has; {}")]
+        instead = [_choosing(review, best, "or choose a build whose source the kit has; {}")]
     if build.type != guard.EBS:
         review.note(f"{place}: the embedded EC2 is tested only with the builder {guard.EBS}, not with {build.type}")
     if wanted := read.other_architecture(build):

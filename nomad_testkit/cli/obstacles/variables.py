@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain, count
 from pathlib import Path
 
 from nomad_testkit.cli.obstacles.review import TO_FILL_IN, Remedy, Review, counted, skeleton_line
@@ -43,12 +43,16 @@ def add_missing(
     remedies = []
     if plain := [one for one in missing if one.name not in secret]:
         lines = [skeleton_line(one.name, one.type, one.purpose, known.get(one.name)) for one in plain]
-        if how.new_file.endswith(".json"):
-            lines = json.dumps({one.name: TO_FILL_IN for one in plain}, indent=2).splitlines()
         file = folder / how.new_file
-        remedies.append(Remedy(f"{'add to' if os.path.lexists(file) else 'create'} {review.path(file)}", lines))
-        if file.resolve() not in map(Path.resolve, review.ini.paths(how.key)):
+        if file.suffix == ".json":
+            lines = json.dumps({one.name: TO_FILL_IN for one in plain}, indent=2).splitlines()
+            # Nothing can be appended to a JSON document.
+            others = (folder / how.new_file.replace(".", f"-{number}.", 1) for number in count(2))
+            file = next(one for one in chain([file], others) if not review.will_exist(one))
+        remedies.append(Remedy(f"{'add to' if review.will_exist(file) else 'create'} {review.path(file)}", lines))
+        if file.resolve() not in map(Path.resolve, [*review.ini.paths(how.key), *review.new_files]):
             remedies.append(review.setting(how.key, review.path(file), action="and {}"))
+        review.new_files.add(file)
     if secret:
         exports = [f"export {how.prefix}{name}={TO_FILL_IN}" for name in secret]
         remedies.append(Remedy("set the secret ones in the environment, here and in CI, to values for tests", exports))
@@ -67,4 +71,6 @@ def note_placeholders(review: Review, subject: Path, values: Mapping[str, object
 
 
 def _is_secret(variable: Declared) -> bool:
-    return variable.type in ("", "string") and (variable.sensitive or is_secret_name(variable.name))
+    """Return whether a variable belongs in the environment; a shell cannot export a name with a dash."""
+    can_be_exported = variable.type in ("", "string") and re.fullmatch(r"\w+", variable.name, re.ASCII) is not None
+    return can_be_exported and (variable.sensitive or is_secret_name(variable.name))

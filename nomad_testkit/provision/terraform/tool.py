@@ -104,18 +104,27 @@ def find_tool(named: Path | None, folder: Path, progress: Progress = _say) -> To
         raise PreflightError([Requirement(what, remedy)]) from error
 
 
+def tool_at_hand(named: Path | None, folder: Path) -> Tool | None:
+    """Return the program that `find_tool` would, or None if it would have to download one. Raise PreflightError."""
+    if named is not None:
+        return checked(named.absolute())
+    tool, version, _ = _in_path(folder)
+    if tool is None and (cached := cached_tool("tofu", version)):
+        return checked(cached)
+    return tool
+
+
 def requirement(named: Path | None, folder: Path, progress: Progress, *, optional: bool) -> Requirement:
     """Report which program on this machine would apply a configuration, without downloading anything."""
     what = "tofu or terraform (examples in Terraform)"
     try:
-        tool, version, unfit = (checked(named.absolute()), "", "") if named else _in_path(folder)
-        if tool is None and (cached := cached_tool("tofu", version)):
-            tool = checked(cached)
+        tool = tool_at_hand(named, folder)
     except PreflightError as error:
         (missing,) = error.missing
         return Requirement(what, missing.remedy, where=missing.what, optional=optional)
     if tool:
         return Requirement.met(what, str(tool), optional=optional)
+    _, version, unfit = _in_path(folder)
     remedy = f"OpenTofu {version} is downloaded at first use, or by --fix{' --optional' * optional}"
     make: Callable[[], object] = partial(find_tool, None, folder, progress)
     return Requirement(what, remedy, LATER, unfit, optional=optional, make=make)

@@ -12,6 +12,7 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
+from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.deploy import choose_versions, write_override
 from nomad_testkit.provision.terraform.environment import environment
@@ -21,7 +22,7 @@ from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import original_names
 from nomad_testkit.provision.terraform.process import Runner
-from nomad_testkit.provision.terraform.tool import Tool, find_tool
+from nomad_testkit.provision.terraform.tool import LOCK_FILE, Tool, find_tool
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import Settings
@@ -115,6 +116,7 @@ def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Vali
     if refused := ", ".join(refused_providers(values)):
         return Validation(skipped=f"that would start {refused}, which nomad_allow_outside does not list")
     _override_like_a_run(workspace, values)
+    _drop_checksums(workspace.directory / LOCK_FILE)
     status, said = workspace.validate(runner, deadline=deadline, progress=lambda line: None)
     errors, command = _errors(said, workspace) if status else [], f"{program} validate"
     invalid = tuple(one for one in errors if one.startswith("Error: ") and not _UNAVAILABLE.match(one))
@@ -149,6 +151,12 @@ def _override_like_a_run(workspace: Workspace, values: Values) -> None:
             folders.setdefault(use.module.folder, {}).setdefault(type_, {})[name] = {use.argument: _ANY_AMI}
     for folder, resources in folders.items():
         write_override(folder, "image", {"resource": resources})
+
+
+def _drop_checksums(lock_file: Path) -> None:
+    """Spare `validate` the seconds to hash the providers again, which `init` has just verified."""
+    if lock_file.is_file():
+        replace_private(lock_file, re.sub(r"(?ms)^\s*hashes = \[.*?\]$", "", lock_file.read_text()))
 
 
 def _errors(said: Output, workspace: Workspace) -> list[str]:

@@ -2,13 +2,13 @@
 
 import json
 import os
-import re
 import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
 from command_line import call, json_answer
+from pasting import paste
 
 from nomad_testkit import programs
 from nomad_testkit.amis.build import default_template
@@ -16,6 +16,10 @@ from nomad_testkit.cli.obstacles import configuration, night
 from nomad_testkit.cli.obstacles.night import missing_programs
 from nomad_testkit.errors import Requirement
 from nomad_testkit.examples.example import Example
+from nomad_testkit.provision.terraform.settings import with_region
+from nomad_testkit.redaction import HIDDEN
+from nomad_testkit.settings import Settings
+from nomad_testkit.settings.ini_files import IniFiles
 
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 DEBIAN = 'source_ami_filter {\n owners = ["136693071363"]\n filters = { name = "debian-12-*" }\n}'
@@ -69,21 +73,12 @@ def kinds(answer: Any) -> list[str]:
     return [one["kind"] for one in answer["obstacles"]]
 
 
-def paste(obstacle: Any) -> None:
-    """Do what the remedies for files of settings and variables say; of alternatives, the first that is such."""
-    done = False
-    for remedy in obstacle["remedies"]:
-        file = re.search(r"(?:create|add to|set in) (?:\w+ in )?(\S+\.(?:ini|tfvars|tf|hcl|json))", remedy["action"])
-        if file and not (done and remedy["action"].startswith("or")):
-            path, lines, done = Path(file[1]), remedy["lines"], True
-            path.parent.mkdir(exist_ok=True)
-            old = path.read_text().splitlines() if path.exists() else []
-            kept = [line for line in old if not ("set in" in remedy["action"] and line.startswith(lines[0].split()[0]))]
-            path.write_text("\n".join([*kept, *lines, ""]))
-
-
 TWO = template()["a.pkr.hcl"].replace('"amazon-ebs.a"]', '"amazon-ebs.a", "amazon-ebs.b"]')
 TWO += f'source "amazon-ebs" "b" {{\n{BIONIC}\n}}\n'
+SECRETS = 'variable "admin_password" { sensitive = true }\nvariable "db-password" {}\n'
+SECRETS += 'variable "tokens" { type = list(string) }\n'
+STAGES = 'locals {\n regions = { prod = "us-west-2", dev = "eu-west-1" }\n}\n'
+STAGES += 'provider "aws" { region = local.regions[terraform.workspace] }\n'
 TYPES = ("string", "number", "bool", "list(string)", "map(string)")
 PASTED: dict[str, tuple[dict[str, str], str, str]] = {
     "variables": (
@@ -95,6 +90,32 @@ PASTED: dict[str, tuple[dict[str, str], str, str]] = {
         template(head='variable "a" {}\nvariable "b" { type = bool }'),
         "packer-variables",
         "a, b",
+    ),
+    "secret variables": (terraform(SECRETS), "terraform-variables", "admin_password, db-password, tokens"),
+    "template's secret": (template(head='variable "vault_token" {}'), "packer-variables", "vault_token"),
+    "second var file": (
+        terraform('variable "a" {}')
+        | {"b.tfvars": "", "pytest.ini": "[pytest]\nnomad_var_file = b.tfvars\nnomad_example = ."},
+        "terraform-variables",
+        ": a",
+    ),
+    "empty key": (
+        terraform('variable "a" {}') | {"pytest.ini": "[pytest]\nnomad_var_file =\nnomad_example = ."},
+        "terraform-variables",
+        ": a",
+    ),
+    "more legacy variables": (
+        legacy(a=None, password=None)
+        | {"nightly.pkrvars.json": '{"a": "1"}'}
+        | {"pytest.ini": "[pytest]\nnomad_template_var_file = nightly.pkrvars.json\nnomad_template = a.json"},
+        "packer-variables",
+        "1 variable: password",
+    ),
+    "unclear workspace": (terraform(STAGES.replace("dev", "blue")), "workspace", "workspaces blue, prod,"),
+    "unknown workspace": (
+        terraform(STAGES) | {"pytest.ini": "[pytest]\nnomad_workspace = qa\nnomad_example = ."},
+        "workspace",
+        'terraform.workspace is "qa"',
     ),
     "legacy variables": (legacy(team=None, optional=""), "packer-variables", "1 variable: team"),
     "source": (template(source=BIONIC), "source-image", "ubuntu-bionic-18.04"),
@@ -188,7 +209,6 @@ OTHERS: dict[str, tuple[dict[str, str], str, str]] = {
     ),
     "architecture": (template(source=f'{DEBIAN}\ninstance_type = "{OTHER_SIZE}"'), "architecture", "the build is for"),
     "packer": (template(head='packer { required_version = ">= 9, < 1" }'), "packer", ">= 9"),
-    "damaged": ({"a.json": legacy()["a.json"] + ","}, "packer-syntax", "a.json:1"),
     "key file": (
         terraform('variable "k" { default = "a.pub" }\nresource "aws_key_pair" "a" { public_key = file(var.k) }'),
         "terraform-paths",
@@ -197,7 +217,6 @@ OTHERS: dict[str, tuple[dict[str, str], str, str]] = {
     "secret": (template(head='data "amazon-secretsmanager" "a" { name = "a" }'), "packer-lookups", "secretsmanager.a"),
     "terraform": (terraform('terraform { required_version = "~> 0.12.0" }'), "terraform", "~> 0.12.0"),
     "archive": (terraform('data "archive_file" "a" { source_dir = "${path.module}/b" }'), "terraform-paths", "./b ("),
-    "module": (terraform('module "a" { source = "./gone" }'), "terraform-modules", "./gone"),
     "no hosts": ({"main.tf": 'resource "aws_vpc" "a" {}'}, "ami-unused", "tonight's AMI"),
     "two regions": (
         terraform(
@@ -221,6 +240,10 @@ SOUND = {
     "computed script": template('provisioner "shell" { script = md5("c.sh") }', clean=False),
     "generated upload": template(upload("later", "generated = true")),
     "upload of another build": template(upload("gone", 'only = ["docker.a"]')),
+    "filled in by the build": template(
+        source=f"{DEBIAN}\nsubnet_id = var.a\nvpc_id = var.b\nsecurity_group_id = var.c",
+        head='variable "a" {}\nvariable "b" {}\nvariable "c" {}',
+    ),
     "template's values": template(head='variable "a" {}\nvariable "given" {}\nvariable "region" {}')
     | {"a.auto.pkrvars.hcl": "a = 1", "b.pkr.hcl": 'variable "n" { default = null }'},
     "configuration's values": terraform('variable "a" {}\nvariable "given" {}\nvariable "region" {}')
@@ -240,12 +263,15 @@ SOUND = {
 
 
 @pytest.mark.parametrize(("files", "kind", "named"), PASTED.values(), ids=PASTED)
-def test_the_printed_lines_remove_an_obstacle(files: dict[str, str], kind: str, named: str) -> None:
+def test_the_printed_lines_remove_an_obstacle(
+    files: dict[str, str], kind: str, named: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (obstacle,) = init(files)["obstacles"]
     assert (obstacle["kind"], named in obstacle["what"]) == (kind, True), obstacle
     text = call("init").stdout.splitlines()
     assert all(line in text for remedy in obstacle["remedies"] for line in remedy["lines"])
-    paste(obstacle)
+    assert HIDDEN not in str(obstacle["remedies"])
+    paste(obstacle, monkeypatch)
     again = init({})
     assert (again["obstacles"], [note for note in again["notes"] if "Error)" in note]) == ([], [])
 
@@ -302,4 +328,77 @@ def test_secrets_stay_out_of_files_and_output() -> None:
     source = "git::https://ci:hunter2hunter2@git.example/m.git?sshkey=c2VjcmV0"
     answer = init(terraform(f'variable "a" {{ sensitive = true }}\nmodule "m" {{ source = "{source}" }}'))
     assert [one["lines"] for one in answer["obstacles"][0]["remedies"]] == [["export TF_VAR_a=REPLACE_ME"]]
-    assert answer["notes"][-1].endswith("not checked: git::https://git.example/m.git")
+    assert answer["notes"][-1].endswith("not searched for obstacles: git::https://git.example/m.git")
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+def test_the_lines_of_all_obstacles_work_together(shell: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    ini = "[pytest]\nnomad_builds =\n  server a.pkr.hcl\n  client b.pkr.hcl\nnomad_example = .\n"
+    files = template("", BIONIC, 'variable "a" {}\nvariable "api_token" {}', clean=False)
+    files["b.pkr.hcl"] = template("", BIONIC.replace("18.04", "18"), 'variable "b" {}')["a.pkr.hcl"]
+    files["main.tf"] = SECRETS + STAGES + 'variable "server_ami" {}\nvariable "client_ami" {}\n'
+    for role in ("server", "client"):
+        files["main.tf"] += f'resource "aws_instance" "{role}" {{ ami = var.{role}_ami }}\n'
+    answer = init(files | {"pytest.ini": ini})
+    assert {*kinds(answer)} == {"packer-variables", "source-image", "ami-suite", "workspace", "terraform-variables"}
+    for obstacle in answer["obstacles"]:
+        paste(obstacle, monkeypatch, shell)
+    again = init({})
+    assert again["obstacles"] == []
+    assert (
+        "these variables of this directory are still REPLACE_ME: admin_password, db-password, tokens" in again["notes"]
+    )
+
+
+def test_a_build_in_an_account_needs_its_subnet() -> None:
+    files = template(source=f"{DEBIAN}\nsubnet_id = var.a", head='variable "a" {}')
+    assert kinds(init(files | {"pytest.ini": INI + "nomad_target = aws"})) == ["packer-variables"]
+
+
+def test_a_placeholder_has_the_required_attributes() -> None:
+    type_ = "object({\n a = string\n b = optional(number)\n c = tuple([bool, number])\n d = map(any)\n})"
+    (obstacle,) = init(terraform(f'variable "v" {{\n type = {type_}\n}}'))["obstacles"]
+    assert obstacle["remedies"][0]["lines"][0].startswith('v = {"a": "REPLACE_ME", "c": [false, 1], "d": {}} #')
+
+
+def test_without_the_programs_it_says_what_was_not_validated() -> None:
+    answer = init(template() | terraform(""))
+    assert (answer["obstacles"], answer["validated"]) == ([], [])
+    text = call("init").stdout
+    assert "not validated: ./a.pkr.hcl: this machine has no Packer" in text
+    assert "not validated: this directory: this machine has no OpenTofu or Terraform" in text
+    assert "found no obstacle" not in text
+
+
+WORKSPACES = {
+    "index": (STAGES, "dev"),
+    "through a local": ("locals {\n env = terraform.workspace\n a = { prod = 1, qa = 2 }[local.env]\n}", "qa"),
+    "lookup": (
+        'variable "n" { default = { prod = 5, test = 1 } }\nlocals { a = lookup(var.n, terraform.workspace) }',
+        "test",
+    ),
+    "computed values": (
+        "locals {\n a = { staging = aws_instance.nomad.id, dev = 1 }\n b = local.a[terraform.workspace]\n}",
+        "dev",
+    ),
+    "all maps": (STAGES + "locals { a = { dev = 1, qa = 1 }[terraform.workspace] }", "dev"),
+    "file": ('locals { a = yamldecode(file("${path.module}/env/${terraform.workspace}.yml")) }', "uat"),
+    "comparison": ('locals { a = terraform.workspace == "dev" ? 1 : 5 }', "dev"),
+    "only production": ('locals { a = terraform.workspace == "prod" ? 5 : 1 }', None),
+    "default too": ("locals { a = { default = 1, dev = 2 }[terraform.workspace] }", None),
+    "only in names": ('locals { a = "nomad-${terraform.workspace}" }', None),
+    "other map": ('locals {\n a = { dev = 1 }["dev"]\n b = terraform.workspace\n}', None),
+}
+
+
+@pytest.mark.parametrize(("text", "name"), WORKSPACES.values(), ids=WORKSPACES)
+def test_the_small_workspace_is_written(text: str, name: str | None) -> None:
+    answer = init(terraform(text) | {"env/prod.yml": "", "env/uat.yml": ""})
+    assert (answer["obstacles"], [note for note in answer["notes"] if "Error)" in note]) == ([], [])
+    assert IniFiles.find(Path.cwd()).settings({}, {}).workspace == name
+
+
+@pytest.mark.parametrize(("name", "region"), [("dev", "eu-west-1"), ("prod", "us-west-2")])
+def test_the_region_is_that_of_the_workspace(root: Path, name: str, region: str) -> None:
+    Path("main.tf").write_text(HOSTS + STAGES)
+    assert with_region(Settings(example=str(root), workspace=name)).region == region
