@@ -59,7 +59,7 @@ def test_errors_name_the_users_files(settings: Settings, tmp_path: Path, files: 
 def test_backend_and_workspace_are_those_of_a_run(settings: Settings, tmp_path: Path) -> None:
     backend = 'terraform {\n  backend "s3" {}\n}\nvariable "without_value" {}\n'
     folder = write(tmp_path / "mine", main=BY_WORKSPACE + backend)
-    assert warnings_of(folder, replace(settings, workspace="dev")) == ""
+    assert warnings_of(folder, replace(settings, workspace="dev", amis={"server": "ami-12345678"})) == ""
 
 
 @pytest.mark.extensive
@@ -71,11 +71,16 @@ def test_arguments_that_a_run_replaces_are_not_judged(settings: Settings, tmp_pa
 
 @pytest.mark.parametrize(
     ("main", "why"),
-    [(VAULT, "Failed to query available provider"), ('module "a" { source = "git::file:///gone" }', "Failed to down")],
+    [
+        (VAULT, "Failed to query available provider"),
+        ('module "a" { source = "git::file:///gone?ref=hush" }', "Failed to down"),
+    ],
     ids=["provider", "module"],
 )
 def test_a_failed_download_is_only_a_warning(settings: Settings, tmp_path: Path, main: str, why: str) -> None:
-    assert f"init` failed: {why}" in warnings_of(write(tmp_path / "mine", main=main + "\n" + UNDECLARED), settings)
+    warning = warnings_of(write(tmp_path / "mine", main=main + "\n" + UNDECLARED), settings)
+    assert f"init` failed: {why}" in warning
+    assert "hush" not in warning
 
 
 def test_a_missing_program_is_only_a_warning(settings: Settings, tmp_path: Path) -> None:

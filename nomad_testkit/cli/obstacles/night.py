@@ -8,8 +8,10 @@ from pathlib import Path
 
 from nomad_testkit import programs
 from nomad_testkit.amis.inspection.defects import RULES
+from nomad_testkit.amis.packer.ansible import PLAYBOOK
 from nomad_testkit.audit import rules
 from nomad_testkit.audit.waivers import parse_waivers
+from nomad_testkit.cli.obstacles.ami_sets import check_ami_sets
 from nomad_testkit.cli.obstacles.configuration import check_configuration
 from nomad_testkit.cli.obstacles.review import Remedy, Review, safe
 from nomad_testkit.cli.obstacles.template import check_template
@@ -41,11 +43,12 @@ def review_night(root: Path, progress: Progress) -> Review:
         ("settings", "the waivers", _check_waivers),
         ("settings", "the template", check_template),
         ("configuration", "the configuration", check_configuration),
+        ("ami-set", "the places of the AMIs", check_ami_sets),
         ("outside", "the consents", _check_consents),
         ("machine", "this machine", _check_machine),
     ):
         with review.checking(kind, subject):
-            if not (check is check_template and settings.ami):  # then nothing is built
+            if not (check is check_template and (settings.ami or settings.amis)):  # then nothing is built
                 check(review, settings)
     review.validated = [safe(line) for line in dict.fromkeys(review.validated)]
     review.unvalidated = [safe(line) for line in dict.fromkeys(review.unvalidated)]
@@ -73,8 +76,9 @@ def _check_consents(review: Review, settings: Settings) -> None:
 def missing_programs(settings: Settings, ini: IniFiles) -> list[Requirement]:
     """List what this machine is missing. Unlike `doctor`, this does not verify the cache or ask release sites."""
     needs = [*map(programs.requirement, programs.NEEDED), *handle.preflight(), *project_needs(settings, ini, print)]
-    # The template's check reports a Packer that does not fit.
-    missing = [one for one in needs if one.state == MISSING and not (one.optional or one.what.startswith("packer"))]
+    # The template's check reports a Packer that does not fit, and a missing Ansible.
+    needs = [one for one in needs if not one.what.startswith(("packer", PLAYBOOK))]
+    missing = [one for one in needs if one.state == MISSING and not one.optional]
     return list(dict.fromkeys(missing))
 
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.amis.packer import guard
+from nomad_testkit.amis.packer.ansible import PLAYBOOK
 from nomad_testkit.amis.packer.choice import requirement
 from nomad_testkit.amis.packer.inputs import BUILD
 from nomad_testkit.amis.packer.needs import Needs
@@ -182,7 +183,8 @@ def _check_account(review: Review, read: ReadTemplate, build: Build, settings: S
 
 
 def _check_paths(review: Review, read: ReadTemplate, build: Build, path: Path) -> None:
-    if any(step.type == "ansible" for step, _ in read.steps(build)) and not shutil.which("ansible-playbook"):
+    is_plain = (step.type == "ansible" and not block.value("command") for step, block in read.steps(build))
+    if any(is_plain) and not shutil.which(PLAYBOOK):
         what = f"{review.path(path)} runs Ansible on this machine, which has no ansible-playbook"
         review.add("machine", what, Remedy("install it, here and in CI", ["pip install ansible"]))
     paths = dict(_paths(read, build))

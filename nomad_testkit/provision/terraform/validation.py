@@ -12,17 +12,17 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
-from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.deploy import choose_versions, write_override
 from nomad_testkit.provision.terraform.environment import environment
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import refused_providers
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
+from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import original_names
 from nomad_testkit.provision.terraform.process import Runner
-from nomad_testkit.provision.terraform.tool import LOCK_FILE, Tool, find_tool
+from nomad_testkit.provision.terraform.tool import Tool, find_tool
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import Settings
@@ -35,6 +35,7 @@ _ANY_AMI = "ami-00000000000000000"
 _BEGINNING = re.compile(r"^(?=(?:Error|Warning): )", re.MULTILINE)
 _IN_FILES = re.compile(r"^ +on .+ line \d+|^Error: Unreadable module directory", re.MULTILINE)
 """An error of `init` that is about the configuration, unless it is `_UNAVAILABLE`."""
+_SNIPPET = re.compile(r" +(on .+ line \d+|\d+:)")
 _UNAVAILABLE = re.compile(
     r"Error: (Failed to (download|install|query|resolve|retrieve|load plugin|obtain provider|request input)"
     r"|Error accessing remote module|Module not found|Unable to compute static|Plugin did not respond"
@@ -85,7 +86,7 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
     """Run `init` and `validate`. Raise ExampleError if the example cannot be copied, and SettingsError."""
     progress(f"validating {example.folder} with {tool}")
     # A night has not built its AMI yet.
-    settings = replace(settings, ami=settings.ami or _ANY_AMI)
+    settings = replace(settings, ami=settings.ami or _ANY_AMI, amis={})
     values = Values(example, Module.read(example.folder), settings, settings.target == "embedded")
     with tempfile.TemporaryDirectory(prefix="nomad-testkit-validate-") as folder:
         workspace = Workspace.create(
@@ -116,7 +117,7 @@ def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Vali
     if refused := ", ".join(refused_providers(values)):
         return Validation(skipped=f"that would start {refused}, which nomad_allow_outside does not list")
     _override_like_a_run(workspace, values)
-    _drop_checksums(workspace.directory / LOCK_FILE)
+    drop_verified_hashes(workspace.directory)
     status, said = workspace.validate(runner, deadline=deadline, progress=lambda line: None)
     errors, command = _errors(said, workspace) if status else [], f"{program} validate"
     invalid = tuple(one for one in errors if one.startswith("Error: ") and not _UNAVAILABLE.match(one))
@@ -153,12 +154,6 @@ def _override_like_a_run(workspace: Workspace, values: Values) -> None:
         write_override(folder, "image", {"resource": resources})
 
 
-def _drop_checksums(lock_file: Path) -> None:
-    """Spare `validate` the seconds to hash the providers again, which `init` has just verified."""
-    if lock_file.is_file():
-        replace_private(lock_file, re.sub(r"(?ms)^\s*hashes = \[.*?\]$", "", lock_file.read_text()))
-
-
 def _errors(said: Output, workspace: Workspace) -> list[str]:
     """List the errors of a command that has failed, or else its last lines."""
     parts = _BEGINNING.split(plain("\n".join(said.lines)))
@@ -167,8 +162,10 @@ def _errors(said: Output, workspace: Workspace) -> list[str]:
 
 
 def _failure(command: str, errors: list[str]) -> str:
-    """Return one line with the first error."""
-    return f"`{command}` failed: {' '.join(errors[0].removeprefix('Error: ').split())}"
+    """Return one line with the first error. The query of a module's URL may be a key, and is left out."""
+    summary, *rest = errors[0].removeprefix("Error: ").splitlines()
+    detail = " ".join(line.strip() for line in rest if not _SNIPPET.match(line))
+    return re.sub(r"""\?\w+=[^\s"']*""", "", f"`{command}` failed: {summary}: {detail}".removesuffix(": "))
 
 
 def _in_users_files(text: str, workspace: Workspace) -> str:
