@@ -48,6 +48,18 @@ def match_ami_set(example: Example, settings: Settings, recipes: Mapping[str, Re
     return match(terraform.Values(example, root, settings, settings.target == "embedded"), recipes)
 
 
+def ami_variables(example: Example, settings: Settings, recipes: Mapping[str, Recipe]) -> dict[str, str]:
+    """Return each variable that is one AMI of a set, with that AMI's name; not one whose hosts get different AMIs."""
+    matching = match_ami_set(example, settings, recipes)
+    variables = {}
+    for place in matching.places:
+        if len(place.keys) == 1 and (name := matching.names.get(place.address)):
+            users = [one for one in matching.places if one.source == place.address]
+            if all(matching.names.get(one.address) == name for one in users):
+                variables[str(place.keys[0])] = name
+    return variables
+
+
 def with_ami_labels(settings: Settings, ini: IniFiles) -> Settings:
     """Return the settings with the names and tags that a repository's templates give their AMIs."""
     if not (settings.amis or settings.from_amis):

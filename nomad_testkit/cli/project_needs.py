@@ -21,9 +21,11 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
     """Check Packer, Ansible, OpenTofu, and on the embedded target what egress and source images need."""
     from nomad_testkit.amis.build import default_template
     from nomad_testkit.amis.packer import choice
+    from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.provision.terraform import tool
 
-    template = next(iter(ini.paths("nomad_template")), None)
+    templates = list(dict.fromkeys(recipe.template for recipe in Recipe.every(ini).values() if recipe.template))
+    template = next(iter(templates), None)
     folder = _configuration(ini)
     what = "packer (`nomad-testkit ami build`, and tests of AMIs)"
     needs = [
@@ -31,8 +33,8 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
         tool.requirement(settings.terraform, folder or Path(), progress, optional=not (folder or settings.terraform)),
         _program("ssh", "`nomad-testkit ssh`", optional=True),
     ]
-    for template in ini.paths("nomad_template"):
-        needs += [one for one in _for_ansible(template) if one not in needs]
+    for path in templates:
+        needs += [one for one in _for_ansible(path) if one not in needs]
     if settings.target == "embedded":
         needs.append(_program("slirp4netns", "egress", optional=not settings.egress))
         disk_tools = [name for name in source_images.PROGRAMS if name not in programs.NEEDED]

@@ -9,7 +9,7 @@ import pytest
 from configurations import write
 
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.amis.sets import check_ami_set, labels_of, match_ami_set
+from nomad_testkit.amis.sets import ami_variables, check_ami_set, labels_of, match_ami_set
 from nomad_testkit.errors import DeployError, SettingsError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.provision.terraform.ami_sets.giving import OVERRIDE, give_amis
@@ -132,6 +132,11 @@ def test_a_module_that_is_not_installed_may_still_take_an_ami(tmp_path: Path) ->
     check_ami_set(*inputs(tmp_path, main % ("pool", "nomad-clients")))
     with pytest.raises(SettingsError, match="the AMI client fits no"):
         check_ami_set(*inputs(tmp_path, main % ("vpc", "vpc")))
+
+
+def test_a_variable_for_two_roles_is_no_amis_own(tmp_path: Path) -> None:
+    main = taking("a", "server_ami") + taking("server", "shared") + host("client", "var.shared")
+    assert ami_variables(*inputs(tmp_path, main)) == {"server_ami": "server"}
 
 
 def test_a_legacy_template_has_labels(tmp_path: Path) -> None:
