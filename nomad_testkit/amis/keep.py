@@ -18,7 +18,7 @@ from nomad_testkit.amis.export import exported
 from nomad_testkit.errors import DeployError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, RUN_TAG, expiry_tags, tag_list, tag_value
+from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, PROMOTED_TAG, RUN_TAG, expiry_tags, tag_list, tag_value
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.other_regions import destroy_copies
 from nomad_testkit.sweep.resources import unless_missing
@@ -37,8 +37,6 @@ PASSED_TAG = "nomad-testkit-passed"
 """When an AMI passed its night."""
 ROLE_TAG, SET_TAG = "nomad-testkit-nightly-role", "nomad-testkit-nightly-set"
 """Of an AMI that was built with others: its name among them, and the id that they share."""
-PROMOTED_TAG = "nomad-testkit-promoted"
-"""When an AMI was promoted; no night deletes it."""
 Build = Callable[..., AbstractContextManager[BuiltAmi]]
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.amis.sets import check_ami_set
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.settings import chosen_example
@@ -60,6 +61,8 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     plan = Plan(example, suites or fitting, recipes, given)
 
     example.preflight(settings.terraform)
+    if recipes:
+        check_ami_set(example, settings, recipes)
     # The variables that will get tonight's AMIs are not missing.
     refuse_undeployable(example, replace(settings, ami=_NOT_BUILT_YET) if recipes else settings)
     if list(plan.suites) != ["ami"]:

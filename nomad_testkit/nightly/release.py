@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 
+from nomad_testkit.amis.sets import match_ami_set
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -32,11 +32,16 @@ def terraform_variables(night: Night) -> dict[str, str]:
     assert night.plan is not None
     assert night.built is not None
     amis, example = night.built.amis, night.plan.example
-    taken: Mapping[str, str] = {}
-    if isinstance(example, TerraformExample):
-        values = Values(example, Module.read(example.folder), night.project.settings, embedded=False)
-        whole = [name for name, paths in values.image_variables.items() if () in paths]
-        taken = {name: amis[""] for name in whole if "" in amis and not values._is_for_other_hosts(name)}
+    settings, recipes = night.project.settings, night.project.recipes
+    taken: dict[str, str] = {}
+    if isinstance(example, TerraformExample) and "" in amis:
+        values = Values(example, Module.read(example.folder), settings, embedded=False)
+        taken = dict.fromkeys(values.agent_image_variables(), amis[""])
+    elif isinstance(example, TerraformExample) and amis.keys() == recipes.keys():
+        matching = match_ami_set(example, settings, recipes)
+        for place in matching.places:
+            if len(place.keys) == 1 and place.address in matching.names:  # a whole variable
+                taken[str(place.keys[0])] = amis[matching.names[place.address]]
     others = {_variable(name) + "_id": ami for name, ami in amis.items() if ami not in taken.values()}
     return {**others, **taken}
 

@@ -58,6 +58,8 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
         f"--junitxml={places.junit}",
         f"--nomad-substitutions={places.artifacts}",
     ]
+    if plan.boots_vendor_images:
+        options.append("--nomad-source-required")
     if built.new:
         options += _ami_options("ami", built.amis)
     if not start.is_given:

@@ -321,6 +321,12 @@ class Settings:
     source_stand_in: bool = setting_field(
         False, read.switch, None, "build from Debian 12 under the requested name if a source AMI cannot be had"
     )
+    source_required: bool = setting_field(
+        False,
+        read.switch,
+        None,
+        "never boot the kit's image with agents for a vendor's image that a Terraform example looks up",
+    )
     workspace: str | None = setting_field(
         None,
         read.matching(r"\w[\w.-]*", "the name of a Terraform workspace, such as dev"),
@@ -463,8 +469,8 @@ class Settings:
             text = f"{row['name']}={row['value']}"
             if row["source"] != "default":
                 chosen.append(f"{text} ({row['source']})")
-            elif row["name"] in (*of_binaries, "audit_strict", *SOURCES, *(() if self.jobs else JOBS)):
-                continue  # a binary has its own version; few runs audit
+            elif row["name"] in (*of_binaries, *_RARELY_USED, *(() if self.jobs else JOBS)):
+                continue  # a binary has its own version
             elif row["value"] != "none" and (self.target == "aws" or not text.startswith("aws_")):
                 defaults.append(text)
         return [*chosen, f"{', '.join(defaults)} (default)"]
@@ -536,11 +542,12 @@ AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 OF_EXAMPLE = (
     *("ami", "from_ami", "servers", "clients", "other_hosts"),
     *("var", "var_file", "provider_version", "credential", "bootstrap_acls", "setup", "apply_first"),
-    *("workspace", "amis", "from_amis", "from_example", "ami_for"),
+    *("workspace", "amis", "from_amis", "from_example", "ami_for", "source_required"),
 )
 """The settings that fit only one example."""
 SOURCES = ("source_mirror", "source_stand_in")
 """Where the embedded EC2 gets the source AMIs of templates."""
+_RARELY_USED = ("audit_strict", "source_required", *SOURCES)
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)
 """How an example is deployed."""
 JOBS = ("jobs", "job_var_file", "job_settle_time")

@@ -11,6 +11,7 @@ from file_site import file_site
 from vendor_mirror import ARCH
 
 from nomad_testkit import Example, substitutions
+from nomad_testkit.errors import DeployError
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -79,3 +80,27 @@ def test_the_vendors_image_answers_unless_there_is_an_image_under_test(
         assert vendors == ([f"debian-13-{ARCH}-20260210-2384", image.ami_id, image.ami_id], 0)
         tonight = target.own_image
         assert found(tonight) == ([f"debian-13-{ARCH}-00000000-0000", tonight, tonight], 2)
+
+
+@pytest.mark.extensive
+def test_a_required_image_that_cannot_be_had_is_refused_or_has_a_stand_in_without_agents(
+    nomad_settings: Settings, tofu: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "state"))
+    example = Example.load(write(tmp_path / "mine", main=CONFIGURATION))
+    assert isinstance(example, TerraformExample)
+    required = replace(nomad_settings, terraform=tofu, source_mirror="off", source_required=True)
+
+    with open_target(nomad_settings, progress=log.info) as target:
+
+        def found(settings: Settings) -> list[str]:
+            context = Context(run := Run.new(), "", target, {}, settings, log.info)
+            try:
+                applied = apply_terraform(example, context, deadline=Deadline.after(900), progress=log.info)
+            finally:
+                destroy_terraform(run, target=target, progress=log.info)
+            return list(applied.outputs["found"])
+
+        with pytest.raises(DeployError, match=r"has no image for .*: the setting source_mirror is off"):
+            found(required)
+        assert target.own_image not in found(replace(required, source_stand_in=True))

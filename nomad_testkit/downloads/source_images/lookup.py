@@ -62,6 +62,12 @@ class Lookup:
         known = {field.name: raw[field.name] for field in fields(cls) if field.name in raw}
         return cls(**{name: tuple(value) if isinstance(value, list) else value for name, value in known.items()})  # type: ignore[arg-type]
 
+    @property
+    def is_of_vendor(self) -> bool:
+        """Whether it asks for an image that no team builds."""
+        vendors = {*AMAZON, *ALIASES, *ALIASES.values()}
+        return self.parameter.startswith("/aws/service/") or (bool(self.owners) and set(self.owners) <= vendors)
+
     def __str__(self) -> str:
         if self.parameter:
             return f"the AMI of the parameter {self.parameter}"

@@ -44,7 +44,6 @@ from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.stand_in import (
     choose_stand_in,
-    fetch_looked_up_images,
     report_recorded,
     report_unused_image,
     reporting_stand_in,
@@ -56,6 +55,7 @@ from nomad_testkit.provision.terraform.tool import Tool, checked, find_tool
 from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.provision.terraform.variables.choices import choices_of
 from nomad_testkit.provision.terraform.variables.values import Values, key_pair_name
+from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_images
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
@@ -373,6 +373,9 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
             context.progress(f"{what} goes into the variable{'s' if len(told) > 1 else ''} {', '.join(told)}")
         if what != image and (replaced := [name for name in variables if example.variables.get(name)]):
             substitutions.record([f"{what} stands in for the value of {', '.join(replaced)} in {example.folder.name}"])
+    if settings.source_required and not values.chosen_image and chosen[image]:
+        names = ", ".join(chosen[image])
+        substitutions.record([f"the kit's Debian 12 with Consul and Nomad stands in for the AMI in {names}"])
     _replace_network(workspace, values, context)
     if settings.amis:
         given = give_amis(values, given, workspace.folder, target, context.progress)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,27 +10,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from nomad_testkit import substitutions
-from nomad_testkit.downloads.source_images import catalogue
-from nomad_testkit.downloads.source_images.lookup import Lookup
-from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
 from nomad_testkit.ec2.aws_services import only_recorded
 from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, StandIn
-from nomad_testkit.errors import DeployError, ExampleError, TerraformError, TestkitError
+from nomad_testkit.errors import DeployError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.syntax import expression
-from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.providers import PREFIX, aws_providers
 from nomad_testkit.provision.terraform.state import State
-from nomad_testkit.provision.terraform.workspace import STATE, Workspace, saved_plan
-from nomad_testkit.settings import NO_DOWNLOADS
+from nomad_testkit.provision.terraform.workspace import STATE, Workspace
 from nomad_testkit.targets.base import Target
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.example import Example
     from nomad_testkit.provision.apply import Context
-    from nomad_testkit.provision.terraform.process import Runner
-    from nomad_testkit.wait import Deadline
 
 
 OVERRIDE = f"{PREFIX}ami_override.tf"
@@ -40,8 +33,6 @@ _IMAGE = "stand-in"
 _VARIABLE = "TF_APPEND_USER_AGENT"
 """Only the AWS provider reads it, so the commands of `local-exec` see the cloud as it is."""
 _LOOKUPS = ("aws_ami", "aws_ami_ids")
-_MAY_LOOK_UP = re.compile(r'"aws_(ami|ami_ids|ssm_parameter)"|resolve:ssm:')
-_RESOLVED = re.compile(r'"resolve:ssm:(/aws/service/[^"]+)"')
 
 
 def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_id: str, image: str = "") -> None:
@@ -58,51 +49,6 @@ def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_
         # A module with an absolute source is a link to the user's own folder.
         if folder.resolve().is_relative_to(workspace.folder.resolve()) and (text := regex_override(folder)):
             write_private(folder / OVERRIDE, text)
-
-
-def fetch_looked_up_images(
-    workspace: Workspace, runner: Runner, example: Example, context: Context, deadline: Deadline
-) -> None:
-    """Answer a configuration's lookups with the vendors' images, unless an image under test was chosen.
-
-    A plan shows what it looks up. The stand-in still answers for an image that cannot be had. Raise SourceRefused.
-    """
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-    from nomad_testkit.targets.embedded.vendor_images import vendor_image
-
-    target, settings = context.target, context.settings
-    if settings.ami or example.ami_id or settings.source_mirror == NO_DOWNLOADS or not stand_in_of(workspace):
-        return
-    if not (isinstance(target, EmbeddedTarget) and target.ec2.records_lookups and _may_look_up(workspace)):
-        return
-    client = StandIn(stand_in_of(workspace), context.run.run_id).product
-    plan, file = None, workspace.folder / "lookups.tfplan"
-    with suppress(ExampleError, TerraformError):  # the apply reports it, and may get further in stages
-        plan = saved_plan(workspace, runner, file, deadline)
-    file.unlink(missing_ok=True)
-    at_launch = [Lookup(parameter=name) for name in _RESOLVED.findall(json.dumps(plan))]
-    lookups = dict.fromkeys([*(lookup for lookup, _ in target.ec2.take_lookups(client)), *at_launch])
-    for wanted in filter(None, map(catalogue.find, lookups)):
-        try:
-            found = vendor_image(wanted, settings.source_mirror, context.progress)
-        except SourceUnavailable as error:
-            context.progress(f"{wanted.release.title} cannot be had for {wanted.lookup}: {error}")
-            continue
-        target.ec2.add_image(found.image.local())
-        target.ec2.answer_lookup(client, wanted.lookup, found.image.ami_id, found.name)
-        context.progress(f"{found.name} answers {wanted.lookup}")
-        for line in found.substitutions:
-            substitutions.state(line, context.progress)
-
-
-def _may_look_up(workspace: Workspace) -> bool:
-    """Whether the extra plan can show anything; most configurations are spared its seconds."""
-    texts = (
-        file.read_text(errors="replace")
-        for folder, _, _ in aws_providers(workspace.directory)
-        for file in source_files(folder)
-    )
-    return any(map(_MAY_LOOK_UP.search, texts))
 
 
 def stand_in_of(workspace: Workspace) -> str:

@@ -374,6 +374,49 @@ def test_a_promoted_ami_is_the_last_good_one_and_is_never_deleted(nights: Nights
     assert (second["from_ami"], nights.amis() - nights.others) == (promoted, {promoted, second["ami"]})
 
 
+@pytest.fixture
+def two_amis(nights: Nights) -> None:
+    Path("main.tf").write_text(
+        'variable "server_ami" {}\nvariable "client_ami" {}\n'
+        'resource "aws_instance" "server" { ami = var.server_ami }\n'
+        'resource "aws_instance" "client" { ami = var.client_ami }\n'
+    )
+    for name in ("server", "client"):
+        Path(f"{name}.json").write_text("{}")
+    Path("pytest.ini").write_text(
+        "[pytest]\nnomad_example = .\nnomad_builds =\n    server server.json\n    client client.json\n"
+    )
+
+
+@pytest.mark.usefixtures("two_amis")
+def test_the_amis_of_roles_are_kept_and_rolled_as_a_set(nights: Nights) -> None:
+    first = nights.night(True)["amis"]
+    variables = json.loads(Path("nomad-artifacts/amis.tfvars.json").read_text())
+    assert variables == {"server_ami": first["server"], "client_ami": first["client"]}
+    red = nights.night(False)["amis"]
+    assert set(nights.given("--nomad-from-amis")) == {f"{name}={ami}" for name, ami in first.items()}
+    assert set(nights.given("--nomad-amis")) == {f"{name}={ami}" for name, ami in red.items()}
+    nights.builds = [None, PackerError("the client's build fails")]
+    nights.night(False)
+    assert nights.amis() - nights.others == {*first.values(), *red.values()}
+    green = nights.night(True)
+    assert (green["from_amis"], nights.amis() - nights.others) == (first, set(green["amis"].values()))
+
+
+@pytest.mark.usefixtures("two_amis")
+def test_a_set_that_was_marked_in_part_is_not_the_last_good_one(nights: Nights) -> None:
+    first, killed = nights.night(True)["amis"], nights.night(False)["amis"]
+    nights.ec2.create_tags(Resources=[killed["server"]], Tags=[{"Key": nightly_amis.PASSED_TAG, "Value": "9999"}])
+    assert nights.night(True)["from_amis"] == first
+
+
+@pytest.mark.usefixtures("two_amis")
+def test_an_ambiguous_set_is_refused_before_the_build(nights: Nights) -> None:
+    Path("main.tf").write_text('variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n')
+    result = call("nightly", "--target", "aws")
+    assert (result.exit_code, "nomad_ami_for =" in result.stderr, nights.amis()) == (2, True, nights.others)
+
+
 VENDOR = """
 data "aws_ami" "ubuntu" { owners = ["099720109477"] }
 resource "aws_instance" "nomad" {
@@ -384,7 +427,7 @@ resource "aws_instance" "nomad" {
 
 
 @pytest.fixture
-def without_template() -> Path:
+def without_template(nights: Nights) -> Path:
     """Give the user data of a repository without a template."""
     (folder := Path("infra")).mkdir()
     (folder / "main.tf").write_text(VENDOR)
@@ -399,6 +442,7 @@ def test_without_a_template_the_rollout_starts_from_the_last_good_configuration(
     first = nights.night(True)
     assert (first["amis"], nights.amis()) == ({}, nights.others)
     assert "rollout or audit or colocated or reboot" in nights.options
+    assert "--nomad-source-required" in nights.options
     assert nights.given("--nomad-ami") == nights.given("--nomad-from-example") == []
     for text, passes, start in (("red", False, "first"), ("second", True, "first"), ("third", False, "second")):
         without_template.write_text(text)

@@ -47,7 +47,7 @@ def session(pytester: pytest.Pytester, *options: str) -> RunReport:
         with pytester.popen(command, stdout=None, stderr=None, pass_fds=[result.fileno()]) as process:
             process.wait()
         result.seek(0)
-        report: RunReport = pickle.load(result)  # noqa: S301
+        report: RunReport = pickle.load(result)
     return report
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
 
-from nomad_testkit.downloads.source_images.lookup import ALIASES, AMAZON, Lookup
+from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.provision.terraform.ami_sets.words import AGENTS, ROLES, words_of
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope
@@ -61,9 +61,7 @@ class Place:
     @property
     def is_of_vendor(self) -> bool:
         """Whether it looks up an image that the team does not build."""
-        vendors = {*AMAZON, *ALIASES, *ALIASES.values()}
-        owners = set(self.lookup.owners)
-        return self.lookup.parameter.startswith("/aws/service/") or (bool(owners) and owners <= vendors)
+        return self.lookup.is_of_vendor
 
 
 @dataclass(frozen=True)

@@ -72,7 +72,6 @@ from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.stand_in import (
-    fetch_looked_up_images,
     report_recorded,
     report_stand_in,
     stand_in_of,
@@ -82,6 +81,7 @@ from nomad_testkit.provision.terraform.state_bucket import state_kept
 from nomad_testkit.provision.terraform.tool import checked
 from nomad_testkit.provision.terraform.variables.choices import next_example, next_settings, with_new_image
 from nomad_testkit.provision.terraform.variables.values import key_pair_name
+from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_images
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run

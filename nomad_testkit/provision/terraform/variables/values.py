@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.provision.terraform.config.origins import ANY, Path
+from nomad_testkit.provision.terraform.config.origins import ANY, UNKNOWN, Path
 from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.targets.base import Target, find_image
 from nomad_testkit.targets.network import REGION, address_blocks
@@ -114,15 +114,25 @@ class Values:
         """Return the values that give the hosts the image under test."""
         image = self.chosen_image or target.own_image
         exists = functools.cache(lambda old: not self.embedded or _has_image(target, old))
+        # With another origin, an empty value selects a lookup.
+        beside_lookup = inputs.variables_of([use for use in self.image_uses if UNKNOWN in use.origins])
+        wants_lookups = self.settings.source_required and not self.chosen_image
 
         def choose(name: str, old: Any) -> Any:
             spared = self._is_for_other_hosts(name)
+            if not old and wants_lookups and name in beside_lookup and self._is_optional(name):
+                return old
             if not old:
                 stays = name != "ami_id" and self._is_optional(name) and (spared or self._is_a_switch(name))
                 return old if stays else image
             return old if (spared or not self.chosen_image) and exists(str(old)) else image
 
         return self._changed(self.image_variables, choose, target.region) if image else {}
+
+    def agent_image_variables(self) -> list[str]:
+        """List the variables whose whole value is the AMI of hosts with agents."""
+        whole = [name for name, paths in self.image_variables.items() if () in paths]
+        return [name for name in whole if not self._is_for_other_hosts(name)]
 
     def without_image_variable(self) -> list[inputs.Use]:
         """List the arguments of resources that need the chosen image, and that no variable reaches."""

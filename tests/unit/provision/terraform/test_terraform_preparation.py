@@ -126,6 +126,14 @@ def test_an_image_is_given_where_the_configuration_would_otherwise_make_one(give
     assert given(main + 'resource "aws_ami_copy" "a" { count = var.base == "" ? 1 : 0 }\n') == {"base": OWN}
 
 
+def test_the_kits_image_does_not_bypass_the_lookup_of_a_required_source(given: Preparing) -> None:
+    main = variable("ami_id", 'default = ""') + host("a", "ami = coalesce(var.ami_id, data.aws_ami.ubuntu.id)")
+    main += variable("fixed", f'default = "{FOREIGN}"') + host("b", "ami = var.fixed")
+    with substitutions.collected() as lines:
+        assert given(main, source_required="true") == {"fixed": OWN}
+    assert lines == ["the kit's Debian 12 with Consul and Nomad stands in for the AMI in fixed"]
+
+
 def test_a_chosen_image_replaces_a_lookup_but_not_a_bastions(given: Preparing) -> None:
     given(host("a", "ami = data.aws_ami.a.id") + host("bastion", f'ami = "{FOREIGN}"'), target="aws", ami=CHOSEN)
     (override,) = given.workspace.directory.glob("*image_override.tf.json")
