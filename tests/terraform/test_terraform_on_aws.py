@@ -107,8 +107,15 @@ def test_all_that_would_touch_production_is_refused_at_once(account, monkeypatch
     assert (client("s3").list_buckets()["Buckets"], len(client("sqs").list_queues()["QueueUrls"])) == ([], 1)
 
 
-@pytest.mark.parametrize("old", [False, pytest.param(True, marks=pytest.mark.extensive)], ids=["new", "old provider"])
-def test_another_machine_destroys_from_the_kept_state(account, tofu, tmp_path, monkeypatch, old):
+@pytest.mark.parametrize(
+    ("old", "workspace"),
+    [
+        pytest.param(False, None, id="new"),
+        pytest.param(True, None, id="old provider", marks=pytest.mark.extensive),
+        pytest.param(False, "dev", id="named workspace", marks=pytest.mark.extensive),
+    ],
+)
+def test_another_machine_destroys_from_the_kept_state(account, tofu, tmp_path, monkeypatch, old, workspace):
     client, url, team = account.target.client, account.target.endpoint_url, tmp_path / "team.tfstate"
     endpoints = "endpoints {\n" + "".join(f'{name} = "{url}"\n' for name in ("ec2", "iam", "sts")) + "}"
     if old:
@@ -117,6 +124,9 @@ def test_another_machine_destroys_from_the_kept_state(account, tofu, tmp_path, m
         account = replace(account, settings=replace(account.settings, allow_outside=("endpoints",)))
     backend = f'terraform {{\n  backend "local" {{ path = {json.dumps(str(team))} }}\n}}\n'
     folder = write(tmp_path / "mine", main=PROTECTED.replace("ENDPOINTS", endpoints * old), zzzz_override=backend)
+    if workspace:
+        write(folder, stage=f"locals {{ size = {{ {workspace} = 1 }}[terraform.workspace] }}")
+        account = replace(account, settings=replace(account.settings, workspace=workspace))
     applied(folder, account, account=ACCOUNT)
     assert not team.exists()
     small = [{"Name": "size", "Values": ["1"]}]  # moto never deletes a root volume

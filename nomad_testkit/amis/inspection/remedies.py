@@ -18,8 +18,14 @@ _LINES = {
     },
     MACHINE_ID: {
         "HCL2": ("add as the last provisioner", f'provisioner "shell" {{ inline = {_RESET} }}'),
-        "HCL2's JSON": ('add to the end of the list "provisioner"', f'{{"shell": {{"inline": {_RESET}}}}}'),
-        "JSON": ('add to the end of the list "provisioners"', f'{{"type": "shell", "inline": {_RESET}}}'),
+        "HCL2's JSON": (
+            'add to the end of the list "provisioner", after a comma',
+            f'{{"shell": {{"inline": {_RESET}}}}}',
+        ),
+        "JSON": (
+            'add to the end of the list "provisioners", after a comma',
+            f'{{"type": "shell", "inline": {_RESET}}}',
+        ),
     },
 }
 _REASONS = {
