@@ -31,6 +31,7 @@ class Stage:
         job.name = "web"
         monkeypatch.setattr(Submission, "present", lambda *_: job)
         monkeypatch.setattr(verdicts, "prove", self._prove)
+        monkeypatch.setattr(Proof, "conclusion", lambda proof: proof.outcome)
         fakes = {
             "present_jobs": lambda _: [{}],
             "sample_service": self._sample,
