@@ -85,7 +85,8 @@ def pytest_runtest_makereport(
     if shared is not None and (reporter := _reporter(item, shared[1])) != item.nodeid:
         reference = f"{shared[0]}: see {reporter}"
         if is_night(item.config):  # one cause is one failure, also in JUnit XML
-            report.outcome, report.longrepr = "skipped", (str(item.path), item.location[1] or 0, reference)
+            # pytest's summary folds the skips of one place into one line.
+            report.outcome, report.longrepr = "skipped", (reporter.partition("::")[0], 1, reference)
         else:
             report.longrepr = failures.message(reference)
         setattr(report, failures.NOTES, [])
