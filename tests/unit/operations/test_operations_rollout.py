@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -20,7 +21,7 @@ from nomad_testkit.faults import scaling
 from nomad_testkit.faults.recovery import has_faults, recover
 from nomad_testkit.operations import hosts, roll, scale
 from nomad_testkit.operations.rollout import replacement
-from nomad_testkit.operations.rollout.rolling import launch_data, stages
+from nomad_testkit.operations.rollout.rolling import launch_data, renew, stages
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets.base import OnEc2
@@ -349,3 +350,20 @@ def test_a_connected_cluster_is_refused() -> None:
     cluster = Cluster(RUN, cast("Any", SimpleNamespace(name="connected")), [], Roles(("servers",)), "", Path())
     with pytest.raises(UsageError, match="expected an EC2 API"):
         roll(cluster, ami=NEW)
+
+
+@pytest.mark.parametrize("version", ["$Default", "1"])
+def test_renewed_hosts_get_the_latest_user_data_with_the_same_ami(scene: Scene, version: str) -> None:
+    template, ec2 = scene.lab.template(), scene.target.ec2
+    for name, size in (("clients", 1), ("servers", 3)):
+        scene.group(name, size, LaunchTemplate={"LaunchTemplateId": template, "Version": version})
+    cluster, before = scene.cluster(), scene.described(*KEPT)
+    old, tonight = list(cluster.hosts), base64.b64encode(b"tonight").decode()
+    ec2.create_launch_template_version(
+        LaunchTemplateId=template, SourceVersion="1", LaunchTemplateData={"UserData": tonight}
+    )
+    assert len(renew(cluster, old)) == len(old)
+    assert [name for name, _ in scene.steps] == ["servers", "servers", "servers", "clients"]
+    found = [ec2.describe_instance_attribute(InstanceId=one.instance_id, Attribute="userData") for one in cluster.hosts]
+    assert [one["UserData"].get("Value") for one in found] == [tonight] * 4
+    assert (scene.described(*KEPT), has_faults(RUN)) == (before, False)
