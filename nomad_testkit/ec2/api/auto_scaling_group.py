@@ -390,6 +390,13 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         members = [(state.instance.subnet_id, state.availability_zone) for state in self.active_instances()]
         return spread(count, [(subnet.id, subnet.availability_zone) for subnet in subnets], members)
 
+    def _set_azs_and_vpcs(
+        self, availability_zones: list[str], vpc_zone_identifier: str | None, update: bool = False
+    ) -> None:
+        # Version 2 of Terraform's provider puts empty items before the subnets.
+        subnets = [name.strip() for name in (vpc_zone_identifier or "").split(",") if name.strip()]
+        super()._set_azs_and_vpcs(availability_zones, ",".join(subnets) or None, update)
+
     def _set_launch_configuration(
         self, launch_config_name: str | None, launch_template: Any, mixed_instances_policy: Any
     ) -> None:

@@ -143,6 +143,17 @@ def test_a_launch_configuration_leaves_the_public_address_to_the_subnet(lab: Lab
         assert ("PublicIpAddress" in lab.instance(group["Instances"][0]["InstanceId"])) == (name == "subnet's")
 
 
+def test_empty_items_among_the_subnets_are_ignored(lab: Lab) -> None:
+    lab.autoscaling.create_auto_scaling_group(
+        AutoScalingGroupName="group",
+        LaunchTemplate={"LaunchTemplateId": lab.template()},
+        MinSize=1,
+        MaxSize=1,
+        VPCZoneIdentifier=f",{lab.three[0]}",
+    )
+    assert [lab.instance(each["InstanceId"])["SubnetId"] for each in lab.members] == [lab.three[0]]
+
+
 def test_settings_without_an_effect_are_kept_and_unknown_load_balancers_refused(lab: Lab) -> None:
     lab.group(lab.template(), 0)
     name = {"AutoScalingGroupName": "group"}
