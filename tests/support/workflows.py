@@ -64,8 +64,8 @@ class Runner:
                 continue
             works, outputs = True, self.machine / f"github-output-{number}"
             if "run" in step and not INSTALLS.search(step["run"]):
-                files = {"GITHUB_ENV": str(exported), "GITHUB_OUTPUT": str(outputs)}
-                works = self._shell(step["run"], job["env"] | _assignments(exported) | files)
+                given = {"GITHUB_ACTIONS": "true", "GITHUB_ENV": str(exported), "GITHUB_OUTPUT": str(outputs)}
+                works = self._shell(step["run"], job["env"] | _assignments(exported) | given)
             elif step.get("uses", "").startswith("actions/cache/"):
                 self._copy_cache(step["with"]["path"], save="/save@" in step["uses"])
             passed &= works or step.get("continue-on-error", False)
