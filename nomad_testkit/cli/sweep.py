@@ -14,6 +14,7 @@ from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import json_option, main, say, say_json
 from nomad_testkit.cli.options import Age, say_ignored
 from nomad_testkit.errors import TestkitError, WaitTimeout, full_message
+from nomad_testkit.files.scratch import remove_abandoned
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.source import is_connected
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -90,6 +91,8 @@ def sweep(
         return
     if regions or endpoint_url:
         raise click.UsageError("--region and --endpoint-url require --expired or --older-than, such as --older-than 6h")
+    if not dry_run:
+        remove_abandoned()
     tried: set[str] = set()
     _sweep_machine(outcomes, tried, dry_run=dry_run)
     if outcomes.wait is not None:

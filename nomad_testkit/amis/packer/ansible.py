@@ -5,16 +5,15 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 
 from nomad_testkit import programs
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import FIRST_WITHOUT_PLUGINS, Template
 from nomad_testkit.errors import Requirement
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.hcl.blocks import UNKNOWN, Block
 
 PLAYBOOK = "ansible-playbook"
@@ -83,13 +82,13 @@ class Ansible:
             yield {}
             return
         path = given.get("PATH", os.defpath)
-        with tempfile.TemporaryDirectory(prefix="nomad-testkit-ssh-") as folder:
+        with scratch_folder() as folder:
             for name in ("ssh", "scp", "sftp"):
                 if program := shutil.which(name, path=path):
-                    wrapper = Path(folder, name)
+                    wrapper = folder / name
                     wrapper.write_text(_WRAPPER.format(program=shlex.quote(program), options=_SHA1))
                     wrapper.chmod(0o700)
-            yield {"PATH": os.pathsep.join([folder, path])}
+            yield {"PATH": os.pathsep.join([str(folder), path])}
 
 
 def set_user(outline: Outline, user: str) -> None:

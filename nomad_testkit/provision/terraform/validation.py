@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import tempfile
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -12,6 +11,7 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.deploy import choose_versions, write_override
 from nomad_testkit.provision.terraform.environment import environment
@@ -88,9 +88,9 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
     # A night has not built its AMI yet.
     settings = replace(settings, ami=settings.ami or _ANY_AMI, amis={})
     values = Values(example, Module.read(example.folder), settings, settings.target == "embedded")
-    with tempfile.TemporaryDirectory(prefix="nomad-testkit-validate-") as folder:
+    with scratch_folder() as folder:
         workspace = Workspace.create(
-            Path(folder).resolve(),
+            folder,
             example.configuration,
             tool,
             suggested={},
