@@ -53,9 +53,9 @@ def causes(report: RunReport) -> tuple[Cause, ...]:
         # A test may want a deployment to fail.
         if cluster.outcome == "failed" and outcomes.get(cluster.failed_in, True):
             sentence = cluster.cause or _first_line(cluster.error)
-            key = _OF_ONE_CLUSTER.sub("", _MEASURED.sub("", sentence))  # a night deploys its example twice
-            by_key.setdefault(key, Cause(sentence, _more(cluster.error, sentence), cluster))
-            keys[cluster.failed_in] = key
+            alike = _OF_ONE_CLUSTER.sub("", _MEASURED.sub("", sentence))  # a night deploys its example twice
+            by_key.setdefault(alike, Cause(sentence, _more(cluster.error, sentence), cluster))
+            keys[cluster.failed_in] = alike
     for test in bad:
         reported = _REFERS.match(test.headline)
         key = keys.get(test.nodeid) or (keys.get(reported["nodeid"]) if reported else None)

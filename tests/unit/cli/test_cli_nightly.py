@@ -24,6 +24,7 @@ from nomad_testkit.nightly import preflight, suites
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
+from nomad_testkit.runs.tags import PROMOTED_TAG
 from nomad_testkit.substitutions import record, unused_image
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.aws import patience
@@ -369,7 +370,7 @@ def test_the_verdict_states_a_rollout_that_a_lost_cache_has_skipped(nights: Nigh
 
 def test_a_promoted_ami_is_the_last_good_one_and_is_never_deleted(nights: Nights) -> None:
     promoted = nights.night(True)["ami"]
-    nights.ec2.create_tags(Resources=[promoted], Tags=[{"Key": nightly_amis.PROMOTED_TAG, "Value": "today"}])
+    nights.ec2.create_tags(Resources=[promoted], Tags=[{"Key": PROMOTED_TAG, "Value": "today"}])
     second = nights.night(True)
     assert (second["from_ami"], nights.amis() - nights.others) == (promoted, {promoted, second["ami"]})
 

@@ -1,6 +1,7 @@
 """What a session does differently for `nightly`."""
 
 import pickle
+import subprocess
 import sys
 import tempfile
 import xml.etree.ElementTree as ET
@@ -44,8 +45,7 @@ def session(pytester: pytest.Pytester, *options: str) -> RunReport:
     with tempfile.TemporaryFile() as result:
         command = [sys.executable, "-m", "pytest", "-p", "nomad_testkit.plugin", "--nomad-report=page.html"]
         command += [f"--nomad-night={result.fileno()}", *options]
-        with pytester.popen(command, stdout=None, stderr=None, pass_fds=[result.fileno()]) as process:
-            process.wait()
+        subprocess.run(command, cwd=pytester.path, pass_fds=[result.fileno()], check=False)
         result.seek(0)
         report: RunReport = pickle.load(result)
     return report
