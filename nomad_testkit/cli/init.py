@@ -145,7 +145,7 @@ def _shown(review: Review) -> list[str]:
 
 def _configured(folder: Path, ignored: Collection[str]) -> Path | None:
     """Return the folder's file that has the settings of a night already."""
-    keys = {"nomad_example", "nomad_template"} - {*ignored}
+    keys = {"nomad_example", "nomad_template", "nomad_builds"} - {*ignored}
     files = [file for file in (pytest_file(folder), folder / OWN_INI) if file and os.path.isfile(file)]  # noqa: PTH113
     return next((file for file in files if keys & (read_keys(file) or {}).keys()), None)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from nomad_testkit.amis.sets import match_ami_set
+from nomad_testkit.amis.sets import ami_variables
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -38,10 +38,7 @@ def terraform_variables(night: Night) -> dict[str, str]:
         values = Values(example, Module.read(example.folder), settings, embedded=False)
         taken = dict.fromkeys(values.agent_image_variables(), amis[""])
     elif isinstance(example, TerraformExample) and amis.keys() == recipes.keys():
-        matching = match_ami_set(example, settings, recipes)
-        for place in matching.places:
-            if len(place.keys) == 1 and place.address in matching.names:  # a whole variable
-                taken[str(place.keys[0])] = amis[matching.names[place.address]]
+        taken = {variable: amis[name] for variable, name in ami_variables(example, settings, recipes).items()}
     others = {_variable(name) + "_id": ami for name, ami in amis.items() if ami not in taken.values()}
     return {**others, **taken}
 

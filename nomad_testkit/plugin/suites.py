@@ -76,7 +76,8 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """Note which of the suites that were asked for each test belongs to."""
     config, settings = session.config, session.config.stash[SETTINGS]
     asked = _mentioned(config) - set(config.getoption("nomad_may_skip"))
-    if isinstance(settings, Settings) and not settings.from_ami and len(_mentioned(config)) > 1:
+    has_start = not isinstance(settings, Settings) or settings.from_ami or settings.from_amis or settings.from_example
+    if not has_start and len(_mentioned(config)) > 1:
         asked.discard("rollout")  # a first night has no AMI to start from
     marks = [mark for mark in (*_MARKS, *_ON_REQUEST) if mark in asked]
     arguments = {re.split(r"[./]", argument.partition("::")[0].removesuffix(".py"))[-1] for argument in config.args}
