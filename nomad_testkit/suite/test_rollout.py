@@ -61,11 +61,14 @@ def nomad_target(before: Settings, request: Any) -> Iterator[Target]:
 def change(nomad_settings: Settings, nomad_example: Example, nomad_target: Target, before: Settings) -> Change:
     """What is rolled out. It is checked before anything is deployed."""
     try:
-        return Change.of(before, nomad_settings, nomad_example, nomad_target)
+        found = Change.of(before, nomad_settings, nomad_example, nomad_target)
     except Impossible as error:
         pytest.skip(str(error))
     except UsageError as error:
         raise pytest.fail.Exception(str(error), pytrace=False) from None
+    if nomad_settings.servers is not None and nomad_settings.servers < 3:  # this spares a deployment
+        pytest.skip(f"needs three servers, found {nomad_settings.servers}; see --nomad-servers")
+    return found
 
 
 @pytest.fixture(scope="module")
