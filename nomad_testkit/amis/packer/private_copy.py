@@ -97,7 +97,9 @@ def written(outline: Outline) -> Iterator[Path]:
         try:
             yield inside if argument.is_dir() else inside / argument.name
         except PackerError as error:
-            raise PackerError(str(error).replace(root, "")) from None
+            renamed = PackerError(str(error).replace(root, ""))
+            renamed.cause, renamed.log = error.cause.replace(root, ""), error.log.replace(root, "")
+            raise renamed from None
 
 
 def _edited(file: Block, folder: Path) -> str:

@@ -9,6 +9,8 @@ import pytest
 from eventually import SECONDS, expired_once
 
 from nomad_testkit.amis.packer import program as packer
+from nomad_testkit.amis.packer.outline import Outline
+from nomad_testkit.amis.packer.private_copy import written
 from nomad_testkit.amis.packer.program import Template
 from nomad_testkit.errors import PackerError
 from nomad_testkit.wait import Deadline
@@ -117,6 +119,20 @@ def test_an_early_error_is_shown_before_the_last_lines(fake: Fake, folder: Path)
     assert lines[1] == "==> web: it went wrong"
     assert lines[-1] == "==> web: cleaning up 50"
     assert "==> web: cleaning up 20" not in lines
+    assert "==> web: cleaning up 20" in refused.value.log
+
+
+def test_the_cause_and_the_log_of_a_copy_name_the_users_files(fake: Fake, folder: Path) -> None:
+    fake(
+        'for last; do :; done; echo "1,,ui,message,    web: no-such-package in $last"\n'
+        "echo '1,,ui,say,==> web: Provisioning step had errors: Running the cleanup provisioner'\n"
+        "echo \"1,,ui,error,Build 'web' errored after 5 seconds: Script exited with 7\"; exit 1"
+    )
+    with pytest.raises(PackerError) as refused, written(Outline.read(folder / "web.pkr.hcl")) as copy:
+        build(Template(copy))
+    output = f"no-such-package in {folder / 'web.pkr.hcl'}"
+    assert refused.value.cause.endswith(f": Script exited with 7; its last output: {output}")
+    assert output in refused.value.log
 
 
 def test_packer_cleans_up_at_the_deadline(fake: Fake, folder: Path, tmp_path: Path) -> None:
