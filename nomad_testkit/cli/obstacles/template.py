@@ -184,9 +184,11 @@ def _check_account(review: Review, read: ReadTemplate, build: Build, settings: S
 
 def _check_paths(review: Review, read: ReadTemplate, build: Build, path: Path) -> None:
     is_plain = (step.type == "ansible" and not block.value("command") for step, block in read.steps(build))
-    if any(is_plain) and not shutil.which(PLAYBOOK):
-        what = f"{review.path(path)} runs Ansible on this machine, which has no ansible-playbook"
-        review.add("machine", what, Remedy("install it, here and in CI", ["pip install ansible"]))
+    if any(is_plain):
+        review.note(f"{review.path(path)} runs Ansible; for the workflow, add `ansible` to requirements.txt")
+        if not shutil.which(PLAYBOOK):
+            what = f"{review.path(path)} runs Ansible on this machine, which has no ansible-playbook"
+            review.add("machine", what, Remedy("install it, here and in CI", ["pip install ansible"]))
     paths = dict(_paths(read, build))
     if not (missing := {text: place for text, place in paths.items() if not os.path.exists(read.cwd / text)}):  # noqa: PTH110
         return
