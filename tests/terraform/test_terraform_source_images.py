@@ -10,7 +10,7 @@ from configurations import write
 from file_site import file_site
 from vendor_mirror import ARCH
 
-from nomad_testkit import Example, substitutions
+from nomad_testkit import Example, deployed, reapply, substitutions
 from nomad_testkit.errors import DeployError
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
@@ -104,3 +104,45 @@ def test_a_required_image_that_cannot_be_had_is_refused_or_has_a_stand_in_withou
         with pytest.raises(DeployError, match=r"has no image for .*: the setting source_mirror is off"):
             found(required)
         assert target.own_image not in found(replace(required, source_stand_in=True))
+
+
+HOST = """
+variable "image" { type = string }
+
+resource "aws_instance" "nomad" {
+  ami           = var.image
+  instance_type = "t3.small"
+  user_data     = <<-EOT
+    #!/bin/sh -e
+    systemd-run --unit nomad /usr/local/bin/nomad agent -server -client -bootstrap-expect 1 -data-dir /var/lib/nomad
+    EOT
+}
+"""
+LOOKUP = """
+data "aws_ami" "NAME" {
+  most_recent = true
+  owners      = ["136693071363"]
+  name_regex  = "^debian-NUMBER-ARCH-"
+}
+
+output "NAME" { value = data.aws_ami.NAME.name }
+""".replace("ARCH", ARCH)
+
+
+@pytest.mark.extensive
+def test_the_next_configuration_gets_vendors_images_too(
+    nomad_settings: Settings, tofu: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "state"))
+    monkeypatch.setattr("nomad_testkit.targets.embedded.imported.unpack_root", lambda _, root: root.mkdir() or "x86_64")
+    kept = HOST + LOOKUP.replace("NAME", "kept").replace("NUMBER", "12")
+    added = LOOKUP.replace("NAME", "added").replace("NUMBER", "13")
+    first, second = write(tmp_path / "first", main=kept), write(tmp_path / "second", main=kept + added)
+    with file_site() as site, open_target(nomad_settings, progress=log.info) as target:
+        site.files = vendor_mirror.debian(b"old", number="12", code="bookworm")
+        site.files |= vendor_mirror.debian(b"new", number="13", code="trixie")
+        settings = replace(nomad_settings, terraform=tofu, source_mirror=site.url)
+        with deployed(settings, Example.load(first), target=target, progress=log.info) as cluster:
+            reapply(cluster, directory=second)
+            found = [cluster.outputs["kept"], cluster.outputs["added"]]
+    assert found == [f"debian-{number}-{ARCH}-20260210-2384" for number in (12, 13)]
