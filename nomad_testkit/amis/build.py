@@ -99,26 +99,10 @@ def built(
     several builds or missing consent, PackerError with Packer's output if it rejects the template (before anything is
     created) or the build fails, and TeardownError if something is left.
     """
-    environment = packer.environment(
-        endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
-    )
-    path, allowed = template or default_template(), settings.allow_outside or ()
-    if "hcp_packer_registry" not in allowed and not (target.is_real_account and AS_IT_IS in allowed):
-        environment["HCP_PACKER_REGISTRY"] = "off"  # environment variables alone make Packer publish a build
-    given = Template(path, variables or {}, only or "", var_files)
+    path = template or default_template()
     is_bundled = path.resolve() == default_template().resolve()
-    prepare = partial(Prepared.of, given, settings, target, environment, progress, choose_build=only is None)
-    prepared = prepare()
-    on_base_image = is_bundled and fnmatchcase(BUILD.replace("*", "amazon-ebs"), prepared.unnamed.only)
-    sources = SourceImages(target, settings, progress, bundled=on_base_image, login=prepared.login)
-    environment |= sources.environment
-
-    def validate(prepared: Prepared) -> None:
-        # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
-        with target.in_place_of_aws() as more, prepared.changes.copy(prepared.unnamed) as recipe:
-            sources.supplied(partial(packer.validate, prepared.choice.binary, recipe, {**environment, **more}))
-
-    prepared = _validated(prepared, validate, partial(prepare, from_path=False), progress)
+    given = Template(path, variables or {}, only or "", var_files)
+    prepared, sources, environment = validated(given, settings, target, progress, choose_build=only is None)
     binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
     if template is None:
         substitutions.state(f"the bundled template {EXAMPLE} is built, since nomad_template names no other", progress)
@@ -159,6 +143,31 @@ def built(
         yield BuiltAmi(ami, run.run_id)
         if target.is_real_account and _is_kept(run, settings):
             _keep(run, made, target, progress)
+
+
+def validated(
+    given: Template, settings: Settings, target: Target, progress: Progress, *, choose_build: bool
+) -> tuple[Prepared, SourceImages, dict[str, str]]:
+    """Let Packer validate a template; return what builds it, its source AMIs and its environment. Raise as `built`."""
+    environment = packer.environment(
+        endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
+    )
+    allowed = settings.allow_outside or ()
+    if "hcp_packer_registry" not in allowed and not (target.is_real_account and AS_IT_IS in allowed):
+        environment["HCP_PACKER_REGISTRY"] = "off"  # environment variables alone make Packer publish a build
+    is_bundled = given.path.resolve() == default_template().resolve()
+    prepare = partial(Prepared.of, given, settings, target, environment, progress, choose_build=choose_build)
+    prepared = prepare()
+    on_base_image = is_bundled and fnmatchcase(BUILD.replace("*", "amazon-ebs"), prepared.unnamed.only)
+    sources = SourceImages(target, settings, progress, bundled=on_base_image, login=prepared.login)
+    environment |= sources.environment
+
+    def validate(prepared: Prepared) -> None:
+        # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
+        with target.in_place_of_aws() as more, prepared.changes.copy(prepared.unnamed) as recipe:
+            sources.supplied(partial(packer.validate, prepared.choice.binary, recipe, {**environment, **more}))
+
+    return _validated(prepared, validate, partial(prepare, from_path=False), progress), sources, environment
 
 
 def _validated(

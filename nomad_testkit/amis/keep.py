@@ -6,7 +6,7 @@ embedded target they are stored in the state folder.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -15,6 +15,7 @@ from typing import Any
 
 from nomad_testkit.amis.build import BuiltAmi
 from nomad_testkit.amis.export import exported
+from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.errors import DeployError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
@@ -87,6 +88,12 @@ class NightlyAmis:
             if tag_value(tags, NAME_TAG) == self.name
         ]
         return sorted(amis, key=lambda ami: ami.passed)
+
+    def validate(self, recipes: Iterable[Recipe]) -> None:
+        """Let Packer validate some templates on this target."""
+        with self._target() as target:
+            for recipe in recipes:
+                recipe.validate(self.settings, target=target, progress=self.progress)
 
     def build(self, build: Build, role: str = "", night: str = "") -> NightlyAmi:
         """Build an AMI that outlives this process, and that no sweep deletes; with a `role`, as one of a set."""

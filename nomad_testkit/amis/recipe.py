@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.amis import build
+from nomad_testkit.amis.packer.program import Template
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
@@ -84,18 +85,30 @@ class Recipe:
             raise ValueError(f"found the name {plain[0]!r}, expected letters, digits, _ and -, such as server")
         return plain[0], Recipe(_existing(folder, plain[1]), only, tuple(var_files), cwd)
 
+    def validate(self, settings: Settings, *, target: Target, progress: Progress) -> None:
+        """Raise what a build would before it creates anything."""
+        given = Template(self.template or build.default_template(), self.variables, self.only or "", self.var_files)
+        settings = _with_absolute_paths(settings)
+        with chdir(self.cwd or Path.cwd()):
+            build.validated(given, settings, target, progress, choose_build=self.only is None)
+
     @contextmanager
     def built(self, settings: Settings, *, target: Target, progress: Progress) -> Iterator[build.BuiltAmi]:
         """Build the AMI and yield it; see `build.built`."""
-        paths: dict[str, Any] = {key: one.absolute() for key, one in vars(settings).items() if isinstance(one, Path)}
         inputs = {name: getattr(self, name) for name in ("template", "only", "variables", "var_files")}
-        building = build.built(replace(settings, **paths), target=target, progress=progress, **inputs)
+        building = build.built(_with_absolute_paths(settings), target=target, progress=progress, **inputs)
         with ExitStack() as stack:
             with chdir(self.cwd or Path.cwd()), collected() as substituted:
                 made = stack.enter_context(building)
             if substituted:
                 store_substitutions(Run.find(made.run_id).folder, substituted)
             yield made
+
+
+def _with_absolute_paths(settings: Settings) -> Settings:
+    """Return settings that stay valid in Packer's working directory."""
+    paths: dict[str, Any] = {key: one.absolute() for key, one in vars(settings).items() if isinstance(one, Path)}
+    return replace(settings, **paths)
 
 
 def _existing(folder: Path, text: str, *, directory: bool = False) -> Path:

@@ -65,6 +65,9 @@ def build(project: Project, plan: Plan, progress: Progress) -> Built:
         progress(f"no build: {', '.join(plan.given.values())} is given")
         return Built(plan.given, start, earlier=earlier)
 
+    # A build validates its own template, which is too late for all but the first.
+    if later := list(plan.recipes.values())[1:]:
+        store.validate(later)
     new: list[NightlyAmi] = []
     built = Built({}, start, new, earlier)
     with discarded_on_error(project, built, progress), collected() as substituted:

@@ -98,6 +98,7 @@ def nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nights]:
         made = Nights(client)
         monkeypatch.setattr(nightly_amis, "open_target", lambda *_, **__: nullcontext(SimpleNamespace(client=client)))
         monkeypatch.setattr(Recipe, "built", made.built)
+        monkeypatch.setattr(Recipe, "validate", lambda *_, **__: None)
         monkeypatch.setattr(suites, "run_session", made.run_session)
         monkeypatch.setattr(preflight, "validate_example", lambda *_: None)  # unit tests have no Terraform
         yield made
@@ -409,6 +410,18 @@ def test_a_set_that_was_marked_in_part_is_not_the_last_good_one(nights: Nights) 
     first, killed = nights.night(True)["amis"], nights.night(False)["amis"]
     nights.ec2.create_tags(Resources=[killed["server"]], Tags=[{"Key": nightly_amis.PASSED_TAG, "Value": "9999"}])
     assert nights.night(True)["from_amis"] == first
+
+
+@pytest.mark.usefixtures("two_amis")
+def test_every_template_of_a_set_is_validated_before_the_first_build(
+    nights: Nights, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(recipe: Recipe, *_: object, **__: object) -> None:
+        raise PackerError(f"Packer refuses {recipe.template}")
+
+    monkeypatch.setattr(Recipe, "validate", refuse)
+    nights.builds = [AssertionError("the server's AMI is built")]
+    assert nights.night(False)["failures"][0]["cause"].endswith("client.json")
 
 
 @pytest.mark.usefixtures("two_amis")
