@@ -121,7 +121,7 @@ def test_config_reports_what_pytest_ignores(tmp_path: Path, monkeypatch: pytest.
         "[pytest]\nNOMAD_SERVERS = 2\nnomad-clients = 1\nnomad_timout = 9\nother = 1\n"
     )
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("NOMAD_TESTKIT_AMIS", "ami-1")
+    monkeypatch.setenv("NOMAD_TESTKIT_AMMI", "ami-1")
     result = call("config", "show")
     assert result.exit_code == 0
     assert [
@@ -130,7 +130,7 @@ def test_config_reports_what_pytest_ignores(tmp_path: Path, monkeypatch: pytest.
         ("NOMAD_SERVERS", "nomad_servers?"),
         ("nomad-clients", "nomad_clients?"),
         ("nomad_timout", "nomad_timeout?"),
-        ("NOMAD_TESTKIT_AMIS,", "NOMAD_TESTKIT_AMI?"),
+        ("NOMAD_TESTKIT_AMMI,", "NOMAD_TESTKIT_AMI?"),
     ]
 
 

@@ -52,7 +52,7 @@ def test_a_run_reports_an_image_under_test_that_nothing_uses(
     state = State((Resource("", "aws_launch_template", "one", None, {"image_id": "ami-1"}),))
     ec2 = SimpleNamespace(describe_images=lambda **_: {"Images": [{"ImageId": "ami-2"}]})  # it stood in for an id
     target, reported = SimpleNamespace(own_image=own_image, client=lambda _: ec2), list[str]()
-    run, settings = SimpleNamespace(run_id="nt-1"), SimpleNamespace(ami=ami)
+    run, settings = SimpleNamespace(run_id="nt-1"), SimpleNamespace(ami=ami, amis={})
     context: Any = SimpleNamespace(target=target, run=run, settings=settings, progress=reported.append)
     report_unused_image(state, context)
     assert len(reported) == is_reported
