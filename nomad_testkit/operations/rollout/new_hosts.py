@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -19,6 +19,7 @@ from nomad_testkit.cluster.host_watch import HostWatch, is_configured
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
+from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
 from nomad_testkit.operations.equipment import equipped
@@ -93,15 +94,25 @@ def _members(server: Host, agent: AgentName) -> list[dict[str, Any]]:
     return server.api(agent).members()
 
 
+def seconds_to_boot(timeline: Sequence[HostTimeline]) -> float:
+    """Return twice the time of a deployment's slowest host: user data that installs packages may take minutes.
+
+    >>> seconds_to_boot([HostTimeline("i-1", "clients", "", "", {"booting": 40.0, "Nomad ready": 240.0})])
+    400.0
+    """
+    spans = [max(host.entered.values()) - min(host.entered.values()) for host in timeline if host.entered]
+    return 2 * max(spans, default=0.0)
+
+
 def await_new_hosts(
     cluster: Cluster, group: str, known: Collection[str], count: int, *, drivers: Collection[str], within: float
 ) -> list[Host]:
     """Wait for `count` members of an auto scaling group besides the `known` ones, and return their hosts.
 
     They have to be in service and to have joined, and all servers have to be healthy voters. Raises DeployError with
-    the cause.
+    the cause. They get `within` seconds, or more if the cluster's first hosts needed that.
     """
-    deadline, secrets = Deadline.after(within), cluster.secrets
+    deadline, secrets = Deadline.after(max(within, seconds_to_boot(cluster.timeline))), cluster.secrets
     prepare = partial(deliver, secrets, cluster.roles, deadline) if secrets and secrets.for_hosts else None
     watch = HostWatch(deadline, prepare, lambda host: as_target(cluster.target).console(host.instance))
     launches = LaunchFailures(as_target(cluster.target).client, cluster.run_id, deadline.clock)
