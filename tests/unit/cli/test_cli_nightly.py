@@ -21,6 +21,7 @@ from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.errors import ExampleError, PackerError
 from nomad_testkit.nightly import preflight, suites
+from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
@@ -100,7 +101,9 @@ def nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nights]:
         monkeypatch.setattr(Recipe, "built", made.built)
         monkeypatch.setattr(Recipe, "validate", lambda *_, **__: None)
         monkeypatch.setattr(suites, "run_session", made.run_session)
-        monkeypatch.setattr(preflight, "validate_example", lambda *_: None)  # unit tests have no Terraform
+        # Unit tests have no Terraform, and download none.
+        monkeypatch.setattr(preflight, "validate_example", lambda *_: None)
+        monkeypatch.setattr(TerraformExample, "preflight", lambda *_: None)
         yield made
 
 
