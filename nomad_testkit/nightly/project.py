@@ -17,7 +17,7 @@ from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.settings import Settings
 
 SUITE = "nomad_testkit.suite"
-_NARROWING = ("keyword", "lf", "deselect", "collectonly", "setuponly", "setupplan")
+_NARROWING = ("keyword", "lf", "collectonly", "setuponly", "setupplan")
 """pytest's options with which a session passes without the whole job."""
 
 
