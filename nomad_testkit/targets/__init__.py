@@ -31,6 +31,9 @@ __all__ = [
     "without_stored_ami",
 ]
 
+_EMBEDDED_TEARDOWN_SECONDS = 120.0
+"""Its hosts end with a killed process, but the run's directory, with its key and Terraform's state, would stay."""
+
 
 def requirements(settings: Settings, *, progress: Progress) -> list[Requirement]:
     """Check everything that the target of the settings needs of this machine or account."""
@@ -42,9 +45,9 @@ def requirements(settings: Settings, *, progress: Progress) -> list[Requirement]
 
 
 def seconds_to_end(settings: Settings) -> float:
-    """Return how long an interrupted process may take to end; 0 if its clusters end with it even when it is killed."""
+    """Return how long an interrupted process may take to end."""
     if settings.target != "aws":
-        return 0.0
+        return _EMBEDDED_TEARDOWN_SECONDS
     from nomad_testkit.targets.aws.target import AwsTarget
 
     return AwsTarget.teardown_seconds

@@ -105,12 +105,13 @@ def test_it(torn_down):
 """
 
 
-def test_a_teardown_on_aws_is_waited_for_after_an_interrupt(tmp_path: Path) -> None:
+@pytest.mark.parametrize("target", ["aws", "embedded"])
+def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str) -> None:
     (tmp_path / "conftest.py").write_text(
         "from xdist.workermanage import NodeManager\nNodeManager.EXIT_TIMEOUT = 0.1\n"
     )
     (tmp_path / "test_inner.py").write_text(INTERRUPTED)
-    command = [sys.executable, "-m", "pytest", "-n1", "-p", "no:cacheprovider", "--nomad-target=aws"]
+    command = [sys.executable, "-m", "pytest", "-n1", "-p", "no:cacheprovider", f"--nomad-target={target}"]
     done = subprocess.run(
         command, cwd=tmp_path, start_new_session=True, capture_output=True, text=True, timeout=120, check=False
     )
