@@ -45,6 +45,10 @@ class Built:
     """The AMIs that earlier nights have kept."""
     configuration: Path | None = None
     """The copy of tonight's configuration, if no AMI is under test."""
+    baseline: Path | None = None
+    """The record of how the last good night's cluster behaved."""
+    commit: str = ""
+    """The git commit of the last good night, if it is known."""
 
 
 def build(project: Project, plan: Plan, progress: Progress) -> Built:

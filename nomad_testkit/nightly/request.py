@@ -29,6 +29,8 @@ class Request:
     """Whether earlier nights have passed, so that a missing last good one is lost."""
     quiet: bool = False
     """Whether standard output is reserved for the caller."""
+    culprit_seconds: float | None = None
+    """The time limit of the search for a red night's culprit; 0 for no search, None for the target's default."""
 
     def night_name(self) -> str:
         """Return the name under which AMIs are kept. Raise UsageError."""
