@@ -57,6 +57,7 @@ _MARKERS = {
     "linearizability": "a cluster whose Consul KV must stay linearizable under a sequence of faults",
     "operations": "a cluster that is drained, scaled, replaced and restored while it runs",
     "rollout": "a cluster whose hosts are replaced under traffic, from --nomad-from-ami to --nomad-ami",
+    "basics": "each basic function of a deployed cluster, used once; the bundled tests run only if -m mentions this",
     "reboot": "a cluster whose hosts must survive a reboot; the bundled tests run only if -m mentions this marker",
     "connected": "an existing cluster from `nomad-testkit connect`; run these with --nomad-attach NAME",
     "audit": "the audit rules, on any cluster; the bundled ones run only if -m mentions this marker",
@@ -150,7 +151,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     result = yield
     used = topologies.sort_by_topology(items)
     if getattr(config.stash[SETTINGS], "attach", None):  # then all topologies are one cluster
-        items.sort(key=lambda item: topologies.bundled_module(item.path) == "test_reboot")
+        items.sort(key=topologies.disruption)
     if len(used) > 1 and hasattr(config, "workerinput"):
         for item in items:
             if (name := topologies.used_by(item)) and item.get_closest_marker("xdist_group") is None:

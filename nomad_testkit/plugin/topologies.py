@@ -26,11 +26,19 @@ DEFAULT = "colocated"
 CONNECTED = "connected"
 """The mark of tests for a cluster that `nomad-testkit connect` found, which no example describes."""
 MARKER = "nomad_topology"
+_DISRUPTIVE = ("test_basics", "test_reboot")
+"""The bundled modules that restart agents or hosts of the session's cluster, in the order in which they run."""
 
 
 def bundled_module(path: Path) -> str:
     """Return the name of the bundled suite's module at a path, such as ``test_faults``; empty for any other file."""
     return path.stem if path.parts[-3:-1] == ("nomad_testkit", "suite") else ""
+
+
+def disruption(item: Any) -> int:
+    """Return 0 for a test that leaves the session's cluster running; the others run later, the higher the number."""
+    module = bundled_module(item.path)
+    return _DISRUPTIVE.index(module) + 1 if module in _DISRUPTIVE else 0
 
 
 def asked_for(node: Any, *, connected: bool = False) -> tuple[str, ...]:
@@ -112,10 +120,10 @@ def sort_by_topology(items: list[Any]) -> list[str]:
 def groups(items: list[Any]) -> dict[int, str]:
     """Return the group of each test that is marked ``xdist_group``, by the test's index.
 
-    If the bundled suite reboots hosts, all tests with a cluster are one group: none may use it meanwhile.
+    If the bundled suite restarts agents or hosts, all tests with a cluster are one group: none may use it meanwhile.
     """
     group_of: dict[int, str] = {}
-    reboots = any(bundled_module(item.path) == "test_reboot" for item in items)
+    reboots = any(map(disruption, items))
     for index, item in enumerate(items):
         marks = item.iter_markers("xdist_group")
         names = {str(mark.args[0] if mark.args else mark.kwargs.get("name", "default")) for mark in marks}
