@@ -36,8 +36,51 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Cause:
+    """Why something failed, as a value. Two failures are the same if they have a `key` in common.
+
+    >>> Cause("agent-failed", "nomad: read-only file system", host="clients-0").key
+    ('agent-failed', 'nomad: read-only file system')
+    """
+
+    kind: str
+    """A stable word, such as ``agent-failed``."""
+    subject: str = ""
+    """What failed, without anything that differs between deployments: no id, address, time or number of a host."""
+    host: str = ""
+    """The host on which it was seen; empty if it concerns no single host."""
+    remedy: str = ""
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """What is equal for the same failure on another deployment."""
+        return (self.kind, self.subject)
+
+
+_VARYING = re.compile(
+    r"\bnt-\d{8}-\w+"  # a run
+    r"|\b[a-z]+-[0-9a-f]{8,17}\b(?!-[0-9a-f]{4}-)"  # an id of AWS
+    r"|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b0x[0-9a-f]+\b|\b(?=[a-f]*\d)[0-9a-f]{6,}\b"
+    r"|\b\d{4}-\d\d-\d\d[T ][\d:.]+(Z|[+-]\d\d:?\d\d)?"
+    r"|(?<![A-Za-z\d])(\d+(\.\d+)?(ns|µs|ms|s|m|h))+\b"  # a duration of Go
+    r"|(?<![A-Za-z\d])\d+([.:-]\d+)*"  # a number or an address, but not the end of a word such as "ec2"
+    r"|\d{5,}"  # the end of a temporary name
+)
+
+
+def stable(text: str) -> str:
+    """Return a text as the subject of a cause: on one line, with ``#`` for ids, addresses, times and numbers.
+
+    >>> stable("clients-12 (i-0a1b2c3d4e, 10.0.3.7:4647) got no x509 certificate in 1m2.5s")
+    'clients-# (#, #) got no x509 certificate in #'
+    """
+    return " ".join(_VARYING.sub("#", text).split())
 
 
 class TestkitError(Exception):
@@ -46,6 +89,20 @@ class TestkitError(Exception):
     __test__ = False  # pytest would collect it otherwise: its name starts with "Test"
     cause = ""
     """The cause in one line, for errors whose message begins with something else."""
+    _causes: tuple[Cause, ...] = ()
+
+    def __init__(self, *args: object, causes: Iterable[Cause] = ()) -> None:
+        super().__init__(*args)
+        self.causes = tuple(causes)
+
+    @property
+    def causes(self) -> tuple[Cause, ...]:
+        """The causes as values: its own, or else those of the error that it was raised from. It may have none."""
+        return causes_of(self)
+
+    @causes.setter
+    def causes(self, causes: Iterable[Cause]) -> None:
+        self._causes = tuple(dict.fromkeys(causes))
 
 
 class UsageError(TestkitError):
@@ -235,6 +292,18 @@ class NothingLookedAt(CheckFailed):
 
 class HistoryError(TestkitError):
     """The file with the history of runs cannot be used."""
+
+
+def causes_of(error: BaseException) -> tuple[Cause, ...]:
+    """Return the causes of any error, or of the nearest one that it wraps with ``raise ... from``, even from None."""
+    seen: set[int] = set()
+    link: BaseException | None = error
+    while link is not None and id(link) not in seen:
+        seen.add(id(link))
+        if isinstance(link, TestkitError) and link._causes:
+            return link._causes
+        link = link.__cause__ or (link.__context__ if link.__suppress_context__ else None)
+    return ()
 
 
 def headline(error: BaseException) -> str:

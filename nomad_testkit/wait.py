@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from nomad_testkit.errors import BrokenError, WaitTimeout
+from nomad_testkit.errors import BrokenError, Cause, WaitTimeout, stable
 
 logger = logging.getLogger(__name__)
 
@@ -25,18 +25,39 @@ class Ok(Generic[T]):
     value: T
 
 
+class _Negative:
+    """What Pending and Broken have in common."""
+
+    __slots__ = ()
+    cause: Cause | tuple[Cause, ...] | None
+
+    @property
+    def causes(self) -> tuple[Cause, ...]:
+        """Its causes, whether it was given none, one or several."""
+        return (self.cause,) if isinstance(self.cause, Cause) else tuple(self.cause or ())
+
+
 @dataclass(frozen=True, slots=True)
-class Pending:
+class Pending(_Negative):
     """The condition does not hold yet; `seen` is the current state."""
 
     seen: str
+    cause: Cause | tuple[Cause, ...] | None = field(default=None, compare=False, repr=False)
+    """Why, as a value; the error of a wait that ends here has it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Broken:
+class Broken(_Negative):
     """The condition can no longer come true; `reason` says why."""
 
     reason: str
+    cause: Cause | tuple[Cause, ...] | None = field(default=None, compare=False, repr=False)
+    """Why, as a value; the error of the wait has it."""
+
+
+def causes_in(answers: Iterable[Pending | Broken]) -> tuple[Cause, ...]:
+    """Return the causes of several answers, each once."""
+    return tuple(dict.fromkeys(cause for answer in answers for cause in answer.causes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +108,8 @@ def wait_until(
     up to `longest`, if that is more. `on_pending` gets each change of what was seen.
 
     Raise BrokenError as soon as the probe returns Broken, and WaitTimeout at the deadline: it states what was awaited,
-    what was last seen, where, for how long and after how many tries.
+    what was last seen, where, for how long and after how many tries. Both have the causes of the last answer; if it has
+    none, their cause is what was awaited.
 
     >>> wait_until("a number", lambda: Ok(42), deadline=Deadline.after(1))
     42
@@ -105,7 +127,8 @@ def wait_until(
         elapsed = deadline.clock() - started
         if isinstance(answer, Broken):
             broken = BrokenError(
-                f"waited for {what}{place}; it can no longer come: {answer.reason} (after {elapsed:.1f} s)"
+                f"waited for {what}{place}; it can no longer come: {answer.reason} (after {elapsed:.1f} s)",
+                causes=answer.causes or [Cause("broken", stable(what))],
             )
             broken.cause = f"{what}: {answer.reason}"
             raise broken
@@ -114,7 +137,8 @@ def wait_until(
         last = answer.seen
         if final:
             late = WaitTimeout(
-                f"waited for {what}{place}; last seen: {last or 'nothing'} (after {elapsed:.1f} s and {tries} tries)"
+                f"waited for {what}{place}; last seen: {last or 'nothing'} (after {elapsed:.1f} s and {tries} tries)",
+                causes=answer.causes or [Cause("timeout", stable(what))],
             )
             late.cause = f"{what}: {last or 'nothing was seen'}, after {elapsed:.0f} s"
             raise late

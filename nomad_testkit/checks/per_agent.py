@@ -21,7 +21,7 @@ from nomad_testkit.cluster.check import (
     seen_in,
 )
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, causes_in
 
 ViewT = TypeVar("ViewT")
 
@@ -64,13 +64,13 @@ def all_of(verdicts: Sequence[Verdict | NotLookedAt]) -> Verdict:
     """
     if not verdicts:
         return Pending("nothing was looked at")
-    broken = [verdict.reason for verdict in verdicts if isinstance(verdict, Broken)]
+    broken = [verdict for verdict in verdicts if isinstance(verdict, Broken)]
     if broken:
-        return Broken("; ".join(broken))
-    pending = [verdict.seen for verdict in verdicts if isinstance(verdict, Pending)]
+        return Broken("; ".join(map(seen_in, broken)), causes_in(broken))
+    pending = [verdict for verdict in verdicts if isinstance(verdict, Pending)]
     if not pending and any(isinstance(verdict, Ok) for verdict in verdicts):
         return Ok("; ".join(map(seen_in, verdicts)))
-    return Pending("; ".join(pending or map(seen_in, verdicts)))
+    return Pending("; ".join(map(seen_in, pending or verdicts)), causes_in(pending))
 
 
 @dataclass(frozen=True, slots=True)

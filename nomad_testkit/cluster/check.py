@@ -34,6 +34,7 @@ from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import (
     AgentApiError,
     BrokenError,
+    Cause,
     CheckFailed,
     HostError,
     NeedsAccess,
@@ -172,16 +173,20 @@ class Check(ABC, Generic[ObservationT]):
     def verdict(self, cluster: ClusterView) -> Verdict | NotLookedAt:
         """Observe and judge once. The verdict is never Ok if a host is missing or does not answer.
 
-        A check that `survives_lost_hosts` is the exception: it may hold while hosts are missing.
+        A check that `survives_lost_hosts` is the exception: it may hold while hosts are missing. A negative verdict
+        for which `judge` gives no cause has the check itself as its cause.
         """
         missing = () if self.survives_lost_hosts else tuple(getattr(cluster, "missing_hosts", ()))
         try:
             verdict = self._look(cluster) if not (lacking := _unmet_by(cluster, self)) else NotLookedAt(lacking)
         except (AgentApiError, HostError, Unanswered) as error:
             verdict = Pending(str(error))
-        if not missing or isinstance(verdict, Broken | NotLookedAt):
-            return verdict
-        return Pending("; ".join([*missing, *([verdict.seen] if isinstance(verdict, Pending) else [])]))
+        if missing and isinstance(verdict, Ok | Pending):
+            seen = [*missing, verdict.seen] if isinstance(verdict, Pending) else missing
+            return Pending("; ".join(seen), Cause("hosts-missing"))
+        if isinstance(verdict, Pending | Broken):
+            return dataclasses.replace(verdict, cause=_causes(self, verdict))
+        return verdict
 
     def _look(self, cluster: ClusterView) -> Verdict | NotLookedAt:
         observed = observed_or_not(cluster, lambda: self.observe(cluster))
@@ -192,6 +197,10 @@ class Check(ABC, Generic[ObservationT]):
         if isinstance(verdict, Ok) and type(self).__module__.startswith("nomad_testkit.") and is_empty(observed):
             return Pending("nothing was read: there is no host to ask")
         return verdict
+
+
+def _causes(check: Check[Any], verdict: Pending | Broken) -> tuple[Cause, ...]:
+    return verdict.causes or (Cause("check-failed", name_of(check)),)
 
 
 def needs_of(check: Check[Any]) -> tuple[str, ...]:
@@ -294,9 +303,11 @@ def require(
         tell()
     except (WaitTimeout, BrokenError):
         tell()
-        report = _report(failing, len(checks), deadline.clock() - started, tries)
+        chosen = {check: verdict for check, verdict in failing.items() if isinstance(verdict, Broken)} or failing
+        causes = [cause for check, verdict in chosen.items() for cause in _causes(check, verdict)]
+        report = _report(chosen, len(checks), deadline.clock() - started, tries)
         cause, _, rest = with_names(report + explained(cluster), names).partition("\n")
-        raise CheckFailed(f"{names_alone(cause)}\n{rest}") from None
+        raise CheckFailed(f"{names_alone(cause)}\n{rest}", causes=causes) from None
     finally:
         emit(WaitEvent(run_of(cluster), "", 0.0))
     if not held.keys() - first:
@@ -386,9 +397,8 @@ def brief(seen: str) -> str:
     return re.sub(r"(; (its journal|/\S+) ends)?:$", "", (seen.strip().splitlines() or [""])[0])
 
 
-def _report(failing: dict[Check[Any], Pending | Broken], total: int, elapsed: float, tries: int) -> str:
+def _report(chosen: Mapping[Check[Any], Pending | Broken], total: int, elapsed: float, tries: int) -> str:
     """Describe the failed checks; the cause comes first, since pytest's summary and JUnit XML show only one line."""
-    chosen = {check: verdict for check, verdict in failing.items() if isinstance(verdict, Broken)} or failing
     first, *others = chosen
     more = f" (and {len(others)} more)" if others else ""
     after = f"after {elapsed:.1f} s and {tries} {'try' if tries == 1 else 'tries'}"

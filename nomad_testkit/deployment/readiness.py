@@ -165,7 +165,7 @@ class Readiness:
             if isinstance(combined, Broken) and not configured:
                 # An agent that is enabled in the image answers before the user data has restarted it with its role.
                 configured = all(map(is_configured, cluster.hosts))
-                return Pending(combined.reason)
+                return Pending(combined.reason, combined.cause)
             return combined
 
         self.phase(phase, probe, lambda: diagnosis(cluster) + explained(cluster))
@@ -211,7 +211,7 @@ class Readiness:
                 host.rename(names[host.instance_id])  # for the evidence
             # A Broken result already says where and why.
             stuck = "" if self.watch.broken else stuck_hosts(self._stuck(names), self.target)
-            explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names))
+            explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names), causes=error.causes)
             explained_error.cause = with_names(brief(error.cause), names)
             raise explained_error from None
         self.timings[name] = self.boot.ended(name)

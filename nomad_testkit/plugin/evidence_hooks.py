@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from nomad_testkit.errors import TestkitError, full_message, headline, notes_of
+from nomad_testkit.errors import FailedBefore, TestkitError, full_message, headline, notes_of
 from nomad_testkit.plugin import failures
 from nomad_testkit.plugin.session import WORKERS, is_night, redacted, usable_settings
 
@@ -72,17 +72,21 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add the verdict, a summary of the evidence and its folder to a failed test's report."""
     failures.skip_if_unseen(call)
+    causes = failures.described_causes(item, call)  # before the chain of errors is cut
     has_users_code = failures.hide_internals(call, item.config)
     report = yield
     if not report.failed or call.excinfo is None:
         return report
     error = call.excinfo.value
     setattr(report, failures.NOTES, [redacted(note) for note in notes_of(error) if not note.startswith("evidence of ")])
+    shared = failures.shared_failure(error)
+    reporter = _reporter(item, shared[1]) if shared is not None else ""
+    repeated = isinstance(error, FailedBefore)
+    setattr(report, failures.CAUSES, {"causes": causes, "reporter": reporter, "repeated": repeated})
     if isinstance(error, failures.Explained):
         report.longrepr = failures.message(redacted(full_message(error)))
         return report
-    shared = failures.shared_failure(error)
-    if shared is not None and (reporter := _reporter(item, shared[1])) != item.nodeid:
+    if shared is not None and reporter != item.nodeid:
         reference = f"{shared[0]}: see {reporter}"
         if is_night(item.config):  # one cause is one failure, also in JUnit XML
             # pytest's summary folds the skips of one place into one line.

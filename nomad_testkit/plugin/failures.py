@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from dataclasses import asdict
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -17,7 +18,17 @@ import pluggy
 import pytest
 
 import nomad_testkit
-from nomad_testkit.errors import NothingLookedAt, TestkitError, full_message, notes_of
+from nomad_testkit.errors import (
+    Cause,
+    NothingLookedAt,
+    TestkitError,
+    causes_of,
+    full_message,
+    headline,
+    notes_of,
+    stable,
+)
+from nomad_testkit.plugin.session import FINDINGS, redacted
 
 LACKING = {
     "nomad_settings": "no settings",
@@ -33,6 +44,8 @@ SECTION = "nomad_testkit"
 """The title of the section about a failed test's cluster."""
 NOTES = "nomad_testkit_notes"
 """The attribute of a failed test's report with the notes of its error; pytest-xdist serializes it."""
+CAUSES = "nomad_testkit_causes"
+"""The attribute of a failed test's report with the fields `causes`, `reporter` and `repeated` of PhaseFacts."""
 _PACKAGE = Path(nomad_testkit.__file__).parent
 _OF_USERS = _PACKAGE / "suite"
 _MACHINERY = tuple(Path(str(module.__file__)).parent for module in (_pytest, pluggy))
@@ -62,6 +75,30 @@ def shared_failure(error: BaseException) -> tuple[str, str] | None:
     """Return what a test lacks and why, or None unless a shared fixture failed with this error."""
     failure: tuple[str, str] | None = getattr(error, _MARK, None)
     return failure
+
+
+def described_causes(item: pytest.Item, call: pytest.CallInfo[None]) -> list[dict[str, str]]:
+    """Return the causes of a phase's error in JSON types, without secrets; an error without any gets one."""
+    if call.excinfo is None:
+        return []
+    error = call.excinfo.value
+    causes = list(causes_of(error))
+    if not causes and call.when == "call" and isinstance(error, pytest.fail.Exception):
+        causes = _findings(item)
+    if not causes and shared_failure(error) is not None:  # any test may be the first to request the fixture
+        causes = [Cause("fixture-failed", stable(redacted(headline(error))))]
+    causes = causes or [Cause("test-failed", f"{item.path.name}::{item.name}: {type(error).__name__}")]
+    return [{name: redacted(text) for name, text in asdict(cause).items()} for cause in causes]
+
+
+def _findings(item: pytest.Item) -> list[Cause]:
+    """Return the findings that fail a test of the audit or of an AMI: its errors, or else its warnings."""
+    entries = item.stash.get(FINDINGS, [])
+    errors = [entry for entry in entries if entry["status"] == "error"]
+    return [
+        Cause("finding", entry["rule"], next(iter(entry["hosts"]), ""), entry["remedy"])
+        for entry in errors or [entry for entry in entries if entry["status"] == "warning"]
+    ]
 
 
 def refers_to_another(cause: str) -> bool:

@@ -21,7 +21,7 @@ import pytest
 from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
-from nomad_testkit.plugin.failures import NOTES
+from nomad_testkit.plugin.failures import CAUSES, NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
 from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, is_night, redacted
 from nomad_testkit.settings import Settings
@@ -290,6 +290,7 @@ def _phase(report: pytest.TestReport) -> PhaseFacts:
 def _texts(report: pytest.TestReport) -> Facts:
     """Return the texts of a report, without secrets."""
     facts: Facts = {"properties": [[str(name), str(value)] for name, value in report.user_properties]}
+    facts |= getattr(report, CAUSES, {})
     crash = getattr(report.longrepr, "reprcrash", None)
     sections = [*report.sections, *((section[0], section[1]) for section in getattr(report.longrepr, "sections", ()))]
     said = [text for title, text in sections if title == _ATTRIBUTE]

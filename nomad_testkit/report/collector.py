@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.errors import Cause
 from nomad_testkit.events import (
     CheckEvent,
     ClusterEvent,
@@ -22,6 +23,7 @@ from nomad_testkit.events import (
 )
 from nomad_testkit.report.jobs import job_lines
 from nomad_testkit.report.model import ClusterRecord, Outcome, RunOutcome, RunReport, TestRecord, healed
+from nomad_testkit.report.words import short
 
 Facts = dict[str, Any]
 """JSON types, which a worker of pytest-xdist can send to the controller."""
@@ -91,6 +93,11 @@ class PhaseFacts:
     properties: Sequence[tuple[str, str]] = ()
     findings: Sequence[Facts] = ()
     notes: Sequence[str] = ()
+    causes: Sequence[Mapping[str, str]] = ()
+    reporter: str = ""
+    """The test that reports the failure of a shared fixture."""
+    repeated: bool = False
+    """Whether it only got the message of that failure, as another worker does."""
 
 
 @dataclass
@@ -106,6 +113,8 @@ class Collector:
     _jobs: list[JobEvent] = field(default_factory=list)
     _clusters: dict[str, ClusterRecord] = field(default_factory=dict)
     _problems: list[str] = field(default_factory=list)
+    _shared: dict[str, tuple[Cause, ...]] = field(default_factory=dict)
+    """The causes of each shared fixture's failure, by the test that reports it."""
 
     def add_phase(self, facts: PhaseFacts) -> None:
         """Add one phase of a test."""
@@ -113,6 +122,9 @@ class Collector:
         outcome = _outcome(test.outcome, facts)
         decides = outcome != test.outcome or (facts.outcome == "failed" and not test.message)
         named = f"{facts.phase}_seconds" if facts.phase in ("setup", "call", "teardown") else "call_seconds"
+        causes = tuple(Cause(**cause) for cause in facts.causes)
+        if facts.reporter and not facts.repeated:
+            self._shared[facts.reporter] = causes
         self._tests[facts.nodeid] = replace(
             test,
             outcome=outcome,
@@ -126,6 +138,8 @@ class Collector:
             properties=tuple((str(name), str(value)) for name, value in facts.properties) or test.properties,
             findings=tuple(facts.findings) or test.findings,
             notes=(*test.notes, *facts.notes),
+            causes=tuple(dict.fromkeys([*test.causes, *causes])) if facts.outcome == "failed" else test.causes,
+            reporter=facts.reporter or test.reporter,
             **{named: facts.seconds},  # type: ignore[arg-type]
         )
         self.add_events(facts.events, nodeid=facts.nodeid, in_setup=facts.phase == "setup")
@@ -156,6 +170,12 @@ class Collector:
 
         return [*job_lines(self._jobs), *count_unseen(unseen, len(checks))]
 
+    def _causes(self, test: TestRecord) -> tuple[Cause, ...]:
+        if not test.bad:
+            return ()
+        # A test fails without an error if its worker dies, or if it passes against a strict xfail.
+        return self._shared.get(test.reporter) or test.causes or (Cause("test-failed", short(test.nodeid)),)
+
     def add_problem(self, problem: str) -> None:
         """Add an error that occurred outside of tests."""
         if problem not in self._problems:
@@ -181,6 +201,7 @@ class Collector:
                 outcome=test.outcome if test.finished or test.outcome != "passed" else "unfinished",
                 checks=tuple(self._checks.get(nodeid, ())),
                 faults=healed(self._faults.get(nodeid, ()), self._checks.get(nodeid, ())),
+                causes=self._causes(test),
             )
             for nodeid, test in self._tests.items()
         )

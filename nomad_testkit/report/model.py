@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from nomad_testkit.errors import Cause
 from nomad_testkit.events import CheckEvent, FaultEvent, JobEvent, StepEvent, TrafficEvent
 
 Outcome = Literal["passed", "failed", "error", "skipped", "xfailed", "xpassed", "unfinished"]
@@ -87,6 +88,10 @@ class TestRecord:
     """The notes of its error, such as a remedy."""
     command: str = ""
     """What runs it again, if that is not pytest."""
+    causes: tuple[Cause, ...] = ()
+    """Why it failed; two tests fail in the same way if their causes have a key in common."""
+    reporter: str = ""
+    """If a shared fixture failed: the test that reports this failure for all, which may be this one."""
 
     @property
     def bad(self) -> bool:

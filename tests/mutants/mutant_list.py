@@ -66,17 +66,17 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     # The frame of the checks, and their arguments
     ("cluster/check.py", "checks_frame checks_require checks_unseen"): [
         ("Check.verdict", 'tuple(getattr(cluster, "missing_hosts", ()))', "()"),
-        (
-            "Check.verdict",
-            "if not missing or isinstance(verdict, Broken | NotLookedAt):",
-            "if not missing or isinstance(verdict, Ok):",
-        ),
+        ("Check.verdict", "missing and isinstance(verdict, Ok | Pending)", "missing and isinstance(verdict, Pending)"),
         ("require", "if again and not failing:", "if False:"),
     ],
     ("cluster/check.py", "checks_unseen"): [
         ("require", "if not held.keys() - first:", "if False:"),
         ("observed_or_not", "is_shared(cluster) and (", "("),
-        ("Check.verdict", "isinstance(verdict, Broken | NotLookedAt)", "isinstance(verdict, Broken)"),
+        (
+            "Check.verdict",
+            "missing and isinstance(verdict, Ok | Pending)",
+            "missing and not isinstance(verdict, Broken)",
+        ),
     ],
     ("provision/existing/left_jobs.py", "left_jobs"): [("_described", ".alive:", ".alive is None:")],
     ("faults/fault.py", "faults_connected"): [("checked_hosts", "cluster.require_faults_allowed()", "pass")],

@@ -75,9 +75,9 @@ def replace():
         say("deploy")
         progress("ready after 0.0 s")
         if os.environ.get("FAIL_DEPLOYMENT"):
-            from nomad_testkit.errors import BrokenError
+            from nomad_testkit.errors import BrokenError, Cause
 
-            error = BrokenError("host i-1: unit consul failed")
+            error = BrokenError("host i-1: unit consul failed", causes=[Cause("agent-failed", "consul")])
             error.add_note("evidence of nt-1 is in /somewhere")
             raise error
         roles = Roles(("servers",), ("servers",), ("clients",))

@@ -4,7 +4,7 @@ from typing import Any
 import pytest
 from fake_clock import Clock
 
-from nomad_testkit.errors import BrokenError, WaitTimeout
+from nomad_testkit.errors import BrokenError, Cause, DeployError, WaitTimeout
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 
@@ -76,3 +76,22 @@ def test_looks_become_rarer_up_to_the_longest_pause() -> None:
     deadline = Deadline.after(60)
     wait_until("it", lambda: next(answers), deadline=deadline, interval=0.2, longest=0.6, sleep=pauses.append)
     assert pauses == pytest.approx([0.2, 0.3, 0.45, 0.6, 0.6, 0.6])
+
+
+@pytest.mark.parametrize(
+    ("answer", "cause"),
+    [
+        (Pending("no", Cause("absent", "nomad")), Cause("absent", "nomad")),
+        (Broken("no", (Cause("failed"), Cause("failed"))), Cause("failed")),
+        (Pending("no"), Cause("timeout", "clients-# (#)")),
+        (Broken("no"), Cause("broken", "clients-# (#)")),
+    ],
+)
+def test_the_cause_reaches_an_error_that_wraps_the_wait(
+    wait: Callable[..., Any], answer: Pending | Broken, cause: Cause
+) -> None:
+    with pytest.raises((WaitTimeout, BrokenError)) as waited:
+        wait("clients-3 (i-0a1b2c3d4e5f60718)", lambda: answer)
+    wrapping, unrelated = DeployError("wraps it"), DeployError("a teardown that fails too")
+    wrapping.__cause__ = unrelated.__context__ = waited.value
+    assert (waited.value.causes, wrapping.causes, unrelated.causes) == ((cause,), (cause,), ())
