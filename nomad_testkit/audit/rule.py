@@ -12,6 +12,7 @@ from nomad_testkit.audit.findings import Severity
 from nomad_testkit.errors import UsageError
 
 Scope = Literal["host", "cluster"]
+Worse = Literal["lower", "higher", "fuller"]
 TOPICS = ("Survives a restart", "Survives a loss", "Runs workloads", "Has headroom", "Is locked")
 OWN = "Your own"
 
@@ -61,6 +62,8 @@ class Rule:
     judge: Callable[[Any], Iterable[Any] | None]
     proof: str = ""
     """The evidence on which it reports an error."""
+    worse: Worse | None = None
+    """Which way the first number of a finding gets worse."""
 
 
 def rule(
@@ -72,12 +75,14 @@ def rule(
     topic: str = OWN,
     on_images: bool = False,
     proof: str = "",
+    worse: Worse | None = None,
 ) -> Callable[[Callable[[Any], Iterable[Any] | None]], Rule]:
     """Register a function as a rule; its docstring is the reason. Raise UsageError for a wrong argument.
 
     The function of a host's rule takes `HostFacts`, and yields a text for each defect. That of a cluster's rule takes
     `ClusterFacts`, and yields pairs of the affected `HostFacts` and a text. `proof` describes the evidence for an
-    error.
+    error. `worse` says which way the first number of a text gets worse: ``lower``, ``higher``, or ``fuller`` for a
+    percentage. A comparison with a baseline then sees a finding that has become much worse.
 
     >>> @rule("swap-on", "warning", remedy="Remove the swap file from the image.")  # doctest: +SKIP
     ... def swap_on(host):
@@ -89,6 +94,7 @@ def rule(
         ("id", id, re.fullmatch(r"[a-z][a-z0-9]*(-[a-z0-9]+)*", str(id)), "lower-case words with hyphens"),
         ("severity", severity, severity in get_args(Severity), "error or warning"),
         ("scope", scope, scope in get_args(Scope), "host or cluster"),
+        ("worse", worse, worse in (None, *get_args(Worse)), "lower, higher or fuller"),
     ):
         if not fits:
             raise UsageError(f"rule {id!r}: {name}: found {found!r}, expected {expected}")
@@ -99,7 +105,8 @@ def rule(
         # pytest may import a conftest.py twice in one process.
         if id in _RULES and _origin(_RULES[id].judge) != _origin(judge):
             raise UsageError(f"rule {id!r}: expected a new id, found that of {':'.join(_origin(_RULES[id].judge))}")
-        _RULES[id] = Rule(id, severity, scope, topic, reason, remedy, on_images and scope == "host", judge, proof)
+        judges_images = on_images and scope == "host"
+        _RULES[id] = Rule(id, severity, scope, topic, reason, remedy, judges_images, judge, proof, worse)
         return _RULES[id]
 
     return register

@@ -28,7 +28,7 @@ _PEM = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re
 _TIME_SERVICE = re.compile(r"(systemd-timesyncd|chronyd?|ntpd?|ntpsec|ntpd-rs|openntpd)\.service")
 
 
-@rule("open-files-limit", "warning", remedy="Set LimitNOFILE=65536 in the unit.", on_images=True)
+@rule("open-files-limit", "warning", remedy="Set LimitNOFILE=65536 in the unit.", on_images=True, worse="lower")
 @per_agent
 def open_files_limit(agent: AgentFacts) -> Iterator[str]:
     """Each connection and each task takes file descriptors; without any, the agent stops serving."""
@@ -40,7 +40,7 @@ def open_files_limit(agent: AgentFacts) -> Iterator[str]:
         yield f"{agent.name} may open {limit} files (LimitNOFILE)"
 
 
-@rule("process-limit", "warning", remedy="Set the limit to infinity in the unit.", on_images=True)
+@rule("process-limit", "warning", remedy="Set the limit to infinity in the unit.", on_images=True, worse="lower")
 @per_agent
 def process_limit(agent: AgentFacts) -> Iterator[str]:
     """At a limit of its unit, the agent cannot start a thread or a task, or is killed."""
@@ -51,7 +51,7 @@ def process_limit(agent: AgentFacts) -> Iterator[str]:
         yield f"{agent.unit['Id']} has RuntimeMaxSec={span}"
 
 
-@rule("disk-space", "warning", remedy="Free some space, or enlarge the volume.", on_images=True)
+@rule("disk-space", "warning", remedy="Free some space, or enlarge the volume.", on_images=True, worse="fuller")
 def disk_space(host: HostFacts) -> Iterator[str]:
     """A server with a full disk stops Raft, and a client cannot start tasks."""
     disks = {"/": host.section("root-disk")}
