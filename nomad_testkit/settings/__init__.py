@@ -353,6 +353,12 @@ class Settings:
         "which of several AMIs a lookup, variable, resource or module gets, such as var.pool_ami=client; repeatable",
         repeatable=True,
     )
+    baseline: Path | None = setting_field(
+        None, read.baseline, "FILE", "file with the recorded behaviour that the cluster is compared with"
+    )
+    accept_losses: bool = setting_field(
+        False, read.switch, None, "list what the cluster has lost since the baseline or in a rollout, and do not fail"
+    )
     ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
     """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
 
@@ -516,7 +522,7 @@ def empty_subject(metavar: str | None) -> str:
 def _seen_from(folder: Path, setting: Setting, text: str) -> str:
     """Resolve a path setting against a folder; return any other text unchanged."""
     path = folder / Path(text).expanduser()
-    if setting.parse in (read.folder, read.page, read.program, read.file, read.jobs) or (
+    if setting.parse in (read.folder, read.page, read.program, read.file, read.jobs, read.baseline) or (
         setting.parse is read.folder_or_name and path.exists()
     ):
         return str(path)
@@ -547,14 +553,14 @@ OF_EXAMPLE = (
 """The settings that fit only one example."""
 SOURCES = ("source_mirror", "source_stand_in")
 """Where the embedded EC2 gets the source AMIs of templates."""
-_RARELY_USED = ("audit_strict", "source_required", *SOURCES)
+_RARELY_USED = ("audit_strict", "accept_losses", "source_required", *SOURCES)
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)
 """How an example is deployed."""
 JOBS = ("jobs", "job_var_file", "job_settle_time")
 """Which of the project's jobs the suites run, and how."""
 SUBJECTS = (
     *("target", "example", "ami", "from_ami", "attach", "var_file", "setup", "jobs", "job_var_file", *AGENTS),
-    *("workspace", "amis", "from_amis", "from_example"),
+    *("workspace", "amis", "from_amis", "from_example", "baseline"),
 )
 """The settings that say what is tested."""
 

@@ -126,8 +126,21 @@ def folder(text: str) -> Path:
 
 
 def page(text: str) -> Path:
+    """Read the path of a report."""
+    return new_file(text, "report.html")
+
+
+def baseline(text: str) -> Path:
+    """Read the path of a baseline, which may not exist yet."""
+    path = Path(text).expanduser().absolute()
+    if exists(path) and not path.is_file():
+        raise Wrong("the path of a file, such as baseline.json")
+    return path
+
+
+def new_file(text: str, example: str = "baseline.json") -> Path:
     """Read the path of a writable file."""
-    path, expected = Path(text).expanduser(), "a file that can be written, such as report.html"
+    path, expected = Path(text).expanduser(), f"a file that can be written, such as {example}"
     try:
         if path.is_dir():
             raise Wrong(f"{expected}; this is a folder")

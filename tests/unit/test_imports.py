@@ -28,6 +28,7 @@ LAYERS = """
     targets
     sweep cluster
     checks audit
+    baseline
     faults operations
     provision
     deployment
@@ -55,6 +56,7 @@ INSIDE = {
         "settings.job_files"
     ),
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
+    "test_compare": "baseline.comparison baseline.observer baseline.record plugin.baseline_hooks",
     "test_backups": "jobs.job suite.own_clusters",
     "test_encrypted": (
         "agents.inventory checks.per_agent cluster.secrets ec2.vpc.certificates faults.changes suite.own_clusters"
@@ -64,7 +66,8 @@ INSIDE = {
     "test_operations": "suite.own_clusters",
     "test_reboot": "operations.reboot operations.reboot.coming_back operations.project_jobs.verdicts suite.own_jobs",
     "test_rollout": (
-        "operations.rollout.baseline provision.terraform.changes.rollout_change suite.own_clusters suite.own_jobs"
+        "operations.rollout.baseline provision.terraform.changes.rollout_change suite.own_clusters suite.own_jobs "
+        "baseline.acceptance"
     ),
     "test_upgrade": "downloads.agents.versions suite.own_clusters",
 }

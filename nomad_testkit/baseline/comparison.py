@@ -1,0 +1,233 @@
+"""Compare two records: what is lost, what else differs, and what could not be compared."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from nomad_testkit.baseline.losses import is_loss, is_same, is_set
+from nomad_testkit.baseline.record import (
+    AT_TIMES,
+    CONFIG,
+    ERRORS,
+    FINDINGS,
+    LIMITS,
+    METRICS,
+    NODE,
+    SUITES,
+    WARNINGS,
+    Facts,
+    Group,
+    Record,
+    Value,
+    kind_of,
+)
+from nomad_testkit.baseline.sources.agents import VERSION
+from nomad_testkit.baseline.sources.findings import is_new, known_as
+from nomad_testkit.baseline.wording import in_words
+from nomad_testkit.errors import Cause, CheckFailed
+
+REMEDY = "Restore it. If the loss is intended, run the night once with --accept-losses."
+_PROBLEMS = (ERRORS, WARNINGS, FINDINGS)
+_MOST_ALIKE = 3
+"""So many facts of one section that are gone or new get a line each; more share one."""
+
+
+@dataclass(frozen=True)
+class Difference:
+    """One fact that differs; a value is None in the record that does not have it."""
+
+    group: str
+    section: str
+    key: str
+    old: Value
+    new: Value
+    is_loss: bool
+    detail: str = ""
+    """The log line or finding behind it, if the record has just been made."""
+
+    @property
+    def change(self) -> str:
+        """What has happened to it, in words."""
+        if self.old is None:
+            return "is new" if self.new is True else f"is new: {in_words(self.new)}"
+        if self.new is None:
+            return "is gone" if self.old is True else f"is gone, was {in_words(self.old)}"
+        old, new = in_words(self.old), in_words(self.new)
+        return "has another value" if old == new else f"was {old}, is {new}"
+
+    def __str__(self) -> str:
+        detail = f": {self.detail}" if self.detail else ""
+        return f"{self.section}: {self.key} {self.change}{detail}"
+
+    def cause(self) -> Cause:
+        """Return it as the cause of a failure."""
+        return Cause("loss", f"{self.section}: {self.key}", self.group, REMEDY)
+
+    def describe(self) -> dict[str, Any]:
+        """Return it as JSON types."""
+        return {"group": self.group, "section": self.section, "key": self.key, "old": self.old, "new": self.new}
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The result of `compare`."""
+
+    differences: Sequence[Difference] = ()
+    not_compared: Sequence[str] = ()
+    is_of_another_cluster: bool = False
+    """Whether the records are of different targets or examples."""
+
+    @property
+    def losses(self) -> list[Difference]:
+        """The differences that fail a night."""
+        return [one for one in self.differences if one.is_loss]
+
+    @property
+    def others(self) -> list[Difference]:
+        """The differences that are only listed."""
+        return [one for one in self.differences if not one.is_loss]
+
+
+def compare(old: Record, new: Record) -> Comparison:
+    """Compare how two clusters behaved."""
+    for what, before, now in (("target", old.target, new.target), ("example", old.example, new.example)):
+        if before != now:
+            why = f"everything: the baseline is of the {what} {before}, not of {now}"
+            return Comparison(not_compared=[why], is_of_another_cluster=True)
+    not_compared: list[str] = []
+    partners = _partners(old, new)
+    gone = sorted(old.groups.keys() - partners.values() - {SUITES})
+    differences = [Difference(name, "hosts", "the group", True, None, is_loss=True) for name in gone]
+    is_resized = any(new.groups[name].hosts != old.groups[partner].hosts for name, partner in partners.items())
+    for name, group in sorted(new.groups.items()):
+        if name not in partners:
+            if name != SUITES:
+                differences.append(Difference(name, "hosts", "the group", None, True, is_loss=False))
+            continue
+        earlier = old.groups[partners[name]]
+        if earlier.hosts != group.hosts:
+            differences.append(Difference(name, "hosts", "their number", earlier.hosts, group.hosts, is_loss=False))
+        for section in sorted({*earlier.sections, *group.sections}):
+            if why := group.why_unseen(section) or earlier.why_unseen(section):
+                not_compared.append(f"{section} on {name}: {why}")
+                continue
+            for key, before, now in _changes(section, earlier, group):
+                lost = is_loss(section, key, before, now) and not _is_explained(
+                    section, key, earlier, group, is_resized
+                )
+                detail = new.details.get((name, section, key), "")
+                differences.append(Difference(name, section, key, before, now, lost, detail))
+    return Comparison(differences, not_compared)
+
+
+def _partners(old: Record, new: Record) -> dict[str, str]:
+    """Map tonight's groups to the earlier ones: by name, or if one was renamed by its roles."""
+    partners = {name: name for name in new.groups if name in old.groups}
+    for name in sorted(new.groups.keys() - partners.keys() - {SUITES}):
+        free = sorted(old.groups.keys() - partners.values() - {SUITES})
+        alike = [other for other in free if old.groups[other].roles == new.groups[name].roles]
+        if len(alike) == 1:
+            partners[name] = alike[0]
+    return partners
+
+
+def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value, Value]]:
+    kind = kind_of(section)
+    before, now = old.sections.get(section, {}), new.sections.get(section, {})
+    if kind == LIMITS and not (before and now):  # the process is new or gone, which its unit shows
+        return
+    if kind == FINDINGS:
+        before, now = _under_common_keys(before, now)
+    for key in sorted({*before, *now}):
+        one, other = before.get(key), now.get(key)
+        if is_same(one, other) or AT_TIMES in (one, other):
+            continue
+        if kind in _PROBLEMS or is_set(one) or is_set(other):
+            yield key, one, other
+
+
+def _under_common_keys(before: Facts, now: Facts) -> tuple[Facts, Facts]:
+    """Give findings that cover each other one key; their words may differ, as with the hosts that they list."""
+    covered = {key: before[known] for key in now if (known := known_as(key, before))}
+    gone = {key: value for key, value in before.items() if not known_as(key, now)}
+    return {**gone, **covered}, now
+
+
+def _is_explained(section: str, key: str, old: Group, new: Group, is_resized: bool) -> bool:
+    """Return whether what looks like a loss only follows from another size of the cluster, or another version."""
+    kind = kind_of(section)
+    if kind == FINDINGS:
+        return is_resized and key.partition(": ")[0] in _rules_of_clusters()
+    if kind == METRICS:  # a single server has no followers to report on
+        return old.hosts > 1 and new.hosts == 1 and any(role.endswith("_servers") for role in new.roles)
+    if kind == CONFIG:
+        before, now = old.sections.get(section, {}), new.sections.get(section, {})
+        return bool(now) and before.get(VERSION) != now.get(VERSION) and _is_retired(key, now)
+    # The agents' fingerprints are theirs to rename; the drivers and the configuration show what is gone.
+    return kind == NODE and key.startswith("attr.") and _version(old) != _version(new)
+
+
+def _rules_of_clusters() -> set[str]:
+    from nomad_testkit.audit import rules
+
+    return {rule.id for rule in rules() if rule.scope == "cluster"}
+
+
+def _version(group: Group) -> list[Value]:
+    return [group.sections.get(f"{CONFIG} {agent}", {}).get(VERSION) for agent in ("nomad", "consul")]
+
+
+def _is_retired(key: str, now: Facts) -> bool:
+    """Return whether an agent no longer has a setting: it reports one that is only unset, or its empty block."""
+    parts = key.split(".")
+    if any(".".join(parts[:length]) in now for length in range(1, len(parts) + 1)):
+        return False
+    # The agents' own names begin with a capital letter, and the first one that is missing tells whose name is gone.
+    for length, part in enumerate(parts, 1):
+        if not any(other.startswith(".".join(parts[:length]) + ".") for other in now):
+            return part[:1].isupper()
+    return False
+
+
+def lines(differences: Sequence[Difference]) -> list[str]:
+    """Describe differences. Groups with the same one share its line, and so do many alike facts of a section."""
+    groups: dict[str, list[str]] = {}
+    first: dict[str, Difference] = {}
+    for one in differences:
+        name = f"{one.section}: {one.key} {one.change}"
+        groups.setdefault(name, []).append(one.group)
+        first.setdefault(name, one)
+    alike: dict[tuple[str, str, str], list[Difference]] = {}
+    for name, one in first.items():
+        shares = one.change in ("is new", "is gone") and kind_of(one.section) not in _PROBLEMS
+        alike.setdefault((", ".join(groups[name]), one.section, one.change if shares else name), []).append(one)
+    found = []
+    for (hosts, section, change), some in alike.items():
+        if len(some) <= _MOST_ALIKE:
+            found += [f"on {hosts}, {one}" for one in some]
+        else:
+            examples = ", ".join(one.key for one in some[:_MOST_ALIKE])
+            found.append(f"on {hosts}, {section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}")
+    return found
+
+
+def require_no_loss(losses: Sequence[Difference], since: str) -> None:
+    """Raise CheckFailed with each loss; `since` names the earlier record."""
+    __tracebackhide__ = True
+    if not losses:
+        return
+    first, *others = lines(losses)
+    more = f" (and {len(others)} more)" if others else ""
+    message = [f"lost since {since}: {first}{more}", *(f"- {line}" for line in others), f"remedy: {REMEDY}"]
+    raise CheckFailed("\n".join(message), causes=[loss.cause() for loss in losses])
+
+
+def has_finding(record: Record, rule: str, found: str) -> bool:
+    """Return whether a record has a finding on any hosts, with a value that is not clearly better."""
+    for group in record.groups.values():
+        certain = {key: value for key, value in group.sections.get(FINDINGS, {}).items() if value != AT_TIMES}
+        if not is_new(rule, found, certain):
+            return True
+    return False

@@ -1,0 +1,68 @@
+"""The rules that say which difference between two records is a loss. They know kinds of facts, and no single case."""
+
+from __future__ import annotations
+
+import re
+
+from nomad_testkit.baseline.record import (
+    CONFIG,
+    ERRORS,
+    FINDINGS,
+    JOBS,
+    LIMITS,
+    PORTS,
+    VARIES,
+    WARNINGS,
+    Value,
+    kind_of,
+)
+from nomad_testkit.baseline.sources.findings import is_clearly_worse
+from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED, UNLIMITED
+
+_LIMIT = re.compile(r"(?i)limit|max|burst|conns|watches|instances|backlog")
+_NOT_A_CAPACITY = re.compile(r"(?i)time|ttl|age\b|interval|duration|delay|stale|wait|rotate|port")
+"""A shorter wait or fewer old files are choices; a lower limit refuses work."""
+_NOTHING: tuple[Value, ...] = (None, "", [], False, "false", "0s", "null", "None", "default", "dc1", "global")
+"""Also what jq and the AWS CLI print for a missing value, and the agents' names for an unset pool or place."""
+
+
+def is_set(value: Value) -> bool:
+    """Return whether a value is on, or has content."""
+    return value not in _NOTHING
+
+
+def is_same(old: Value, new: Value) -> bool:
+    """Return whether two values are equal, or differ only as two machines or two hosts do."""
+    if VARIES in (old, new):
+        return is_set(old) and is_set(new)
+    return old == new or (str(old).endswith(INHERITED) and str(new).endswith(INHERITED))
+
+
+def is_loss(section: str, key: str, old: Value, new: Value) -> bool:
+    """Return whether a fact's change is a loss; None stands for a fact that a record does not have."""
+    kind = kind_of(section)
+    if kind in (ERRORS, FINDINGS):
+        return new is not None and (old is None or is_clearly_worse(key, old, new))
+    if kind == WARNINGS:
+        return False
+    if kind == JOBS:
+        return old == "works"
+    if is_set(old) and not is_set(new):
+        # For the kernel and for limits, 0 is a value like any other.
+        return kind == CONFIG or new is None or isinstance(new, bool | str | list)
+    if isinstance(old, list) and isinstance(new, list):
+        if kind == PORTS:
+            return ANYWHERE not in new and not set(old) <= set(new)
+        return set(new) < set(old)
+    is_limit = kind == LIMITS or (_LIMIT.search(key) and not _NOT_A_CAPACITY.search(key))
+    return bool(is_limit) and _is_much_lower(_number(old), _number(new))
+
+
+def _number(value: Value) -> Value:
+    return int(value.removesuffix(INHERITED)) if isinstance(value, str) and value.endswith(INHERITED) else value
+
+
+def _is_much_lower(old: Value, new: Value) -> bool:
+    if isinstance(new, bool) or not isinstance(new, int | float) or new < 0:  # the agents write -1 for no limit
+        return False
+    return old == UNLIMITED or (isinstance(old, int | float) and 2 * new < old)

@@ -1,0 +1,226 @@
+"""Observe a running cluster until its record is complete, or until it shows no loss."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from typing import TYPE_CHECKING, TypeVar
+
+from nomad_testkit.audit import Report, audit
+from nomad_testkit.audit.result import apply_waivers
+from nomad_testkit.baseline import merging
+from nomad_testkit.baseline.comparison import Comparison, Difference, compare
+from nomad_testkit.baseline.look import Look, agents_of, general_for, look_at, metrics_of, metrics_section
+from nomad_testkit.baseline.record import (
+    AT_TIMES,
+    CONFIG,
+    FINDINGS,
+    LIMITS,
+    TASK,
+    Facts,
+    Group,
+    Record,
+    Value,
+    kind_of,
+)
+from nomad_testkit.baseline.sources import findings
+from nomad_testkit.checks.actions.tasks import STARTS, Started, drivers_of, started, usable_clients
+from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.errors import WaitTimeout
+from nomad_testkit.jobs.probes import Probe
+from nomad_testkit.redaction import redact
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+if TYPE_CHECKING:
+    from nomad_testkit.agents.agent import AgentName
+    from nomad_testkit.audit.waivers import Waiver
+    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.cluster.host import Host
+
+T = TypeVar("T")
+
+LOSS_SECONDS = 60.0
+"""How long a loss has to last if the fact may only be late, as with a driver that is not yet detected."""
+_METRICS_SECONDS = 45.0
+"""The agents collect metrics in intervals of ten seconds, unless that is configured."""
+_THREADS = 16
+_NEVER_LATE = (CONFIG, LIMITS)
+
+
+class Observer:
+    """Looks at the hosts of a cluster, as often as it is asked to. It only reads."""
+
+    def __init__(self, cluster: Cluster, probes: Sequence[Started] = (), waivers: Iterable[Waiver] = ()) -> None:
+        self._cluster, self._probes, self._waivers = cluster, probes, tuple(waivers)
+        self._hosts = list(cluster.own_hosts)
+        self._looks: dict[Host, list[Look]] = {host: [] for host in self._hosts}
+        self._intervals: dict[tuple[Host, AgentName], dict[str, Facts]] = {}
+        self._unread: dict[tuple[Host, AgentName], str] = {}
+        self._report: Report | None = None
+
+    def look(self) -> None:
+        """Look at every host once more."""
+        self._on_each_host(self._look_at)
+
+    def audit(self) -> Report:
+        """Audit the cluster, and keep the findings for the record."""
+        self._report = audit(self._cluster)
+        return self._report
+
+    def complete(self, *, whole_intervals: int = 1) -> None:
+        """Look again, once each agent has ended so many intervals of metrics since the first look."""
+        self._await_metrics(Deadline.after(_METRICS_SECONDS), dict.fromkeys(self._intervals, 1 + whole_intervals))
+        self.look()
+
+    def compared_with(
+        self, old: Record, *, within: float = LOSS_SECONDS, is_intended: Callable[[Difference], bool] | None = None
+    ) -> Comparison:
+        """Compare the cluster with a record; look again while a lost fact may be late, or a new error may recur."""
+        deadline = Deadline.after(within)
+        while True:
+            record, doubtful = self._record()
+            found = compare(old, record)
+            kinds = {kind_of(loss.section) for loss in found.losses if not (is_intended and is_intended(loss))}
+            may_recur = any(not _has(old, *error) for error in doubtful)
+            if deadline.passed or kinds & set(_NEVER_LATE) or not (kinds or may_recur):
+                return found
+            self._await_metrics(deadline, {agent: len(seen) + 1 for agent, seen in self._intervals.items()})
+            self.look()
+            if FINDINGS in kinds:
+                self.audit()
+
+    def record(self) -> Record:
+        """Return what the looks so far have shown."""
+        return self._record()[0]
+
+    def _await_metrics(self, deadline: Deadline, wanted: Mapping[tuple[Host, AgentName], int]) -> None:
+        """Wait until so many intervals of each agent are read, or else until the deadline."""
+
+        def probe() -> Ok[None] | Pending:
+            self._on_each_host(self._read_metrics)
+            is_done = wanted and all(len(self._intervals[agent]) >= count for agent, count in wanted.items())
+            return Ok(None) if is_done else Pending("an agent has not published them")
+
+        with suppress(WaitTimeout):  # with a longer interval, no name counts as regular
+            wait_until("the next metrics", probe, deadline=deadline if wanted else deadline.child(10), interval=2.0)
+
+    def _on_each_host(self, do: Callable[[Host], T]) -> list[T]:
+        with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-baseline") as pool:
+            return list(pool.map(do, self._hosts))
+
+    def _look_at(self, host: Host) -> None:
+        running = {
+            task.probe.driver: task.outcome.value
+            for task in self._probes
+            if task.host == host and isinstance(task.outcome, Ok)
+        }
+        looks = self._looks[host]
+        since = next((look.clock for look in looks if look.clock), None)
+        looks.append(look_at(self._cluster, host, running, since))
+        self._read_metrics(host)
+
+    def _read_metrics(self, host: Host) -> None:
+        for agent in agents_of(self._cluster, host):
+            found = metrics_of(host, agent)
+            if isinstance(found, str):
+                self._unread[host, agent] = found
+            else:
+                began, gauges = found
+                self._intervals.setdefault((host, agent), {})[began] = gauges
+
+    def _record(self) -> tuple[Record, set[tuple[str, str, str]]]:
+        """Return the record, and the errors in it that count if they recur."""
+        groups: dict[str, Group] = {}
+        details: dict[tuple[str, str, str], str] = {}
+        doubtful: set[tuple[str, str, str]] = set()
+        roles = asdict(self._cluster.roles)
+        for name in dict.fromkeys(host.instance.group for host in self._hosts):
+            hosts = [host for host in self._hosts if host.instance.group == name]
+            facts = [self._facts_of(host) for host in hosts]
+            sections = merging.over_hosts([one.sections for one in facts])
+            # What one host could not show, another of its group may have shown.
+            unseen = {key: why for key, why in facts[0].unseen.items() if all(key in one.unseen for one in facts)}
+            unseen |= {key: why for one in facts for key, why in one.unseen.items() if key.startswith(f"{TASK} ")}
+            groups[name] = Group(sections, len(hosts), tuple(role for role in roles if name in roles[role]), unseen)
+            for one in facts:
+                details |= {(name, section, key): text for (section, key), text in one.details.items()}
+                doubtful |= {(name, section, key) for section, key in one.doubtful}
+        return Record(groups, self._cluster.target.name, _example_of(self._cluster), details), doubtful
+
+    def _facts_of(self, host: Host) -> merging.HostFacts:
+        facts = merging.over_time(self._looks[host])
+        for agent in agents_of(self._cluster, host):
+            if intervals := self._intervals.get((host, agent)):
+                facts.sections[metrics_section(agent)] = merging.over_intervals(list(intervals.values()))
+            else:
+                facts.unseen[metrics_section(agent)] = self._unread.get(
+                    (host, agent), "the agent has only just started"
+                )
+        for task in self._probes:
+            if task.host == host:
+                _add_outcome(facts, task)
+        if self._report is not None:
+            self._add_findings(facts, host, self._report)
+        return facts
+
+    def _add_findings(self, facts: merging.HostFacts, host: Host, report: Report) -> None:
+        groups = {one.name: one.instance.group for one in self._cluster.hosts}
+        result = apply_waivers(report, self._waivers, groups)
+        general = general_for(host)
+        known: dict[str, Value] = {}
+        for rule in result.not_checked:
+            known |= findings.not_checked(rule)
+        # A waived finding is never new, and is not new either once its waiver has gone.
+        for waived, _ in result.waived:
+            known[findings.key_of(waived.rule, general(waived.found))] = AT_TIMES
+        for one in result.findings:
+            if host.name in one.hosts or not one.hosts:
+                fact = findings.facts_of([(one.rule, general(one.found))])
+                known |= fact
+                facts.details[FINDINGS, next(iter(fact))] = f"{one.found}; remedy: {one.remedy}"
+        facts.sections[FINDINGS] = known
+
+
+def _example_of(cluster: Cluster) -> str:
+    if cluster.example is None:
+        return ""
+    # A team's configuration is the same one in another directory.
+    return "Terraform" if cluster.has("reapply") else cluster.example.name
+
+
+def _has(record: Record, group: str, section: str, key: str) -> bool:
+    return group in record.groups and key in record.groups[group].sections.get(section, {})
+
+
+def _add_outcome(facts: merging.HostFacts, task: Started) -> None:
+    section = f"{TASK} {task.probe.driver}"
+    if isinstance(task.outcome, Ok):
+        facts.add(section, "it starts", True)
+    elif isinstance(task.outcome, NotLookedAt):
+        facts.unseen[section] = general_for(task.host)(f"needs {task.outcome.needs}")
+    else:
+        why = task.outcome.seen if isinstance(task.outcome, Pending) else task.outcome.reason
+        facts.add(section, "it starts", False, redact(why))
+
+
+@contextmanager
+def probed(cluster: Cluster, waivers: Iterable[Waiver] = ()) -> Iterator[Observer]:
+    """Run a task with each driver on one client of each group, and yield an observer whose record is complete."""
+    probes: list[tuple[Host, Probe]] = []
+    if cluster.has("nomad") and cluster.nomad_clients:
+        clients, _ = usable_clients(cluster, "a probe task")
+        for host in _first_of_each_group(clients):
+            probes += [(host, Probe(clients[host], driver)) for driver in drivers_of(clients[host])]
+    with started(cluster, "service", probes, STARTS) as tasks:
+        observer = Observer(cluster, tasks, waivers)
+        observer.look()
+        observer.audit()
+        # The interval of the first look has ended before the tasks started, and lacks their metrics.
+        observer.complete(whole_intervals=2)
+        yield observer
+
+
+def _first_of_each_group(hosts: Mapping[Host, object]) -> list[Host]:
+    return list({host.instance.group: host for host in reversed(list(hosts))}.values())

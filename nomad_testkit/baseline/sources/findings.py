@@ -1,0 +1,78 @@
+"""The audit's findings as facts: what each is about, and its measured value."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+from nomad_testkit.audit import rules
+from nomad_testkit.baseline.record import AT_TIMES, Value
+from nomad_testkit.baseline.wording import general
+
+_NUMBER = re.compile(r"(?<![\w./-])\d+(?![\w-]|\.\w)")
+_VARYING = re.compile(r"(?<![\w.-])(v?\d[\d.:+-]*[a-z]{0,3}|i-[0-9a-f]+|[a-z_]+-\d+)(?![\w-]|\.\w)")
+"""A number, version, date or duration, or the name of a host."""
+_OF_PORTS = re.compile(r"\b(ports?|tcp|udp)\b")
+_FILLERS = {"and", "is", "are", "has", "have", "#", "..."}
+
+
+def key_of(rule: str, found: str) -> str:
+    """Return what a finding is about: its text without counts, versions and hosts. Ports stay.
+
+    >>> key_of("disk-space", "/ is 80% full on web-1"), key_of("open", "port 4646 of 10.0.0.2; s3-sync.service")
+    ('disk-space: / is #% full on #', 'open: port 4646 of <address>; s3-sync.service')
+    """
+    text = general(found)
+    has_ports = _OF_PORTS.search(text)
+    return f"{rule}: " + _VARYING.sub(lambda word: word[0] if has_ports and word[0].isdigit() else "#", text)
+
+
+def not_checked(rule: str) -> dict[str, Value]:
+    """Return the fact that a rule could not look. It may have missed what a later audit finds."""
+    return {f"{rule}: (not checked)": AT_TIMES}
+
+
+def facts_of(findings: Iterable[tuple[str, str]]) -> dict[str, Value]:
+    """Return findings, given by rule and text, each with its first number if the rule says which way that is worse."""
+    measured = {rule.id for rule in rules() if rule.worse}
+    facts: dict[str, Value] = {}
+    for rule, found in findings:
+        number = _NUMBER.search(general(found)) if rule in measured else None
+        facts[key_of(rule, found)] = int(number[0]) if number else True
+    return facts
+
+
+def known_as(key: str, facts: Mapping[str, Value]) -> str | None:
+    """Return the key of the finding that covers another, which may list fewer things; None if it is new."""
+    if key in facts:
+        return key
+    rule = key.partition(": ")[0]
+    if unchecked := not_checked(rule).keys() & facts.keys():
+        return unchecked.pop()
+    earlier = [other for other in facts if other.partition(": ")[0] == rule]
+    if earlier and _words(key) <= set().union(*map(_words, earlier)):
+        return max(earlier, key=lambda other: len(_words(other) & _words(key)))
+    return None
+
+
+def is_new(rule: str, found: str, facts: Mapping[str, Value]) -> bool:
+    """Return whether a finding is not among some, or is clearly worse."""
+    ((key, value),) = facts_of([(rule, found)]).items()
+    known = known_as(key, facts)
+    return known is None or is_clearly_worse(key, facts[known], value)
+
+
+def _words(key: str) -> set[str]:
+    return set(re.findall(r"[\w./@-]*\w", re.sub(r"<\w+>", "", key))) - _FILLERS
+
+
+def is_clearly_worse(key: str, old: Value, new: Value) -> bool:
+    """Return whether a finding's value has changed by more than a factor of two, the way that its rule calls worse."""
+    if isinstance(old, bool) or isinstance(new, bool) or not (isinstance(old, int) and isinstance(new, int)):
+        return False
+    worse = next((rule.worse for rule in rules() if rule.id == key.partition(": ")[0]), None)
+    if worse == "lower":
+        return 2 * new < old
+    if worse == "fuller":
+        return 2 * (100 - new) < 100 - old
+    return worse == "higher" and new > 2 * old

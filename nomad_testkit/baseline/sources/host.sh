@@ -1,0 +1,77 @@
+# Prints what a baseline records of one host, in sections: the byte 036, a name, a line feed, and text. It only reads.
+# $allocations has a line for each probe task, with its driver and its allocation's id; $names are looked up.
+export LC_ALL=C PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin
+exec 2>/dev/null
+
+section() { printf '\036%s\n' "$1"; }
+
+process() {  # a process id
+  cat "/proc/$1/limits" "/proc/$1/status"
+  echo "OomScoreAdjust: $(cat "/proc/$1/oom_score_adj")"
+  echo "User: $(stat -c %U "/proc/$1")"
+}
+
+resolves() {  # the command that runs getent in the right place
+  for name in $names; do
+    # A second attempt, so that a busy host does not look like a broken resolver.
+    timeout 3 "$@" getent ahostsv4 "$name" >/dev/null || timeout 8 "$@" getent ahostsv4 "$name" >/dev/null
+    status=$?
+    [ $status -ge 126 ] || echo "$name $status"
+  done
+}
+
+task() {  # a driver and an allocation's id
+  pid=$(grep -lz "^NOMAD_ALLOC_ID=$2\$" /proc/[0-9]*/environ | cut -d / -f 3 | sort -n | head -n 1)
+  [ -n "$pid" ] || return
+  root=/proc/$pid/root
+  section "process $1"; process "$pid"
+  section "variables $1"; sed -z 's/=..*/=set/' "/proc/$pid/environ" | tr '\0' '\n'
+  section "files $1"
+  for path in /bin /sbin /lib /lib64 /usr /etc /tmp /dev/shm /etc/passwd /etc/hosts /etc/resolv.conf \
+    /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt; do
+    [ ! -e "$root$path" ] && [ ! -L "$root$path" ] || echo "$path"
+  done
+  section "resolves $1"
+  [ ! -x "$root/usr/bin/getent" ] || resolves nsenter --target "$pid" --net --mount --root
+  section "resolver $1"; [ -L "$root/etc/resolv.conf" ] || grep '^nameserver' "$root/etc/resolv.conf"
+}
+
+section clock; date +%s.%N
+section container; cat /run/systemd/container
+
+section units
+units=$(systemctl list-units --all --type=service,timer,socket,path --plain --no-legend | cut -d ' ' -f 1)
+properties=Id,LoadState,ActiveState,SubState,UnitFileState,FragmentPath,Transient,MainPID,NRestarts,TasksMax,MemoryMax
+# shellcheck disable=SC2086
+shown=$(systemctl show -p $properties -- $units); echo "$shown"
+section default-tasks; systemctl show -p DefaultTasksMax --value
+for pid in 1 $(echo "$shown" | sed -n 's/^MainPID=\([1-9]\)/\1/p') $agents; do
+  section "process $pid"; process "$pid"
+done
+
+# The team's own services, those that run containers, and any that is down.
+for unit in $(echo "$shown" | awk -v RS= '
+  /FragmentPath=\/(etc|usr\/local|opt)\/|Id=(docker|containerd)\.|ActiveState=failed|SubState=auto-restart/ {
+    match($0, /(^|\n)Id=[^\n]*/); id = substr($0, RSTART, RLENGTH); sub(/.*Id=/, "", id); print id
+  }'); do
+  section "journal $unit"; journalctl -b -q --no-pager -o short-unix -n 200 -u "$unit" | tail -c 32768
+done
+section user-data; tail -c 65536 /var/log/cloud-init-output.log
+
+if listeners=$(ss -Hltunp); then
+  section ports; echo "$listeners"
+  section tasks; grep -lz '^NOMAD_ALLOC_ID=' /proc/[0-9]*/environ | cut -d / -f 3
+  section ephemeral; cat /proc/sys/net/ipv4/ip_local_port_range
+fi
+if routes=$(ip -4 route show table all); then
+  section routes; echo "$routes"
+fi
+
+section mounts; findmnt -rn -o TARGET --fstab | while read -r target; do ! mountpoint -q "$target" || echo "$target"; done
+section sysctls
+cat /etc/sysctl.conf /etc/sysctl.d/*.conf | sed -nE 's/^\s*-?([a-z][A-Za-z0-9_.-]+)\s*=.*/\1/p' | sort -u |
+  while read -r name; do value=$(cat "/proc/sys/$(echo "$name" | tr . /)") && echo "$name $value"; done
+section resolves; resolves
+
+echo "$allocations" | while read -r driver id; do [ -z "$id" ] || task "$driver" "$id"; done
+section end
