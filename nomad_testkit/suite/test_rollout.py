@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from nomad_testkit import Cluster, Example, Settings, diff_amis
+from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged
 from nomad_testkit.operations.rollout.baseline import prepared_rehearsal
@@ -105,6 +106,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 jobs=nomad_settings.jobs or example_job_files(nomad_cluster),
                 job_var_files=nomad_settings.job_var_file,
                 settle=nomad_settings.job_settle_time,
+                accepted=Acceptance.of(nomad_settings),
             ) as begin_rehearsal,
         ):
 

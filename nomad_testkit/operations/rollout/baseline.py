@@ -14,6 +14,11 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.audit import Finding, Report, audit
 from nomad_testkit.audit.result import apply_waivers
+from nomad_testkit.baseline.acceptance import Acceptance
+from nomad_testkit.baseline.comparison import lines, require_no_loss
+from nomad_testkit.baseline.observer import LOSS_SECONDS, Observer
+from nomad_testkit.baseline.record import Record
+from nomad_testkit.baseline.sources.findings import facts_of, is_new
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
 from nomad_testkit.checks.actions.calls import http_probes, try_calls
 from nomad_testkit.checks.actions.tasks import drivers_of
@@ -41,6 +46,7 @@ if TYPE_CHECKING:
 
 FINDING_SECONDS = 60.0
 """How long a new finding of the audit has to last."""
+_NO_LOSS = Acceptance()
 _CANARY = "nomad-testkit/rehearsal"
 Json = Mapping[str, Any]
 
@@ -184,22 +190,14 @@ class NoStaleServices(Check[tuple[Answer[list[str]], ...]]):
 
 
 def new_findings(before: Iterable[Finding], after: Iterable[Finding]) -> list[Finding]:
-    """Return the findings whose rule did not report the same before; counts, versions and hosts may differ.
+    """Return the findings that are new or clearly worse; counts, versions and hosts may differ.
 
     >>> old, new = (Finding("ports", "error", (), text, "") for text in ("ssh on web-1", "ssh, http on web-4"))
     >>> [len(new_findings([old], [one])) for one in (old, new)]
     [0, 1]
     """
-    known: dict[str, set[str]] = {}
-    for finding in before:
-        known.setdefault(finding.rule, {"and"}).update(_words(finding))
-    return [one for one in after if one.rule not in known or not _words(one) <= known[one.rule]]
-
-
-def _words(finding: Finding) -> set[str]:
-    words = {word for word in re.findall(r"[\w-]+", finding.found) if not re.search(r"\d", word)}
-    ports = re.findall(r"(?<![\w.-])\d+(?![\w.])", finding.found) if words & {"port", "ports", "tcp", "udp"} else ()
-    return words.union(ports)
+    known = facts_of((one.rule, one.found) for one in before)
+    return [one for one in after if is_new(one.rule, one.found, known)]
 
 
 @dataclass(frozen=True)
@@ -215,6 +213,8 @@ class Baseline:
     jobs: Sequence[Check[Any]] = field(repr=False)
     """A check for each job that had all its allocations running."""
     report: Report = field(repr=False)
+    record: Record | None = field(default=None, repr=False)
+    """How its hosts and agents behaved."""
 
     def verify(
         self,
@@ -224,6 +224,7 @@ class Baseline:
         waivers: Iterable[Waiver] = (),
         within: float = WITHIN,
         also: Iterable[Callable[[], object]] = (),
+        accepted: Acceptance = _NO_LOSS,
     ) -> None:
         """Raise CheckFailed, with everything that is wrong, unless the cluster has come through unharmed.
 
@@ -231,7 +232,8 @@ class Baseline:
         - No client was terminated before a drain had moved its services.
         - No job, variable or ACL token is lost, and the jobs that ran run again.
         - No terminated host remains as a Raft peer, a gossip member or a service's address, after `within` seconds.
-        - The audit has no new finding that `waivers` do not cover.
+        - The audit has no new or clearly worse finding that `waivers` do not cover.
+        - The hosts have lost nothing that the old ones had, such as a setting, a metric or a unit, unless `accepted`.
 
         `also` are more judges, which raise CheckFailed. The cluster gets time to settle only if the rest has passed.
         """
@@ -244,13 +246,26 @@ class Baseline:
             *(problem for judge in also for problem in _failure(judge)),
         ]
         problems = problems or _failure(lambda: cluster.require(*self._settled(), within=within))
-        findings = partial(self._lasting_findings, tuple(waivers), within)
+        findings = partial(self._lasting_findings, tuple(waivers), within, accepted)
         problems = problems or self._judged("NoNewFinding", "no new audit finding", findings)
         if len(problems) > 1:
             first = f"{problems[0].splitlines()[0]} (and {len(problems) - 1} more)"
             raise CheckFailed("\n- ".join([first, *problems]))
         if problems:
             raise CheckFailed(problems[0])
+        self._require_same_behaviour(accepted, within)
+
+    def _require_same_behaviour(self, accepted: Acceptance, within: float) -> None:
+        if self.record is None:
+            return
+        began, observer = time.time(), Observer(self.cluster)
+        observer.look()
+        found = observer.compared_with(self.record, within=min(within, LOSS_SECONDS), is_intended=accepted.covers)
+        losses = [loss for loss in found.losses if not accepted.covers(loss)]
+        wanted = "no loss of what the old hosts had"
+        seen = "; ".join([*lines(found.differences), *(f"not compared: {why}" for why in found.not_compared)])
+        emit(CheckEvent(self.cluster.run_id, "NoLoss", wanted, seen or wanted, not losses, began, time.time() - began))
+        require_no_loss(losses, "the rollout began")
 
     def _judged(self, name: str, wanted: str, judge: Callable[[], Iterable[str]]) -> list[str]:
         """Return a judge's problems, and tell the report."""
@@ -279,21 +294,22 @@ class Baseline:
         nodes = tuple(client.node for instance_id, client in self.clients.items() if instance_id in gone)
         return [*checks, *([NoStaleServices(nodes)] if nodes else [])]
 
-    def _lasting_findings(self, waivers: Sequence[Waiver], within: float) -> list[str]:
+    def _lasting_findings(self, waivers: Sequence[Waiver], within: float, accepted: Acceptance) -> list[str]:
         """Audit until there is no new finding: a rule may catch a host that is busy, or has only just started."""
         deadline = Deadline.after(min(within, FINDING_SECONDS))
 
         def probe() -> Ok[list[str]] | Pending:
-            final, found = deadline.passed, self._findings(waivers)
+            final, found = deadline.passed, self._findings(waivers, accepted)
             return Pending(found[0]) if found and not final else Ok(found)
 
         return wait_until("the audit", probe, deadline=deadline, interval=2.0, longest=15.0)
 
-    def _findings(self, waivers: Iterable[Waiver]) -> list[str]:
+    def _findings(self, waivers: Iterable[Waiver], accepted: Acceptance) -> list[str]:
         # A rule that could not look before may have missed the same defect.
         found = [one for one in audit(self.cluster).findings if one.rule not in self.report.not_checked]
         groups = {host.name: host.instance.group for host in self.cluster.hosts}
-        result = apply_waivers(Report(tuple(new_findings(self.report.findings, found))), waivers, groups)
+        new = [one for one in new_findings(self.report.findings, found) if not accepted.covers_finding(one)]
+        result = apply_waivers(Report(tuple(new)), waivers, groups)
         entries = [entry for entry in result.entries() if entry.fails(strict=True)]
         return [f"new audit finding: {entry}; remedy: {entry.remedy}" for entry in entries]
 
@@ -315,10 +331,19 @@ def take_baseline(cluster: Cluster) -> Baseline:
     >>> roll(cluster, ami=new)  # doctest: +SKIP
     >>> before.verify(ami=new)  # doctest: +SKIP
     """
-    return _baseline(cluster)
+    return _baseline(cluster, _observing(cluster))
 
 
-def _baseline(cluster: Cluster, without: Collection[tuple[str, str]] = ()) -> Baseline:
+def _observing(cluster: Cluster) -> Observer | None:
+    """Take a first look at the hosts of the run's own cluster; a record needs a second one, some seconds later."""
+    if not cluster.has("dedicated", "shell"):
+        return None
+    observer = Observer(cluster)
+    observer.look()
+    return observer
+
+
+def _baseline(cluster: Cluster, observer: Observer | None, without: Collection[tuple[str, str]] = ()) -> Baseline:
     """Take a baseline `without` checks for some jobs, each given by its namespace and id."""
 
     def jobs() -> Sequence[Check[Any]]:
@@ -326,13 +351,17 @@ def _baseline(cluster: Cluster, without: Collection[tuple[str, str]] = ()) -> Ba
         listed = [job for job in listed if (job["Namespace"], job["ID"]) not in without]
         return running_jobs(cluster, [cluster.nomad.in_namespace(job["Namespace"]).job(job["ID"]) for job in listed])
 
+    report = audit(cluster)
+    if observer is not None:
+        observer.complete()
     return Baseline(
         cluster,
         hosts=[host.instance_id for host in cluster.hosts],
         clients=once_started(lambda: clients_of(cluster)),
         objects=once_started(lambda: stored_objects(cluster)),
         jobs=once_started(jobs) if cluster.has("nomad") else (),
-        report=audit(cluster),
+        report=report,
+        record=observer.record() if observer else None,
     )
 
 
@@ -348,12 +377,13 @@ def rehearsal(
     jobs: Iterable[str | Path] = (),
     job_var_files: Iterable[str | Path] = (),
     settle: float = SETTLE,
+    accept_losses: bool = False,
 ) -> Iterator[None]:
     """Send requests and writes to a cluster while the block replaces its hosts, then judge it.
 
     The requests go to `service`, a name or a URL as for `traffic`; by default to a `sample_service`, if the cluster has
     Nomad clients. Raises CheckFailed if a request or an acknowledged write was lost, or as `Baseline.verify` does,
-    which takes `ami`, `groups`, `waivers` and `within`.
+    which takes `ami`, `groups`, `waivers` and `within`. With `accept_losses`, the new hosts may lack what the old had.
 
     `jobs` are job files, directories and globs to run meanwhile, with the variables of `job_var_files`. These jobs, and
     those that the cluster has already, are proved before and after the block: a service stays healthy and reachable
@@ -374,6 +404,7 @@ def rehearsal(
         jobs=jobs,
         job_var_files=job_var_files,
         settle=settle,
+        accepted=Acceptance(everything=accept_losses),
     ) as begin:
         begin()
         yield
@@ -391,6 +422,7 @@ def prepared_rehearsal(
     jobs: Iterable[str | Path] = (),
     job_var_files: Iterable[str | Path] = (),
     settle: float = SETTLE,
+    accepted: Acceptance = _NO_LOSS,
 ) -> Iterator[Callable[[], None]]:
     """Like `rehearsal`, but the block starts while the jobs still settle, for work that only reads, such as a plan.
 
@@ -410,6 +442,7 @@ def prepared_rehearsal(
         await_proof = stack.enter_context(
             proving(cluster, "rollout", files, present=present, settle=settle, within=within)
         )
+        observer = _observing(cluster)
         judges: list[Callable[[], object]] = []
         before: Baseline | None = None
 
@@ -419,7 +452,7 @@ def prepared_rehearsal(
             proved = await_proof()
             if _containers_respond(cluster):
                 judges.append(partial(try_calls, cluster))
-            before = _baseline(cluster, without=proved.ids)
+            before = _baseline(cluster, observer, without=proved.ids)
             if service is not None:
                 judges.append(stack.enter_context(traffic(cluster, service, within=within)).require_no_loss)
             judges.append(partial(stack.enter_context(writing(cluster)).verify, within))
@@ -428,7 +461,7 @@ def prepared_rehearsal(
         yield begin
         if before is None:
             raise CheckFailed("the rehearsal proves nothing: its block did not begin it")
-        before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=judges)
+        before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=judges, accepted=accepted)
         if sample is not None:
             # Its shutdown delay passes while the other jobs stop; `sample_service` then stops it again, and waits.
             with suppress(AgentApiError):
