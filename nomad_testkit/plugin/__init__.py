@@ -32,6 +32,7 @@ from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
     _FIXTURES,
+    "nomad_testkit.plugin.baseline_hooks",  # before those that import it
     "nomad_testkit.plugin.audit_hooks",
     "nomad_testkit.plugin.ci_hooks",
     "nomad_testkit.plugin.evidence_hooks",
@@ -57,6 +58,7 @@ _MARKERS = {
     "linearizability": "a cluster whose Consul KV must stay linearizable under a sequence of faults",
     "operations": "a cluster that is drained, scaled, replaced and restored while it runs",
     "rollout": "a cluster whose hosts are replaced under traffic, from --nomad-from-ami to --nomad-ami",
+    "compare": "a cluster that must have lost nothing since --nomad-baseline; runs only if -m mentions this marker",
     "basics": "each basic function of a deployed cluster, used once; the bundled tests run only if -m mentions this",
     "reboot": "a cluster whose hosts must survive a reboot; the bundled tests run only if -m mentions this marker",
     "connected": "an existing cluster from `nomad-testkit connect`; run these with --nomad-attach NAME",

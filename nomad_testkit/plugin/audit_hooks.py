@@ -11,6 +11,7 @@ import pytest
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.plugin import overrides, topologies
+from nomad_testkit.plugin.baseline_hooks import KNOWN, is_known
 from nomad_testkit.plugin.failures import Explained
 from nomad_testkit.plugin.session import FINDINGS, ini_files_of
 from nomad_testkit.settings.ini_files import IniFiles
@@ -65,10 +66,15 @@ def record(item: pytest.Item, entries: Sequence[Entry], *, failing: Sequence[Ent
 
 
 def _attach(item: pytest.Item, entries: Sequence[Entry], failing: Sequence[Entry]) -> None:
-    item.stash[FINDINGS] = [entry.describe() for entry in entries]
+    known = [entry for entry in entries if entry not in failing and is_known(item.config, entry)]
+    item.stash[FINDINGS] = [
+        {**entry.describe(), "known": True} if entry in known else entry.describe() for entry in entries
+    ]
     for entry in entries:
         item.user_properties.append((entry.status, str(entry)))
-        if entry not in failing and entry.status not in ("waived", "not checked"):
+        if entry in known:
+            item.user_properties.append((KNOWN, entry.rule))
+        elif entry not in failing and entry.status not in ("waived", "not checked"):
             place = (str(item.path), (item.location[1] or 0) + 1)
             overrides.warn(item.config, item.nodeid, place, f"{entry}\nremedy: {entry.remedy}", AuditWarning)
 

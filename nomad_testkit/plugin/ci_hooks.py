@@ -38,7 +38,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     audited = {report.nodeid: report for kind in stats.values() for report in kind if _findings(report)}
     for report in audited.values():
         for entry in _findings(report):
-            if not report.failed and entry["status"] not in ("waived", "not checked"):
+            if not (report.failed or entry.get("known")) and entry["status"] not in ("waived", "not checked"):
                 terminalreporter.write_line(warning(entry))
     # `nightly` writes the summary itself, with its verdict first.
     if (place := os.environ.get("GITHUB_STEP_SUMMARY")) and not is_night(terminalreporter.config):

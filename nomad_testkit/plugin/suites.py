@@ -13,7 +13,7 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.session import SETTINGS
 from nomad_testkit.settings import Settings
 
-_ON_REQUEST = ("audit", "basics", "reboot")
+_ON_REQUEST = ("audit", "basics", "compare", "reboot")
 """Collected only by name: a new rule must fail no other selection, and nobody expects a reboot unasked."""
 _NEEDS_OWN_SUBJECT = {
     "test_ami": "tests an AMI on an instance of its own",
@@ -54,13 +54,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Order the suites, and skip those that would test something else than the attached cluster.
 
     The rollout comes before the session's cluster is deployed: a configuration with fixed names cannot be deployed
-    twice at the same time. The restarts and the reboots come last, since they may leave that cluster broken.
+    twice at the same time. The comparison is the first to use that cluster, which is then as it was deployed. The
+    restarts and the reboots come last, since they may leave it broken.
     """
     modules = {item: topologies.bundled_module(item.path) for item in items}
     rollout = [item for item in items if modules[item] == "test_rollout"]
-    others = sorted((item for item in items if modules[item] != "test_rollout"), key=topologies.disruption)
+    compare = [item for item in items if modules[item] == "test_compare"]
+    others = sorted((item for item in items if item not in (*rollout, *compare)), key=topologies.disruption)
     first = next((at for at, item in enumerate(others) if topologies.used_by(item)), len(others))
-    items[:] = [*others[:first], *rollout, *others[first:]]
+    items[:] = [*others[:first], *rollout, *compare, *others[first:]]
     settings = config.stash[SETTINGS]
     if isinstance(settings, Settings) and settings.attach:
         for item in items:

@@ -33,6 +33,11 @@ def headed(heading: str, notes: Sequence[str]) -> str:
     return "".join(f"{line}\n\n" for line in (f"## {_cell(heading)}", *map(_cell, notes)))
 
 
+def verbatim(lines: Sequence[str]) -> str:
+    """Return lines as a block of code in Markdown, which no text in them can end."""
+    return "".join(f"    {part}\n" for line in lines for part in line.splitlines()) + "\n" if lines else ""
+
+
 def summary(counts: Mapping[str, int], failures: Sequence[Failure]) -> str:
     """Return the summary in Markdown."""
     counted = ", ".join(f"{count} {kind}" for kind, count in counts.items() if count) or "no test ran"
@@ -54,7 +59,8 @@ def warning(entry: Mapping[str, Any]) -> str:
 
 
 def audit_summary(entries: Sequence[Mapping[str, Any]]) -> str:
-    """Return the entries of an audit in Markdown, the most urgent first."""
+    """Return the entries of an audit in Markdown, the most urgent first, but for those that the baseline has too."""
+    entries = [entry for entry in entries if not entry.get("known")]
     if not entries:
         return ""
     from nomad_testkit.audit.result import urgency

@@ -180,6 +180,10 @@ class RunReport:
     """What was substituted or only simulated, and so not tested."""
     notes: tuple[str, ...] = ()
     """What belongs to the verdict, such as a rollout that was skipped."""
+    culprit: tuple[str, ...] = ()
+    """What a red night's search has shown, in one sentence and then the changed lines."""
+    news: tuple[str, ...] = ()
+    """How a night differs from the last good one."""
 
     def count(self, *outcomes: Outcome) -> int:
         """Return the number of tests with these outcomes."""

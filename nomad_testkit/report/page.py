@@ -160,7 +160,7 @@ def findings(report: RunReport) -> list[Mapping[str, Any]]:
     if entries:
         from nomad_testkit.audit.result import urgency  # slow: it loads the rules
 
-        entries.sort(key=urgency)
+        entries.sort(key=lambda entry: (urgency(entry), bool(entry.get("known"))))
     return entries
 
 

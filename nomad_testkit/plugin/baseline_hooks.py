@@ -1,0 +1,100 @@
+"""The session's baseline: its file, the warnings that it has already, and what differs from it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from nomad_testkit.errors import UsageError
+from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.session import SETTINGS, is_night
+from nomad_testkit.settings import Settings
+from nomad_testkit.settings import values as read
+
+if TYPE_CHECKING:
+    from nomad_testkit.audit.result import Entry
+    from nomad_testkit.baseline.record import Record
+
+KNOWN = "known warning"
+"""The name of a test's property with the rule of a warning that the baseline has too."""
+_TOLD = ("accepted loss", "changed", "not compared")
+_baseline: pytest.StashKey[Record | None] = pytest.StashKey()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option that writes a record."""
+    help = "file to which -m compare writes how the cluster behaves, for a later --nomad-baseline"
+    parser.getgroup("nomad_testkit").addoption("--nomad-new-baseline", metavar="FILE", help=help)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Refuse a baseline that cannot be read, or a new one that cannot be written, before anything is deployed."""
+    if not any(topologies.bundled_module(item.path) for item in session.items):
+        return
+    try:
+        baseline_of(session.config)
+        new_baseline_of(session.config)
+    except UsageError as error:
+        raise pytest.UsageError(str(error)) from error
+
+
+def baseline_of(config: pytest.Config) -> Record | None:
+    """Return the record of the setting `baseline`; None if there is no such file yet. Raise UsageError."""
+    if _baseline not in config.stash:
+        settings, record = config.stash[SETTINGS], None
+        if isinstance(settings, Settings) and settings.baseline and settings.baseline.exists():
+            from nomad_testkit.baseline.record import read_record
+
+            record = read_record(settings.baseline)
+        config.stash[_baseline] = record
+    return config.stash[_baseline]
+
+
+def new_baseline_of(config: pytest.Config) -> Path | None:
+    """Return the file of --nomad-new-baseline. Raise UsageError."""
+    text = config.option.nomad_new_baseline
+    try:
+        return None if text is None else read.new_file(text)
+    except read.Wrong as expected:
+        raise UsageError(f"--nomad-new-baseline: found {text!r}, expected {expected}") from None
+
+
+def is_known(config: pytest.Config, entry: Entry) -> bool:
+    """Return whether an entry is a warning that the baseline has too."""
+    if entry.status != "warning" or (record := baseline_of(config)) is None:
+        return False
+    from nomad_testkit.baseline.comparison import has_finding
+
+    return has_finding(record, entry.rule, entry.found)
+
+
+def tell(item: pytest.Item, heading: str, lines: Iterable[str]) -> None:
+    """Add lines of a comparison to a test's reports."""
+    item.user_properties += [(heading, line) for line in lines]
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """List what differs from the baseline, and the known warnings in one line. A night does that itself."""
+    if is_night(terminalreporter.config):
+        return
+    reports = [one for kind in terminalreporter.stats.values() for one in kind if getattr(one, "when", "") == "call"]
+    properties = [pair for report in reports for pair in getattr(report, "user_properties", ())]
+    lines = [f"{name}: {text}" for name, text in properties if name in _TOLD]
+    if known := [str(rule) for name, rule in properties if name == KNOWN]:
+        lines.append(known_line(known))
+    if lines:
+        terminalreporter.section("compared with the baseline")
+        for line in lines:
+            terminalreporter.write_line(line)
+
+
+def known_line(rules: list[str]) -> str:
+    """Return the one line for the known warnings of these rules.
+
+    >>> known_line(["no-acls", "no-tls", "no-acls"])
+    '3 known warnings: no-acls, no-tls'
+    """
+    return f"{len(rules)} known {'warning' if len(rules) == 1 else 'warnings'}: {', '.join(dict.fromkeys(rules))}"

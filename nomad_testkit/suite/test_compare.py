@@ -1,0 +1,55 @@
+"""The cluster has lost nothing that an earlier one had.
+
+    pytest --pyargs nomad_testkit.suite -m compare --nomad-new-baseline baseline.json
+    pytest --pyargs nomad_testkit.suite -m compare --nomad-baseline baseline.json
+
+This test is the first on the session's cluster, so that no other has left its traces. It is collected only if -m
+mentions `compare`, or if this module is an argument.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+from nomad_testkit import Cluster, Settings
+from nomad_testkit.baseline.comparison import Comparison, lines, require_no_loss
+from nomad_testkit.baseline.observer import probed
+from nomad_testkit.baseline.record import Record, write_record
+from nomad_testkit.plugin.baseline_hooks import baseline_of, new_baseline_of, tell
+
+if TYPE_CHECKING:
+    from nomad_testkit.audit.waivers import Waiver
+
+pytestmark = [pytest.mark.compare, pytest.mark.nomad_needs("dedicated", "shell")]
+
+
+@pytest.fixture(scope="session")
+def earlier(nomad_settings: Settings, pytestconfig: pytest.Config) -> Record | None:
+    """The baseline. Without one, the test only records; it fails before a deployment if it would do neither."""
+    record = baseline_of(pytestconfig)
+    if record is None and new_baseline_of(pytestconfig) is None:
+        found = f"no file {nomad_settings.baseline}" if nomad_settings.baseline else "no --nomad-baseline"
+        pytest.fail(f"-m compare: found {found}; write one with --nomad-new-baseline FILE", pytrace=False)
+    return record
+
+
+def test_nothing_is_lost(
+    earlier: Record | None,
+    nomad_cluster: Cluster,
+    nomad_settings: Settings,
+    _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
+    request: pytest.FixtureRequest,
+) -> None:
+    with probed(nomad_cluster, _nomad_waivers) as observer:
+        found = observer.compared_with(earlier) if earlier else Comparison()
+        record = observer.record()
+    if file := new_baseline_of(request.config):
+        write_record(record, file)
+    tell(request.node, "changed", lines(found.others))
+    tell(request.node, "not compared", found.not_compared)
+    if nomad_settings.accept_losses:
+        tell(request.node, "accepted loss", lines(found.losses))
+    else:
+        require_no_loss(found.losses, "the baseline")
