@@ -25,7 +25,16 @@ from nomad_testkit.settings import DEPLOYING
     envvar="NIGHTLY_EXPECT_LAST_GOOD",
     help="Earlier nights have passed, so warn if none is kept. Environment: NIGHTLY_EXPECT_LAST_GOOD.",
 )
-@settings_options(*DEPLOYING, "example", "timeout", "artifacts")
+@click.option(
+    "--culprit-time",
+    "culprit_seconds",
+    type=click.FloatRange(min=0, max=86400),
+    metavar="SECONDS",
+    envvar="NIGHTLY_CULPRIT_TIME",
+    help="How long a red night searches for the change that broke it; 0 turns that off "
+    "(default: 600, and 0 on AWS). Environment: NIGHTLY_CULPRIT_TIME.",
+)
+@settings_options(*DEPLOYING, "example", "timeout", "artifacts", "baseline", "accept_losses")
 @json_option
 def nightly(
     pytest_options: tuple[str, ...],
@@ -33,9 +42,10 @@ def nightly(
     suites: tuple[str, ...],
     as_json: bool,
     expect_last_good: bool = False,
+    culprit_seconds: float | None = None,
     **given: Any,
 ) -> None:
-    """Build the project's AMIs, run the ami, rollout, audit, cluster and reboot suites, and write one verdict.
+    """Build the project's AMIs, test them, compare their cluster with the last good night's, and write one verdict.
 
     Settings such as nomad_example and nomad_template come from pytest's configuration and nomad-testkit.ini. Without a
     template, the hosts boot the images that the Terraform configuration asks for. The rollout starts from the last
@@ -46,7 +56,8 @@ def nightly(
     from nomad_testkit.nightly.request import Request
     from nomad_testkit.nightly.steps import run_night
 
-    night = run_night(Request(name, suites, given, pytest_options, expect_last_good, quiet=as_json), say)
+    request = Request(name, suites, given, pytest_options, expect_last_good, as_json, culprit_seconds)
+    night = run_night(request, say)
     errors = [step.error for step in night.failed_steps if isinstance(step.error, TestkitError)]
     for error in errors:
         say(f"Error: {redact(with_own_options(full_message(error)))}")

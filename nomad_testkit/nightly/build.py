@@ -49,6 +49,8 @@ class Built:
     """The record of how the last good night's cluster behaved."""
     commit: str = ""
     """The git commit of the last good night, if it is known."""
+    no_baseline: str = ""
+    """Why there is no record."""
 
 
 def build(project: Project, plan: Plan, progress: Progress) -> Built:

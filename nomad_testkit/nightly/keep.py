@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from nomad_testkit.amis.keep import NightlyAmis, last_good
+from nomad_testkit.baseline.record import write_record
 from nomad_testkit.events import Progress
+from nomad_testkit.nightly.baselines import Stored, own_file, subject_of
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.configurations import Configurations
 from nomad_testkit.nightly.project import Project
@@ -20,13 +22,29 @@ class Kept:
     """In words, for the verdict."""
 
 
-def keep(project: Project, built: Built, verdict: Verdict, progress: Progress) -> Kept:
-    """Keep the last good night and tonight's AMIs; with given AMIs, change nothing. Raise TestkitError."""
+def keep(project: Project, built: Built, verdict: Verdict, commit: str, progress: Progress) -> Kept:
+    """Keep the last good night and tonight's AMIs; given AMIs are not kept. Raise TestkitError."""
+    if verdict.is_good:
+        _keep_record(project, built, verdict, commit, progress)
     if built.configuration:
         return _keep_configuration(project, built, verdict)
     if built.new:
         return _keep_amis(project, built, verdict, progress)
     return Kept(", ".join(built.amis.values()))
+
+
+def _keep_record(project: Project, built: Built, verdict: Verdict, commit: str, progress: Progress) -> None:
+    record = verdict.news.record
+    if record is None:
+        return
+    if built.new or built.configuration:
+        Stored.of(project).write(record, subject_of(built.amis, built.configuration), commit)
+    # Only for a difference: facts that are seen at times would change the repository's file every night.
+    comparison = verdict.news.comparison
+    file = own_file(project)
+    if file and (not file.exists() or comparison.differences or comparison.is_of_another_cluster):
+        write_record(record, file)
+        progress(f"wrote the baseline {file}; review and commit it")
 
 
 def _keep_configuration(project: Project, built: Built, verdict: Verdict) -> Kept:

@@ -22,7 +22,8 @@ from nomad_testkit.runs.substituted import forget_substitutions
 
 def clear_outputs(places: Places) -> None:
     """Delete an earlier night's verdict, which a killed night would leave in place. Raise TestkitError."""
-    for file in (places.report, places.junit, places.facts, places.var_file, places.dotenv, places.packer_log):
+    verdict = (places.report, places.junit, places.facts, places.var_file, places.dotenv, places.packer_log)
+    for file in (*verdict, places.baseline, places.old_baseline):
         try:
             file.unlink(missing_ok=True)
         except OSError as error:
@@ -107,6 +108,7 @@ def _job_summary(night: Night, report: RunReport) -> str:
     return "".join(
         [
             github.headed(f"Night {summary.outcome_line(night)}", report.notes),
+            github.verbatim([*report.culprit, *report.news]),
             github.summary(counts, failures),
             github.audit_summary(page.findings(report)),
             github.substitution_summary(report.substitutions),

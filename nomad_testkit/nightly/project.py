@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import SettingsError, UsageError
 from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.settings import Settings
@@ -52,7 +53,10 @@ def read_project(request: Request) -> Project:
     from nomad_testkit.plugin.session import ini_files_of, load_settings
 
     settings = load_settings(config)
-    waivers_of(config)  # a wrong one is refused before the build
+    # Wrong ones are refused before the build.
+    waivers_of(config)
+    if settings.baseline and settings.baseline.exists():
+        read_record(settings.baseline)
     for moot in ("attach", "keep"):
         if getattr(settings, moot):
             raise UsageError(f"{settings.source(moot)}: a nightly run deploys and destroys its clusters; leave it out")

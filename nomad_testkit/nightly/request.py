@@ -76,6 +76,16 @@ class Places:
         return self.artifacts / "night.json"
 
     @property
+    def baseline(self) -> Path:
+        """The record of tonight's cluster."""
+        return self.artifacts / "baseline.json"
+
+    @property
+    def old_baseline(self) -> Path:
+        """That of the AMIs to start from, if the night had to make it."""
+        return self.artifacts / "baseline-before.json"
+
+    @property
     def var_file(self) -> Path:
         """A green night's AMIs as Terraform variables."""
         return self.artifacts / "amis.tfvars.json"

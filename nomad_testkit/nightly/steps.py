@@ -5,6 +5,7 @@ from __future__ import annotations
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
+from nomad_testkit.nightly.baselines import find_baseline
 from nomad_testkit.nightly.build import build, discarded_on_error
 from nomad_testkit.nightly.keep import keep
 from nomad_testkit.nightly.night import Night
@@ -42,6 +43,10 @@ def _run_steps(night: Night, request: Request, progress: Progress) -> None:
     with night.step("build"):
         built = night.built = build(project, plan, progress)
 
+    if "compare" in plan.suites:
+        with night.step("baseline"), discarded_on_error(project, built, progress):
+            built = night.built = find_baseline(request, project, plan, built, progress)
+
     with night.step("suites"), discarded_on_error(project, built, progress):
         tested = night.tested = run_suites(request, project, plan, built, progress)
         report = tested.require_verdict()
@@ -51,4 +56,4 @@ def _run_steps(night: Night, request: Request, progress: Progress) -> None:
         step.error = verdict.objection
 
     with night.step("keep"):
-        night.kept = keep(project, built, verdict, progress)
+        night.kept = keep(project, built, verdict, report.origin.commit, progress)

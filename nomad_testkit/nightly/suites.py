@@ -9,7 +9,8 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
@@ -73,7 +74,27 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
             progress(f"the rollout runs before the other suites: {reason}")
         else:
             options += ["--numprocesses=2", "--nomad-apart=rollout"]
-    return run_session([*options, *request.session_options()], quiet=request.quiet)
+    if "compare" in plan.suites:
+        options.append(f"--nomad-new-baseline={places.baseline}")
+    options += request.session_options()
+    if built.baseline:  # last, since the setting may name a file that does not exist yet
+        options.append(f"--nomad-baseline={built.baseline}")
+    return run_session(options, quiet=request.quiet)
+
+
+def record_start(request: Request, project: Project, plan: Plan, built: Built, file: Path) -> Tested:
+    """Deploy what tonight's rollout would start from, and record how it behaves."""
+    start = built.start
+    without = dict.fromkeys(("ami", "amis", "from_ami", "from_amis", "from_example"))
+    options = replace(request, settings={**request.settings, **without}).session_options()
+    options += _ami_options("ami", start.amis or built.amis)
+    if start.example:
+        options.append(f"--nomad-example={start.example}")
+    if plan.boots_vendor_images:
+        options.append("--nomad-source-required")
+    # These come last, in place of the user's. The night's session writes its own JUnit XML afterwards.
+    options += ["-m", "compare", "-k", "", f"--nomad-new-baseline={file}", f"--nomad-report={project.places.report}"]
+    return run_session(["--nomad-accept-losses", *options], quiet=request.quiet)
 
 
 def _ami_options(option: str, amis: Mapping[str, str]) -> list[str]:

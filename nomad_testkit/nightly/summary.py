@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.baseline.comparison import Comparison
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
 from nomad_testkit.files.formats import this_release
 from nomad_testkit.nightly.night import Night, Step
@@ -46,6 +47,7 @@ def report_of(night: Night) -> RunReport:
         seconds=time.time() - began,
         tests=(*report.tests, *(_as_test(step, night) for step in night.failed_steps)),
         notes=tuple(notes(night)),
+        news=tuple(night.verdict.news.lines()) if night.verdict else (),
     )
 
 
@@ -90,6 +92,7 @@ def facts(night: Night) -> dict[str, Any]:
     report = report_of(night)
     amis = night.built.amis if night.built else {}
     old = night.built.start.amis if night.built else {}
+    comparison = night.verdict.news.comparison if night.verdict else Comparison()
     return {
         "passed": night.passed,
         "releasable": night.is_releasable,
@@ -105,6 +108,9 @@ def facts(night: Night) -> dict[str, Any]:
         "failures": [
             {"cause": cause.sentence, "tests": [test.nodeid for test in cause.tests]} for cause in causes(report)
         ],
+        "losses": [loss.describe() for loss in comparison.losses],
+        "changes": [change.describe() for change in comparison.others],
+        "not_compared": list(comparison.not_compared),
         "notes": list(report.notes),
         "report": str(night.places.report),
         "substitutions": list(report.substitutions),
@@ -130,7 +136,7 @@ def outcome_line(night: Night) -> str:
 def last_lines(night: Night) -> list[str]:
     """Return the end of the terminal's output."""
     report = report_of(night)
-    lines = [outcome_line(night), *report.notes, f"report: {night.places.report}"]
+    lines = [*report.culprit, *report.news, outcome_line(night), *report.notes, f"report: {night.places.report}"]
     if night.places.packer_log.exists():
         lines.append(f"Packer's log: {night.places.packer_log}")
     if night.is_releasable and named_amis(night):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from nomad_testkit.baseline.comparison import require_no_loss
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.news import News, news_of
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
@@ -27,6 +29,7 @@ class Verdict:
     no_rollout: str = ""
     """Why no rollout was rehearsed."""
     is_history_lost: bool = False
+    news: News = field(default_factory=News)
 
     @property
     def is_good(self) -> bool:
@@ -43,10 +46,16 @@ def judge(request: Request, project: Project, plan: Plan, built: Built, report: 
         objection = CheckFailed(
             f"no host of the cluster has {' or '.join(unused)}; give the hosts their AMI from a variable"
         )
+    news = news_of(project, built, report)
+    if passed:
+        try:
+            require_no_loss(news.losses_of_suites, "the baseline")
+        except CheckFailed as error:
+            passed, objection = False, error
     wants_rollout = "rollout" in plan.suites
     is_history_lost = wants_rollout and request.expect_last_good and not built.start
     no_rollout = _why_no_rollout(project, built, report, is_history_lost) if wants_rollout else ""
-    return Verdict(passed, not project.is_partial, objection, no_rollout, is_history_lost)
+    return Verdict(passed, not project.is_partial, objection, no_rollout, is_history_lost, news)
 
 
 def _why_no_rollout(project: Project, built: Built, report: RunReport, is_history_lost: bool) -> str:

@@ -19,7 +19,9 @@ from moto_account import launch, moto_account, snapshots
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.baseline.record import Group, Record, read_record, write_record
 from nomad_testkit.errors import ExampleError, PackerError
+from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import preflight, suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.report.model import RunReport, TestRecord
@@ -45,6 +47,9 @@ class Nights:
         self.old_user_data: list[str] = []
         self.builds: list[BaseException | None] = []
         """How the next builds end."""
+        self.node_class, self.jobs = "web", {"api": "works"}
+        self.recorded: list[str] = []
+        """The AMIs that were deployed only to record them."""
 
     def amis(self) -> set[str]:
         return {image["ImageId"] for image in self.ec2.describe_images(Owners=["self"])["Images"]}
@@ -74,12 +79,19 @@ class Nights:
 
     def run_session(self, options: Sequence[str], *, quiet: bool) -> suites.Tested:
         self.options = options
+        for file in self.given("--nomad-new-baseline"):
+            write_record(Record({"clients": Group({"node": {"node_class": self.node_class}})}, "aws"), Path(file))
+        if "-k" in options and "compare" in options:
+            self.recorded += self.given("--nomad-ami")
+            return suites.Tested(0, RunReport("passed", 0, 1))
         self.old_user_data = [Path(folder, "boot.sh").read_text() for folder in self.given("--nomad-from-example")]
         if isinstance(self.verdict, BaseException):
             raise self.verdict
         outcome: Any = "passed" if self.verdict else "failed"
         substituted = tuple(stored_substitutions(Path("nomad-artifacts")))
-        report = RunReport(outcome, 0, 1, (TestRecord("test_a.py::test_a", outcome),), substitutions=substituted)
+        jobs = tuple(JobEvent("nt-1", job, "", "", "", row, "") for job, row in self.jobs.items())
+        tests = (TestRecord("test_a.py::test_a", outcome),)
+        report = RunReport(outcome, 0, 1, tests, jobs=jobs, substitutions=substituted)
         return suites.Tested(0 if self.verdict else 1, report)
 
     def given(self, option: str) -> list[str]:
@@ -213,9 +225,9 @@ def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
 @pytest.mark.parametrize(
     ("ini", "marks"),
     [
-        ("", "ami or rollout or audit or colocated or reboot"),
-        ("nomad_example = nomad-consul-separate-cluster", "ami or rollout or audit or separate or reboot"),
-        ("nomad_example = nomad-consul-encrypted-cluster", "ami or rollout or audit or encrypted or reboot"),
+        ("", "ami or rollout or compare or audit or colocated or reboot"),
+        ("nomad_example = nomad-consul-separate-cluster", "ami or rollout or compare or audit or separate or reboot"),
+        ("nomad_example = nomad-consul-encrypted-cluster", "ami or rollout or compare or audit or encrypted or reboot"),
         ("nomad_template = .", "ami"),
     ],
 )
@@ -234,7 +246,9 @@ def test_a_wrong_path_is_refused_before_the_build(key: str, nights: Nights) -> N
 
 
 def test_the_rollout_ends_before_the_sessions_cluster_is_deployed(pytester: pytest.Pytester) -> None:
-    _, run = pytester.inline_genitems("--pyargs", "nomad_testkit.suite", "-m", "ami or rollout or audit or colocated")
+    _, run = pytester.inline_genitems(
+        "--pyargs", "nomad_testkit.suite", "-m", "ami or rollout or compare or audit or colocated"
+    )
     items = run.getcall("pytest_collection_finish").session.items
     modules = list(dict.fromkeys(item.path.stem for item in items))
     assert modules[:3] == ["test_ami", "test_rollout", "test_audit"]
@@ -458,7 +472,7 @@ def test_without_a_template_the_rollout_starts_from_the_last_good_configuration(
 ) -> None:
     first = nights.night(True)
     assert (first["amis"], nights.amis()) == ({}, nights.others)
-    assert "rollout or audit or colocated or reboot" in nights.options
+    assert "rollout or compare or audit or colocated or reboot" in nights.options
     assert "--nomad-source-required" in nights.options
     assert nights.given("--nomad-ami") == nights.given("--nomad-from-example") == []
     for text, passes, start in (("red", False, "first"), ("second", True, "first"), ("third", False, "second")):
@@ -491,3 +505,60 @@ def test_the_rollout_runs_beside_the_other_suites_where_there_is_room(
     assert ("--nomad-apart=rollout" in nights.options) == beside
     nights.night(True, "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd")
     assert "--nomad-apart=rollout" not in nights.options  # in an account
+
+
+def test_a_night_is_compared_with_the_last_good_one(nights: Nights) -> None:
+    assert nights.night(True)["not_compared"] == ["everything: there is no last good night"]
+    nights.node_class = ""
+    lost = [{"group": "clients", "section": "node", "key": "node_class", "old": "web", "new": ""}]
+    assert nights.night(False)["losses"] == lost
+    assert nights.night(True, "--accept-losses")["losses"] == lost
+    assert "--nomad-accept-losses" in nights.options
+    assert (nights.night(True)["losses"], nights.recorded) == ([], [])
+
+
+def test_the_verdict_begins_with_what_is_new(nights: Nights) -> None:
+    nights.night(True)
+    nights.node_class, nights.verdict = "", False
+    first = call("nightly", "--target", "aws").stdout.splitlines()[0]
+    assert first == "lost: on clients, node: node_class was web, is empty"
+    assert first in Path("nomad-artifacts/report.html").read_text()
+
+
+def test_a_job_that_is_no_longer_judged_fails_the_night(nights: Nights) -> None:
+    nights.night(True)
+    nights.jobs = {"api": "not judged"}
+    (failure,) = json_answer("nightly", "--target", "aws", exits=1)["failures"]
+    assert "jobs: api was works, is not judged" in failure["cause"]
+    assert nights.night(True, "--accept-losses")["releasable"]
+
+
+def test_an_ami_without_a_record_is_recorded_first_and_once(nights: Nights, tmp_path: Path) -> None:
+    old = nights.night(True)["ami"]
+    (stored,) = (tmp_path / "state/baselines").iterdir()
+    stored.unlink()  # as after release 0.5
+    for _ in range(2):
+        assert nights.night(False)["not_compared"] == []
+    assert nights.recorded == [old]
+    nights.night(False, "--from-ami", other := "ami-0123456789abcdef0")
+    assert nights.recorded == [old, other]
+
+
+def test_the_repositorys_baseline_is_written_only_by_a_green_night_that_differs(nights: Nights) -> None:
+    Path("pytest.ini").write_text("[pytest]\nnomad_baseline = ours.json\n")
+    file = Path("ours.json").absolute()
+    nights.night(False)
+    assert not file.exists()
+    nights.night(True)
+    file.write_text(edited := file.read_text() + "\n")
+    nights.night(True)
+    assert (file.read_text(), nights.given("--nomad-baseline")) == (edited, [str(file)])
+    nights.node_class = "db"
+    nights.night(True)
+    assert read_record(file).groups["clients"].sections["node"] == {"node_class": "db"}
+
+
+def test_a_damaged_baseline_is_refused_before_the_build(nights: Nights) -> None:
+    Path("ours.json").write_text("<<<<<<< HEAD")
+    facts = json_answer("nightly", "--target", "aws", "--baseline", "ours.json", exits=2)
+    assert ("ours.json: expected a baseline" in facts["failures"][0]["cause"], nights.amis()) == (True, nights.others)
