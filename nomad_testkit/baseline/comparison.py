@@ -92,9 +92,9 @@ class Comparison:
 
 def compare(old: Record, new: Record) -> Comparison:
     """Compare how two clusters behaved."""
-    for what, before, now in (("target", old.target, new.target), ("example", old.example, new.example)):
-        if before != now:
-            why = f"everything: the baseline is of the {what} {before}, not of {now}"
+    for what, its, ours in (("target", old.target, new.target), ("example", old.example, new.example)):
+        if its != ours:
+            why = f"everything: the baseline is of the {what} {its}, not of {ours}"
             return Comparison(not_compared=[why], is_of_another_cluster=True)
     not_compared: list[str] = []
     partners = _partners(old, new)

@@ -21,7 +21,7 @@ ABSENT = object()
 
 
 def record(
-    sections: Any, hosts: Any = 1, group: Any = "clients", roles: Any = ("nomad_clients",), **unseen: Any
+    sections: Any, hosts: int = 1, group: str = "clients", roles: Any = ("nomad_clients",), **unseen: str
 ) -> Record:
     return Record({group: Group(sections, hosts, roles, unseen)}, "embedded", "Terraform")
 

@@ -251,7 +251,7 @@ def test_the_rollout_ends_before_the_sessions_cluster_is_deployed(pytester: pyte
     )
     items = run.getcall("pytest_collection_finish").session.items
     modules = list(dict.fromkeys(item.path.stem for item in items))
-    assert modules[:3] == ["test_ami", "test_rollout", "test_audit"]
+    assert modules[:4] == ["test_ami", "test_rollout", "test_compare", "test_audit"]
 
 
 def junit_failures() -> dict[str, str]:
