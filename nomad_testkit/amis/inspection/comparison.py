@@ -19,7 +19,7 @@ from nomad_testkit.redaction import HIDDEN, redact
 
 T = TypeVar("T")
 
-_LARGEST = 65536
+LARGEST = 65536
 """The size in bytes of the largest file whose lines are compared."""
 _SMALL_TREE = 5
 """The most entries of an added or removed directory that are listed right after it."""
@@ -170,7 +170,7 @@ def _mask(path: str, old: File | None, new: File | None, is_agents: bool) -> Mas
 
 def _texts(host: Host, files: Mapping[str, File], paths: Sequence[str]) -> dict[str, str]:
     """Read the small text files among some paths, without what is particular to this instance."""
-    small = [path for path in paths if path in files and files[path].kind == "file" and files[path].size <= _LARGEST]
+    small = [path for path in paths if path in files and files[path].kind == "file" and files[path].size <= LARGEST]
     texts, identity = contents.texts(host, small), contents.identity(host)
     own = re.compile(rf"\b({'|'.join(map(re.escape, identity))})\b")
     for path, text in texts.items():
@@ -206,7 +206,7 @@ def file_change(
                     details.append(f"the {which} one cannot be parsed at line {line}")
             lines = changed_lines(*masked) if len(masked) == 2 else []
             details += [hidden] if len(masked) < 2 else [] if lines else ["comments or white space"]
-        elif any(file.size > _LARGEST for file in present):
+        elif any(file.size > LARGEST for file in present):
             details.append(f"binary or large, {' -> '.join(str(file.size) for file, _ in versions)} bytes")
         else:
             details.append(hidden)

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from nomad_testkit.redaction import hide_known
 
 _WIDTH = 120
 _MOST = {"packages": 8, "units": 6, "files": 12}
-_FILE_LINES = 18
-"""With `_MOST`, the changed lines of all files that fit on one screen."""
+_HEIGHT = 60
+"""The lines of one screen."""
+_INDENT = " " * 6
+_OF_UNIT = re.compile(r".*/systemd/system/([^/]+\.(?:service|socket|timer|mount|path|target|slice))(?:\.d/[^/]+)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,32 +72,53 @@ class AmiDiff:
 
     def text(self, *, whole: bool = False) -> str:
         """Return a summary that fits on one screen, or with `whole` every difference."""
-        lines = [f"{self.old} -> {self.new}"]
-        for title in ("agents", "packages", "units", "files"):
-            found: Sequence[Change | FileChange] = getattr(self, title)
-            shown = found if whole else found[: _MOST.get(title)]
+        entries = self._entries(whole=whole)
+        if whole:
+            lines = []
+            for entry in entries:
+                lines += [entry] if isinstance(entry, str) else [f"  {entry}", *(_INDENT + one for one in entry.lines)]
+            return "\n".join(map(printable, lines))
+
+        lines, room, is_complete = [], _HEIGHT - len(entries) - 1, entries == self._entries(whole=True)
+        for entry in entries:
+            rows = []
+            if isinstance(entry, FileChange):
+                # Any of a file's lines may be the one that matters, so it gets all or none.
+                rows = [row for line in entry.lines for row in _wrapped(printable(line))]
+                if len(rows) > room:
+                    rows, is_complete = [], False
+                    entry = replace(entry, details=(*entry.details, f"{len(entry.lines)} lines"))
+                room -= len(rows)
+            line = printable(entry if isinstance(entry, str) else f"  {entry}")
+            is_complete &= len(line) <= _WIDTH
+            lines += [line if len(line) <= _WIDTH else f"{line[: _WIDTH - 3]}...", *rows]
+        if not is_complete:
+            lines.append(f"`nomad-testkit ami diff {self.old} {self.new} --all` shows the rest")
+        return "\n".join(lines)
+
+    def _entries(self, *, whole: bool) -> list[str | FileChange]:
+        """List the lines of the text, with a file in place of its own."""
+        edited = dict.fromkeys(found[1] for file in self.files if (found := _OF_UNIT.fullmatch(file.path)))
+        named = {unit.name for unit in self.units}
+        sections: dict[str, Sequence[object]] = {
+            "agents": self.agents,
+            "packages": self.packages,
+            "units": [*self.units, *(f"~ {unit} (see its files)" for unit in edited if unit not in named)],
+            "files": self.files,
+        }
+        entries: list[str | FileChange] = [f"{self.old} -> {self.new}"]
+        for title, found in sections.items():
             none = "no difference"
             if title == "files" and self.not_compared:
                 none = "no difference in those that were compared"
             elif any(why.startswith(f"{title},") for why in self.not_compared):
                 none = "not compared"
-            lines.append(f"{title}: {len(found)} changed" if found else f"{title}: {none}")
-            room = _FILE_LINES
-            for one in shown:
-                lines.append(f"  {one}")
-                if isinstance(one, FileChange):
-                    most = len(one.lines) if whole else min(room, max(_FILE_LINES // len(shown), 6))
-                    part = one.lines if len(one.lines) <= most else (*one.lines[: most - 1], "...") * (most > 1)
-                    lines += [f"      {line}" for line in part]
-                    room -= len(part)
+            entries.append(f"{title}: {len(found)} changed" if found else f"{title}: {none}")
+            shown = found if whole else found[: _MOST.get(title)]
+            entries += [one if isinstance(one, FileChange) else f"  {one}" for one in shown]
             if len(found) > len(shown):
-                lines.append(f"  and {len(found) - len(shown)} more")
-        lines = [_printable(line) for line in (*lines, *(f"not compared: {why}" for why in self.not_compared))]
-        if whole:
-            return "\n".join(lines)
-        short = "\n".join(line if len(line) <= _WIDTH else f"{line[: _WIDTH - 3]}..." for line in lines)
-        rest = f"\n`nomad-testkit ami diff {self.old} {self.new} --all` shows the rest"
-        return short if short == self.text(whole=True) else short + rest
+                entries.append(f"  and {len(found) - len(shown)} more")
+        return [*entries, *(f"not compared: {why}" for why in self.not_compared)]
 
     def __str__(self) -> str:
         return self.text()
@@ -106,6 +130,12 @@ def changes(old: Mapping[str, str], new: Mapping[str, str]) -> tuple[Change, ...
     return tuple(Change(name, old.get(name), new.get(name)) for name in names if old.get(name) != new.get(name))
 
 
-def _printable(line: str) -> str:
+def _wrapped(line: str) -> list[str]:
+    """Indent a changed line, and continue it on further rows."""
+    width = _WIDTH - len(_INDENT) - 2
+    return [f"{_INDENT}{'  ' if at > 2 else line[:2]}{line[at : at + width]}" for at in range(2, len(line), width)]
+
+
+def printable(line: str) -> str:
     """Escape control characters, which a terminal would obey."""
     return "".join(one if one.isprintable() else repr(one)[1:-1] for one in hide_known(line).expandtabs(4))

@@ -218,6 +218,24 @@ def test_a_large_difference_fits_on_one_screen() -> None:
     assert (found.describe()["same"], AmiDiff("ami-1", "ami-1").describe()["same"]) == (False, True)
 
 
+def test_the_summary_shows_all_lines_of_a_file_or_their_number() -> None:
+    unit = FileChange(UNIT, "changed", (), (*(f"+ Limit{n}=1" for n in range(11)), "+ " + "x" * 150 + "END"))
+    large = FileChange(HCL, "changed", (), ("+ a = 1",) * 70)
+    small = [FileChange(f"/etc/{number}", "added", (), ("+ b",)) for number in range(9)]
+    lines = AmiDiff("ami-1", "ami-2", files=(large, unit, *small)).text().splitlines()
+    first = lines.index(f"  ~ {UNIT}")
+    assert lines[first - 1] == f"  ~ {HCL} (70 lines)"
+    assert lines[first + 1 : first + 12] == [f"      {line}" for line in unit.lines[:-1]]
+    assert "".join(map(str.strip, lines[first + 12 : first + 14])) == unit.lines[-1]
+    assert "--all" in lines[-1]
+
+
+@pytest.mark.parametrize("path", [UNIT, f"{UNIT}.d/protect.conf"])
+def test_a_unit_with_a_changed_file_has_changed(path: str) -> None:
+    lines = AmiDiff("ami-1", "ami-2", files=(FileChange(path, "changed"),)).text().splitlines()
+    assert lines[3:5] == ["units: 1 changed", "  ~ a.service (see its files)"]
+
+
 def test_an_argument_that_is_no_ami_is_refused() -> None:
     result = call("ami", "diff", "yesterday", "ami-0123456789abcdef0")
     assert result.exit_code == 2
