@@ -1,4 +1,4 @@
-"""Build AMIs with Packer, import images, and compare, list and delete both."""
+"""Build AMIs with Packer, import images, and compare, bisect, list and delete both."""
 
 from __future__ import annotations
 
@@ -10,21 +10,23 @@ from typing import Any
 import click
 
 from nomad_testkit.cli.down import destroy_run
-from nomad_testkit.cli.group import answer, columns, completing, json_option, main, progress, say
+from nomad_testkit.cli.group import FAILED, answer, columns, completing, json_option, main, progress, say
 from nomad_testkit.cli.lookup import opened_target
-from nomad_testkit.cli.options import SettingValue, not_empty, repository_files, settings_of, settings_options
+from nomad_testkit.cli.options import Seconds, SettingValue, not_empty, repository_files, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings import AGENTS, EC2_OPTIONS, SOURCES
+from nomad_testkit.settings import AGENTS, DEPLOYING, EC2_OPTIONS, SOURCES
 from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.targets.embedded.imported import built_amis
+
+_NOT_FOR_BISECT = ("target", "ami", "amis", "from_ami", "from_amis", "from_example", "ami_for")
 
 
 @main.group()
 def ami() -> None:
-    """Build, import, compare, list and delete AMIs."""
+    """Build, import, compare, bisect, list and delete AMIs."""
 
 
 def _assignments(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -183,6 +185,41 @@ def diff(old: str, new: str, whole: bool, user: str, old_user: str | None, as_js
     with progress() as shown, open_target(settings, progress=shown) as target:
         found = diff_amis(settings, old, new, target=target, progress=shown, ssh_user=user, old_ssh_user=old_user)
     answer(found.describe(), found.text(whole=whole), as_json=as_json)
+
+
+@ami.command(short_help="Find the change that makes an AMI fail.")
+@click.argument("old", type=SettingValue(KEYS["nomad_ami"]), shell_complete=completing(_every_ami))
+@click.argument("new", type=SettingValue(KEYS["nomad_ami"]), shell_complete=completing(_every_ami))
+@click.argument("pytest_options", nargs=-1, metavar="[-- PYTEST_OPTION...]")
+@click.option(
+    "--suite", "suites", multiple=True, metavar="MARK", callback=not_empty, help="Run only this suite; can be repeated."
+)
+@click.option("--time-limit", type=Seconds(), metavar="SECONDS", help="The time limit of the search (default: 600).")
+@settings_options(*(name for name in DEPLOYING if name not in _NOT_FOR_BISECT), "example", "timeout", every_aws=False)
+@json_option
+def bisect(
+    old: str,
+    new: str,
+    pytest_options: tuple[str, ...],
+    suites: tuple[str, ...],
+    time_limit: float | None,
+    as_json: bool,
+    **given: Any,
+) -> None:
+    """Find the smallest set of changes between OLD and NEW that makes NEW fail, as a red night does.
+
+    Both are AMIs of the embedded target. The suites of `nightly`, without the rollout, run on NEW with the project's
+    settings. The first test that fails is then run on mixes of the two AMIs. The exit code is 0 if a culprit is proven.
+    """
+    from nomad_testkit.nightly.culprit.of_amis import bisect_amis
+    from nomad_testkit.nightly.request import Request
+
+    if time_limit == 0:
+        raise click.BadParameter("found 0, expected more seconds", param_hint="'--time-limit'")
+    request = Request(suites=suites, settings=given, pytest_options=pytest_options, culprit_seconds=time_limit)
+    found = bisect_amis(request, old, new, say)
+    answer(found.describe(), "\n".join(found.lines()), as_json=as_json)
+    click.get_current_context().exit(0 if found.culprits else FAILED)
 
 
 @ami.command(short_help="Delete an AMI.")

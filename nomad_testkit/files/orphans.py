@@ -1,10 +1,11 @@
-"""End a program in good order when the process that started it is killed."""
+"""End a program in good order, or remove a directory, when the process that needs it is killed."""
 
 from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import IO
 
 from nomad_testkit.files.forks import keep_from_children
@@ -32,5 +33,21 @@ def terminated_if_orphaned(pid: int) -> Iterator[None]:
         keep_from_children(lifeline)
         try:
             yield
+        finally:
+            guard.kill()
+
+
+@contextmanager
+def removed_if_orphaned(folder: Path) -> Iterator[int]:
+    """Remove a directory if this process dies within the block.
+
+    Yield a file descriptor: a program that inherits it keeps the directory until it has exited, too.
+    """
+    command = ["/bin/sh", "-c", 'read -r _ || rm -rf --one-file-system -- "$0"', str(folder)]
+    quiet = subprocess.DEVNULL
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True) as guard:
+        assert guard.stdin is not None
+        try:
+            yield guard.stdin.fileno()
         finally:
             guard.kill()

@@ -44,6 +44,7 @@ PARTS = (
     "nomad_testkit.plugin.report_hooks",
     "nomad_testkit.plugin.substitution_hooks",
     "nomad_testkit.plugin.suites",
+    "nomad_testkit.plugin.trial_hooks",
     "nomad_testkit.plugin.xdist_hooks",
 )
 """Modules that are plugins too. For each name in `pytest_plugins` pytest would read the entry points of all installed

@@ -251,7 +251,7 @@ class Reporter:
                     self._said.append(f"report: {page.write(whole, self.page)}")
                 except TestkitError as error:
                     self._said.append(str(error))
-        if report.clusters:
+        if report.clusters and not self._config.option.nomad_trial:
             from nomad_testkit.report.history import RunHistory, runs_of
 
             try:

@@ -78,6 +78,37 @@ class ImportedImage:
         return LocalImage(self.ami_id, self.name, (folder / ROOT,), *facts, listed=not self.build)
 
 
+@dataclass(frozen=True, slots=True)
+class _Mix(ImportedImage):
+    """A layer above a stored image, from which it takes all else."""
+
+    below: str = ""
+    layer: Path = Path()
+
+    def local(self) -> LocalImage:
+        """Return the image as an embedded EC2 takes it."""
+        below = ImportedImage.local(replace(self, ami_id=self.below))
+        return replace(below, image_id=self.ami_id, layers=(self.layer, *below.layers))
+
+
+_mixes: list[_Mix] = []
+
+
+def include_mix(ami_id: str, layer: Path, below: str) -> None:
+    """Let this process use a layer above a stored image as an AMI. Raise ImageError.
+
+    Nothing is stored, so no other process lists it, and no night can take it for one of its own.
+    """
+    image = _read(images_path() / below)
+    facts = {one.name: getattr(image, one.name) for one in fields(image)}
+    _mixes.append(_Mix(**{**facts, "ami_id": ami_id}, below=below, layer=layer))
+
+
+def new_ami_id() -> str:
+    """Return a random id with 17 hexadecimal digits, as AWS has them."""
+    return f"ami-{secrets.token_hex(9)[:17]}"
+
+
 def images_path() -> Path:
     """Return the folder of the stored images."""
     return state_path() / "images"
@@ -98,7 +129,7 @@ def imported_images() -> list[ImportedImage]:
             images.append(_read(folder))
         except TestkitError as error:  # the others can be used all the same
             logger.warning("%s", error)
-    return images
+    return [*images, *_mixes]
 
 
 def _read(folder: Path) -> ImportedImage:
@@ -127,8 +158,7 @@ def unpack_and_store(source: Path, image: ImportedImage, progress: Progress) -> 
             architecture = unpack_root(source, folder / ROOT)
         except OSError as error:
             raise ImageError(f"{source} cannot be unpacked in {images_path()}: {error.strerror or error}") from error
-        # 17 hexadecimal digits, as AWS has them.
-        image = replace(image, ami_id=f"ami-{secrets.token_hex(9)[:17]}", architecture=architecture)
+        image = replace(image, ami_id=new_ami_id(), architecture=architecture)
         store(image, folder, progress)
         progress(f"imported {image.name} as {image.ami_id}")
     return image

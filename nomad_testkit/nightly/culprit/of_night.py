@@ -1,0 +1,105 @@
+"""Decide what a red night is compared with, and give its trials the night's options."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from nomad_testkit.errors import TestkitError, headline
+from nomad_testkit.events import Progress
+from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.culprit.inquiry import Inquiry
+from nomad_testkit.nightly.culprit.investigation import Investigation
+from nomad_testkit.nightly.culprit.repository import changes_since
+from nomad_testkit.nightly.culprit.session import workspace
+from nomad_testkit.nightly.culprit.sizes import smallest
+from nomad_testkit.nightly.culprit.symptom import symptoms
+from nomad_testkit.nightly.culprit.trials import Trials, Versions, ami_options
+from nomad_testkit.nightly.preflight import Plan
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.request import Request
+from nomad_testkit.redaction import redact
+from nomad_testkit.report.model import RunReport
+from nomad_testkit.report.words import format_duration
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
+from nomad_testkit.wait import Deadline
+
+DEFAULT_SECONDS = 600.0
+
+
+def investigate(
+    request: Request, project: Project, plan: Plan, built: Built, report: RunReport, progress: Progress
+) -> Investigation | None:
+    """Search for the cause of a red night. Return None if that is turned off, or if there is nothing to compare with.
+
+    Only KeyboardInterrupt is raised; other trouble is a result.
+    """
+    is_embedded = project.settings.target == EmbeddedTarget.name
+    seconds = request.culprit_seconds
+    if seconds is None:
+        seconds = DEFAULT_SECONDS if is_embedded else 0.0
+    if not (seconds and built.start and symptoms(report)):
+        return None
+    repository = partial(changes_since, built.commit, Path.cwd(), artifacts=project.places.artifacts)
+    versions = _versions(project, built)
+    if versions is None:
+        sentence = "No culprit is searched: the last good night has no counterpart to what tonight has tested."
+        return Investigation("inconclusive", sentence, tuple(repository()))
+
+    why_no_mixes = ""
+    if not versions.new:
+        why_no_mixes = "there is no AMI to search"
+    elif not is_embedded:
+        why_no_mixes = (
+            f"AMIs on AWS cannot be mixed, but `nomad-testkit ami diff {_first_pair(versions)}` compares them"
+        )
+    progress(f"searching for the culprit, for at most {format_duration(seconds)}")
+    try:
+        with workspace(project.settings.target, progress) as space:
+            options = [*trial_options(request, plan), *_start_options(built)]
+            if built.baseline:
+                options.append(f"--nomad-baseline={built.baseline}")
+            trials = Trials(space, versions, options, project.settings.timeout, Deadline.after(seconds))
+            return Inquiry(trials, report, smallest(plan.example, project.settings), why_no_mixes, repository).run()
+    except TestkitError as error:
+        return Investigation("inconclusive", redact(f"No culprit is proven: the search failed: {headline(error)}"))
+
+
+def trial_options(request: Request, plan: Plan) -> list[str]:
+    """Return the options of a night's session, without its AMIs and its files."""
+    settings = {name: value for name, value in request.settings.items() if name not in ("ami", "amis")}
+    options = ["-m", " or ".join(plan.suites)]
+    # A skipped test must not count as a failed suite.
+    options += [f"--nomad-may-skip={suite}" for suite in plan.suites]
+    if plan.boots_vendor_images:
+        options.append("--nomad-source-required")
+    return [*options, *replace(request, settings=settings).session_options()]
+
+
+def _start_options(built: Built) -> list[str]:
+    """Return what a rollout starts from, unless the settings say it."""
+    start = built.start
+    if start.is_given:
+        return []
+    return [*ami_options("from-ami", start.amis), *([f"--nomad-from-example={start.example}"] if start.example else [])]
+
+
+def _versions(project: Project, built: Built) -> Versions | None:
+    start = built.start
+    earlier = "the given" if start.is_given else "the last good"
+    if not built.amis:
+        if start.example is None or project.overrides_example:
+            return None
+        return Versions({}, {}, f"{earlier} configuration", "tonight's configuration", start.example)
+    # One AMI for all hosts may have become a set.
+    old = {role: start.amis.get(role) or start.amis.get("", "") for role in built.amis}
+    if not all(old.values()):
+        return None
+    noun = "AMI" if len(old) == 1 else "set of AMIs"
+    return Versions(old, built.amis, f"{'the old' if start.is_given else earlier} {noun}", f"tonight's {noun}")
+
+
+def _first_pair(versions: Versions) -> str:
+    role = next(iter(versions.new))
+    return f"{versions.old[role]} {versions.new[role]}"

@@ -1,0 +1,195 @@
+"""Run one failed test again on the old AMIs, the new ones or a mix, and tell whether it fails in the same way."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+
+from nomad_testkit.amis.mix.changes import Change, Difference
+from nomad_testkit.amis.mix.layer import write_layer
+from nomad_testkit.amis.mix.shown import shown_name
+from nomad_testkit.errors import ImageError
+from nomad_testkit.nightly.culprit.search import OutOfTimeError
+from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
+from nomad_testkit.nightly.culprit.symptom import Key, Symptom, failed_in_setup, keys_of
+from nomad_testkit.report.words import format_duration
+from nomad_testkit.targets.embedded import imported
+from nomad_testkit.wait import Deadline
+
+_PATIENCE = 3.0
+"""How many times as long as with the old AMIs a step may take."""
+_LEAST_TIMEOUT = 30.0
+_EVIDENCE_SECONDS = 30.0
+_WIDTH = 300
+
+
+@dataclass(frozen=True)
+class Versions:
+    """What is compared: AMIs by their names in a set, or else two copies of a configuration."""
+
+    old: Mapping[str, str]
+    new: Mapping[str, str]
+    old_name: str
+    new_name: str
+    """As a sentence names them."""
+    old_example: Path | None = None
+
+    @cached_property
+    def differences(self) -> dict[str, Difference]:
+        """Those of each AMI. Raise OSError, and ImageError unless all are stored on this machine."""
+        return {role: Difference.between(_root(self.old[role]), _root(new), role) for role, new in self.new.items()}
+
+
+@dataclass(frozen=True)
+class Tried:
+    """The result of a trial."""
+
+    what: str
+    keys: frozenset[Key] | None
+    """Those of its failure, if any; None if the test did not get as far as in the night."""
+    is_same: bool
+    why: str = ""
+    """The failure, or why it cannot tell."""
+    seconds: float = 0.0
+    ready_seconds: float | None = None
+
+    @property
+    def result(self) -> str:
+        """The result in words."""
+        if self.keys is None:
+            return "unresolved"
+        return "fails" if self.is_same else "fails otherwise" if self.keys else "passes"
+
+
+@dataclass
+class Trials:
+    """The trials of one search. Methods raise OutOfTimeError, OSError and TestkitError."""
+
+    workspace: Workspace
+    versions: Versions
+    options: Sequence[str]
+    """Those of the night, without its AMIs."""
+    timeout: float
+    """The project's time for a deployment."""
+    deadline: Deadline
+    log: list[Tried] = field(default_factory=list)
+
+    def of(self, symptom: Symptom, size: Sequence[str], ready_seconds: float | None) -> Bench:
+        """Return the trials of one test on one size of cluster; the night's cluster was ready in `ready_seconds`."""
+        return Bench(self, symptom, size, ready_seconds)
+
+
+@dataclass
+class Bench:
+    """The trials of one test on one size of cluster. That of the old version comes first, and sets the time limits."""
+
+    trials: Trials
+    symptom: Symptom
+    size: Sequence[str]
+    """The options for a smaller cluster than the night's."""
+    ready_seconds: float | None
+    _sound_seconds: float | None = None
+
+    def old(self) -> Tried:
+        """Try the old version."""
+        versions = self.trials.versions
+        if self.symptom.is_rollout and versions.old and self.trials.workspace.may_kill:
+            tried = self._mixed(versions.old_name, (), is_added=True)  # a rollout needs another id to go to
+        elif versions.old_example:
+            tried = self._run(versions.old_name, [f"--nomad-example={versions.old_example}"])
+        else:
+            tried = self._run(versions.old_name, ami_options("ami", versions.old))
+        if tried.keys is not None:
+            self._sound_seconds, self.ready_seconds = tried.seconds, tried.ready_seconds
+        return tried
+
+    def new(self) -> Tried:
+        """Try the new version again."""
+        versions = self.trials.versions
+        return self._run(versions.new_name, ami_options("ami", versions.new))
+
+    def added(self, changes: Collection[Change]) -> Tried:
+        """Try the old AMIs with some changes."""
+        return self._mixed(f"{self.trials.versions.old_name} with {_named(changes)}", changes, is_added=True)
+
+    def removed(self, changes: Collection[Change]) -> Tried:
+        """Try the new AMIs without some changes."""
+        return self._mixed(f"{self.trials.versions.new_name} without {_named(changes)}", changes, is_added=False)
+
+    def _mixed(self, what: str, changes: Collection[Change], *, is_added: bool) -> Tried:
+        versions, mixes = self.trials.versions, {}
+        with self.trials.workspace.trial_folder() as folder:
+            for number, (role, difference) in enumerate(versions.differences.items()):
+                below, source = (difference.old, difference.new) if is_added else (difference.new, difference.old)
+                layer = folder / f"layer{number}"
+                write_layer(layer, below, source, [change for change in changes if change.role == role])
+                mixes[role] = Mix(imported.new_ami_id(), layer, (versions.old if is_added else versions.new)[role])
+            amis = {role: mix.ami_id for role, mix in mixes.items()}
+            return self._run(what, ami_options("ami", amis), list(mixes.values()))
+
+    def _run(self, what: str, subject: Sequence[str], mixes: Sequence[Mix] = ()) -> Tried:
+        trials, symptom, began = self.trials, self.symptom, time.monotonic()
+        if trials.deadline.passed:
+            raise OutOfTimeError
+        timeout, seconds = self._limits()
+        options = [*trials.options, *self.size, *subject]
+        if timeout < trials.timeout:
+            options.append(f"--nomad-timeout={timeout:.0f}")
+        ended = trials.workspace.run(
+            options, seconds, test=symptom.test.nodeid, setup_only=symptom.in_setup, mixes=mixes
+        )
+        if ended.report is None and trials.deadline.passed:
+            raise OutOfTimeError
+        what += " on the smallest cluster" if self.size else ""
+        tried = replace(_judged(what, ended, symptom), seconds=time.monotonic() - began)
+        trials.log.append(tried)
+        why = f": {tried.why}" if tried.why and not tried.is_same else ""
+        trials.workspace.progress(
+            f"trial {len(trials.log)}, {format_duration(tried.seconds)}: {what}: {tried.result}{why}"
+        )
+        return tried
+
+    def _limits(self) -> tuple[float, float]:
+        """Return the time for a deployment and for a whole trial: one that hangs must leave time for the others."""
+        remaining = self.trials.deadline.remaining()
+        if self.ready_seconds is not None:
+            timeout = max(_LEAST_TIMEOUT, _PATIENCE * self.ready_seconds)
+        else:
+            timeout = max(_LEAST_TIMEOUT, remaining / (4 if self.size else 2))
+        if self.symptom.is_rollout:  # its hosts boot under load
+            timeout = self.trials.timeout
+        if self._sound_seconds is None:
+            return timeout, remaining / 2 if self.size else remaining
+        failing = max(min(timeout, self.trials.timeout), 1.5 * self.symptom.test.call_seconds)
+        return timeout, min(remaining, 2 * self._sound_seconds + failing + _EVIDENCE_SECONDS)
+
+
+def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
+    """Return the options that name one AMI, or a set."""
+    return [f"--nomad-{option}s={role}={ami}" if role else f"--nomad-{option}={ami}" for role, ami in amis.items()]
+
+
+def _judged(what: str, ended: Ended, symptom: Symptom) -> Tried:
+    if ended.report is None or not ended.report.tests:
+        return Tried(what, None, is_same=False, why=ended.why or "the test was not selected")
+    test = ended.report.tests[0]
+    keys = keys_of(test) if test.bad else frozenset()
+    is_same = not keys.isdisjoint(symptom.keys)
+    why = "" if test.outcome == "passed" else test.headline.strip().partition("\n")[0][:_WIDTH]
+    has_run = test.outcome == "passed" or (bool(keys) and (symptom.in_setup or not failed_in_setup(test)))
+    ready = max((one.ready_seconds for one in ended.report.clusters if one.ready_seconds is not None), default=None)
+    return Tried(what, keys if has_run or is_same else None, is_same, why, ready_seconds=ready)
+
+
+def _named(changes: Collection[Change]) -> str:
+    return shown_name(next(iter(changes))) if len(changes) == 1 else f"{len(changes)} changes"
+
+
+def _root(ami_id: str) -> Path:
+    image = imported.imported_image(ami_id)
+    if image is None:
+        raise ImageError(f"{ami_id} is not stored on this machine")
+    return image.folder.resolve() / imported.ROOT

@@ -1,0 +1,51 @@
+"""Make a session a trial of the search for a culprit: it runs one test, may use mixed AMIs, and records nothing."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Generator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+_TRIAL = pytest.StashKey[dict[str, Any]]()
+"""``test``, a node id or empty for all; ``setup_only``; and ``mixes``, each with its id, layer and AMI below."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option by which the search describes a trial."""
+    help = "file that describes a trial of the search for a culprit, for `nomad-testkit nightly`"
+    parser.getgroup("nomad_testkit").addoption("--nomad-trial", type=Path, metavar="FILE", help=help)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
+    """Read the trial, and undo the project's options that would overwrite its results, start workers or wait."""
+    if file := config.option.nomad_trial:
+        from nomad_testkit.targets.embedded.imported import include_mix
+
+        trial = config.stash[_TRIAL] = json.loads(file.read_text())
+        for ami_id, layer, below in trial["mixes"]:
+            include_mix(ami_id, Path(layer), below)
+        undone = {"xmlpath": None, "numprocesses": 0, "usepdb": False, "log_file": os.devnull}
+        if trial["test"]:
+            undone["nomad_new_baseline"] = None
+        for name, value in undone.items():
+            if hasattr(config.option, name):
+                setattr(config.option, name, value)
+    return (yield)
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Keep only the trial's test."""
+    if test := config.stash.get(_TRIAL, {}).get("test"):
+        # pytest-xdist may have added the test's group to its id.
+        items[:] = [item for item in items if test == item.nodeid or test.startswith(f"{item.nodeid}@")]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    """Leave out the test itself if its fixtures show the failure, as a deployment does."""
+    return True if pyfuncitem.config.stash.get(_TRIAL, {}).get("setup_only") else None
