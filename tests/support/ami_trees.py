@@ -46,7 +46,8 @@ def store_ami(files: Files) -> str:
 
 def debs(**packages: tuple[str, Mapping[str, str]]) -> dict[str, str]:
     """Return the files and the database of packages, each with its version and files; those in /etc are conffiles."""
-    files, status = {}, ""
+    files: dict[str, str] = {}
+    status = ""
     for name, (version, own) in sorted({"dpkg": ("1", {}), **packages}.items()):
         status += (
             f"Package: {name}\nStatus: install ok installed\nArchitecture: amd64\nVersion: {version}\nConffiles:\n"

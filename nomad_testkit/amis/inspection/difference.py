@@ -98,7 +98,7 @@ class AmiDiff:
 
     def _entries(self, *, whole: bool) -> list[str | FileChange]:
         """List the lines of the text, with a file in place of its own."""
-        edited = dict.fromkeys(found[1] for file in self.files if (found := _OF_UNIT.fullmatch(file.path)))
+        edited = dict.fromkeys(match[1] for file in self.files if (match := _OF_UNIT.fullmatch(file.path)))
         named = {unit.name for unit in self.units}
         sections: dict[str, Sequence[object]] = {
             "agents": self.agents,

@@ -52,7 +52,7 @@ class Difference:
         """Compare two root directories. Raise OSError."""
         old, new = Tree(old_root), Tree(new_root)
         left = differing(old, new)
-        changes = []
+        changes: list[Change] = []
         # Each of these takes its paths out of `left`.
         for group in (_whole_trees, _packages, _renumbered):
             changes += group(old, new, left)

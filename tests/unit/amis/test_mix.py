@@ -119,7 +119,7 @@ def write_rpms(root: Path, **versions: str) -> Path:
 def test_a_package_of_rpm_takes_its_rows_along(tmp_path: Path) -> None:
     old, new = write_rpms(tmp_path / "old", a="1", b="1", c="1"), write_rpms(tmp_path / "new", b="2", a="2", c="1")
     difference = Difference.between(old, new)
-    assert [(one.name, one.versions, one.paths) for one in difference.changes] == [
+    assert [(one.name, one.versions, set(one.paths)) for one in difference.changes] == [
         (name, ("1-1", "2-1"), {f"/usr/bin/{name}"}) for name in "ab"
     ]
     write_layer(layer := tmp_path / "layer", difference.old, difference.new, difference.changes[1:])

@@ -237,7 +237,7 @@ def test_a_failed_deployment_comes_first_and_a_rollout_last() -> None:
 
 def test_commits_and_files_since_the_last_good_night_are_listed(tmp_path: Path) -> None:
     def git(*arguments: str) -> str:
-        command = ["git", "-C", tmp_path, "-c", "user.name=a", "-c", "user.email=a@example.com", *arguments]
+        command = ["git", "-C", str(tmp_path), "-c", "user.name=a", "-c", "user.email=a@example.com", *arguments]
         return subprocess.check_output(command, text=True).strip()
 
     def commit(file: str) -> str:
