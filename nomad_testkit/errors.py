@@ -277,9 +277,15 @@ class WrongCluster(AgentApiError):
 class BrokenError(TestkitError):
     """A wait ended early: its condition can no longer come true."""
 
+    seen = ""
+    """The reason of the last answer."""
+
 
 class WaitTimeout(TestkitError):
     """A wait ended at its deadline."""
+
+    seen = ""
+    """What the last answer has seen, and after how many seconds."""
 
 
 class CheckFailed(TestkitError):

@@ -130,7 +130,7 @@ def wait_until(
                 f"waited for {what}{place}; it can no longer come: {answer.reason} (after {elapsed:.1f} s)",
                 causes=answer.causes or [Cause("broken", stable(what))],
             )
-            broken.cause = f"{what}: {answer.reason}"
+            broken.seen, broken.cause = answer.reason, f"{what}: {answer.reason}"
             raise broken
         if answer.seen != last and on_pending is not None:
             on_pending(answer.seen)
@@ -140,7 +140,8 @@ def wait_until(
                 f"waited for {what}{place}; last seen: {last or 'nothing'} (after {elapsed:.1f} s and {tries} tries)",
                 causes=answer.causes or [Cause("timeout", stable(what))],
             )
-            late.cause = f"{what}: {last or 'nothing was seen'}, after {elapsed:.0f} s"
+            late.seen = f"{last or 'nothing was seen'}, after {elapsed:.0f} s"
+            late.cause = f"{what}: {late.seen}"
             raise late
         if elapsed - reminded >= REMINDER_SECONDS:
             reminded = elapsed

@@ -271,16 +271,17 @@ class SameNodes(Check[NodeIds]):
     def judge(self, observed: NodeIds) -> Verdict:
         if strange := [host for host in self.hosts if not any(host.instance_id in ids for ids in self.before.values())]:
             return Broken(f"no node id from before is known of {', '.join(map(str, strange))}")
-        wrong = [
-            f"{host.instance_id} is {agent} node {now}, and was {before}"
+        changed = [
+            (host.instance_id, agent, before, now)
             for agent, ids in self.before.items()
             for host in self.hosts
-            if (before := ids.get(host.instance_id)) != (now := observed.get(agent, {}).get(host.instance_id, "none"))
+            if (before := ids.get(host.instance_id)) != (now := observed.get(agent, {}).get(host.instance_id))
             and before is not None
         ]
+        wrong = [f"{name} is {agent} node {now or 'none'}, and was {was}" for name, agent, was, now in changed]
         # A node may not have registered again yet, but an agent with a new id never returns to its old one.
         if wrong:
-            return Pending("; ".join(wrong)) if any("node none" in line for line in wrong) else Broken("; ".join(wrong))
+            return Broken("; ".join(wrong)) if all(now for *_, now in changed) else Pending("; ".join(wrong))
         return Ok(f"{len(self.hosts)} hosts have the same node ids as before")
 
 

@@ -13,7 +13,7 @@ from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Una
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Ok, Pending
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class OwnNodeIds(Check[tuple[Answer[Mapping[str, str]], ...]]):
     def judge(self, observed: tuple[Answer[Mapping[str, str]], ...]) -> Verdict:
         """Look for equal ids; they are Broken, since an agent never changes its own."""
         if same := node_ids.shared({str(answer.host): answer.value for answer in observed}):
-            return Broken(same)
+            return same
         unread = [
             f"{one.host}: found no {kind} node id" for one in observed for kind in one.value if not one.value[kind]
         ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -21,12 +21,13 @@ from nomad_testkit.cluster.check import (
     merged,
 )
 from nomad_testkit.cluster.matching import HostIndex, Listed
-from nomad_testkit.errors import NeedsAccess
-from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.errors import Cause, NeedsAccess
+from nomad_testkit.wait import Broken, Ok, Pending
 
 CLIENTS = "a cluster with Nomad clients"
 _NAMED = 10
 """How many nodes of one kind a verdict names."""
+_NO_CLIENT = "enable `client` only on the clients, or add the servers' group to roles.nomad_clients in example.toml"
 
 
 def _is_ready(node: Mapping[str, Any]) -> bool:
@@ -64,6 +65,8 @@ class NodesView:
     """How many clients the example or the user asked for; None if nobody gave a number."""
     shared: bool = False
     """Whether others operate the cluster, and may make a client ineligible on purpose."""
+    servers_with_client: tuple[HostRef, ...] = ()
+    """The servers that run a client although their role has none."""
 
 
 @dataclass(frozen=True)
@@ -74,7 +77,7 @@ class NodesReady(Check[NodesView]):
     client must be eligible. A connected cluster may have more clients that are ineligible or draining.
 
     Nodes that are down do not count, since Nomad keeps lost nodes for a day (`node_gc_threshold`); they are listed if
-    the check fails.
+    the check fails. A server that also runs a client is Broken, unless its group has both roles.
 
     >>> NodesReady(3).wanted
     '3 Nomad clients ready, eligible and of one version, asked on every server'
@@ -96,10 +99,14 @@ class NodesReady(Check[NodesView]):
         size = None if not is_sized(cluster, "nomad_clients") else sizes.nomad_clients if sizes else len(clients)
         if self.count is size is None and not clients and not any(answer.value for answer in answers):
             raise NeedsAccess("Nomad's nodes", CLIENTS)
-        return NodesView(clients, answers, size, is_shared(cluster))
+        return NodesView(clients, answers, size, is_shared(cluster), _servers_with_client(cluster, answers))
 
     def judge(self, observed: NodesView) -> Verdict:
         """Compare the nodes with the clients in every answer."""
+        if servers := observed.servers_with_client:
+            said = ", ".join(_some([f"the server {host} also runs a Nomad client" for host in servers]))
+            causes = tuple(Cause("server-runs-client", "nomad", host.instance_id, _NO_CLIENT) for host in servers)
+            return Broken(f"{said}, so jobs are placed beside Raft; {_NO_CLIENT}", causes)
         hosts = HostIndex(observed.clients)
         if wrong := merged(observed.answers, lambda nodes: self._faults(observed, hosts, nodes)):
             return Pending("; ".join(wrong))
@@ -127,6 +134,18 @@ class NodesReady(Check[NodesView]):
         issues += _some([f"{host} is listed twice" for host in view.clients if on_host[host] > 1])
         issues += [f"several versions: {', '.join(versions)}"] if len(versions) > 1 else []
         return [", ".join([_ready(len(ready)), *issues])]
+
+
+def _servers_with_client(cluster: ClusterView, answers: Sequence[Answer[list[dict[str, Any]]]]) -> tuple[HostRef, ...]:
+    """List the servers that are no clients by their role, but are ready nodes and confirm it."""
+    if is_shared(cluster):  # its roles are what its agents are
+        return ()
+    hosts = HostIndex(cluster.hosts)
+    found = (hosts.find(Listed.of(node)) for answer in answers for node in answer.value if _is_ready(node))
+    nodes = {host.instance_id for host in found if host} - {host.instance_id for host in cluster.nomad_clients}
+    # A node stays ready for a while after its agent was restarted without the client, as user data may do.
+    listed = [server for server in cluster.nomad_servers if server.instance_id in nodes]
+    return host_refs(server for server in listed if "client" in server.nomad.agent()["stats"])
 
 
 def _not_ready(nodes: list[dict[str, Any]]) -> list[str]:

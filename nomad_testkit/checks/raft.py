@@ -11,7 +11,7 @@ from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, AgentName
 from nomad_testkit.checks.per_agent import PerAgentCheck, in_agents, servers_of
 from nomad_testkit.cluster.check import Answer, ClusterView, HostRef, Verdict, ask_every, host_refs, is_shared
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, Cause, HostError, WaitTimeout
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 LEASE_SECONDS = 2.0
@@ -174,7 +174,7 @@ class RaftPeers(_RaftCheck):
         """Compare each server's peers with the cluster's servers; a split is Broken."""
         # Raft clusters that were bootstrapped separately never merge, although gossip joins them.
         if parted := split(view):
-            return Broken(parted)
+            return Broken(parted, Cause("cluster-split", view.agent))
         if stale := out_of_date(view):
             return stale
         if len(view.servers) != self.count:
@@ -213,7 +213,7 @@ class NotSplit(_RaftCheck):
 
     def judge_one(self, view: RaftView) -> Verdict:
         if parted := split(view):
-            return Broken(parted)
+            return Broken(parted, Cause("cluster-split", view.agent))
         outside = [answer for answer in view.peers if view.address(answer.host) not in answer.value]
         if outside:
             return Pending(f"{view.agent}: " + "; ".join(_sees(view, answer) for answer in outside))
@@ -299,4 +299,5 @@ class BootstrapExpectAgrees(PerAgentCheck[BootstrapView]):
         said = "; ".join(f"{answer.value} on {answer.host}" for answer in view.answers)
         kind = "differs between servers" if differs else f"is not the number of servers, {count}"
         text = f"{view.agent}'s bootstrap_expect {kind}: {said}"
-        return Pending(text) if view.hosts_missing and not differs else Broken(text)
+        cause = Cause("bootstrap-expect", view.agent, remedy="set bootstrap_expect to the number of servers on each")
+        return Pending(text) if view.hosts_missing and not differs else Broken(text, cause)

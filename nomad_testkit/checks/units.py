@@ -8,15 +8,14 @@ from weakref import WeakKeyDictionary
 
 from nomad_testkit.agents.agent import AGENTS, serf_status
 from nomad_testkit.checks.per_agent import agents_of, hosts_of, own_hosts
-from nomad_testkit.cluster.agent_logs import last_errors, with_errors
+from nomad_testkit.cluster.agent_failure import AgentFailure
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.cluster.matching import HostIndex, Row
 from nomad_testkit.errors import NeedsSsh
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, causes_in
 
 AGENT_UNITS = ("consul", "nomad")
-JOURNAL_LINES = 15
 
 STEADY_SECONDS = 8.0
 """How long a unit has to be active before it counts: one that keeps crashing is active for moments, too."""
@@ -27,24 +26,21 @@ _restarts: WeakKeyDictionary[Host, dict[str, int]] = WeakKeyDictionary()
 
 @dataclass(frozen=True, slots=True)
 class UnitsView:
-    """The units' states on one host, and the last journal lines of those that failed."""
+    """The units' states on one host, and why some have failed."""
 
     states: tuple[UnitState, ...]
-    journals: tuple[tuple[str, str], ...]
+    failures: tuple[AgentFailure, ...]
+    """The units that have failed or crash."""
     restarts_before: Mapping[str, int] = field(default_factory=dict)
     """Each unit's number of restarts at the last look, if there was one."""
-    errors: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """The own errors of each agent that has failed or crashes, the likeliest cause first."""
 
 
 def _observe(host: Host, units: tuple[str, ...]) -> UnitsView:
     states = host.unit_states(*units)
     before = dict(_restarts.get(host, {}))
     _restarts[host] = before | {state.unit: state.restarts for state in states}
-    failed = [state.unit for state in states if state.failed]
-    crashed = {state.unit for state in states if state.result != "success" or _crashes(state, before.get(state.unit))}
-    errors: dict[str, Sequence[str]] = {agent: last_errors(host, agent) for agent in AGENTS if agent in crashed}
-    return UnitsView(states, tuple((unit, host.journal(unit, JOURNAL_LINES)) for unit in failed), before, errors)
+    crashed = [one for one in states if one.failed or one.result != "success" or _crashes(one, before.get(one.unit))]
+    return UnitsView(states, tuple(AgentFailure.read(host, state.unit, state) for state in crashed), before)
 
 
 def _crashes(state: UnitState, before: int | None) -> bool:
@@ -119,23 +115,21 @@ class UnitsActive(Check[tuple[Answer[UnitsView], ...]]):
         )
 
     def judge(self, observed: tuple[Answer[UnitsView], ...]) -> Verdict:
-        failed, waiting, restarted = [], [], []
+        failed, waiting, restarted = list[Broken](), list[Pending](), []
         for answer in observed:
-            journals, before = dict(answer.value.journals), answer.value.restarts_before
+            failures, before = {one.name: one for one in answer.value.failures}, answer.value.restarts_before
             for state in answer.value.states:
-                errors = answer.value.errors.get(state.unit, ())
-                cause = f": {errors[0]}" if errors else ""
+                failure = failures.get(state.unit) or AgentFailure(state.unit, answer.host.instance_id, state)
+                wrong = str(state) if state.active != "active" else _unsteady(state, before.get(state.unit))
                 if state.failed:
-                    failed.append(f"{answer.host}: {with_errors(state, errors, journals.get(state.unit, ''))}")
-                elif state.active != "active":
-                    waiting.append(f"{answer.host}: {state}{cause}")
-                elif unsteady := _unsteady(state, before.get(state.unit)):
-                    waiting.append(f"{answer.host}: {unsteady}{cause}")
+                    failed.append(Broken(f"{answer.host}: {failure}", failure.cause))
+                elif wrong:
+                    waiting.append(Pending(": ".join([str(answer.host), wrong, *failure.errors[:1]]), failure.cause))
                 elif state.restarts:
                     restarted.append(f"{answer.host}: {state}")
         if failed:
-            return Broken("\n".join(failed))
+            return Broken("\n".join(one.reason for one in failed), causes_in(failed))
         if waiting:
-            return Pending("; ".join(waiting))
+            return Pending("; ".join(one.seen for one in waiting), causes_in(waiting))
         units = dict.fromkeys(state.unit for answer in observed for state in answer.value.states)
         return Ok("; ".join([f"units {', '.join(units)} are active on {len(observed)} hosts", *restarted]))

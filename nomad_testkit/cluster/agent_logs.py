@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import shlex
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.agent import AgentName
@@ -64,26 +63,19 @@ def logged(host: Host, agent: AgentName) -> list[Message]:
     return sorted(found, key=lambda message: message.at)
 
 
+def last_messages(host: Host, agent: AgentName) -> list[Message]:
+    """Return what `logged` does, or nothing if the host cannot be read."""
+    try:
+        return logged(host, agent)
+    except Exception as error:  # it must not hide the failure that it explains
+        logger.debug("the log of %s on %s cannot be read: %s", agent, host, error)
+        return []
+
+
 def last_errors(host: Host, agent: AgentName) -> list[str]:
     """Return up to three of an agent's own errors since its host booted, the likeliest cause first. Never raises.
 
     They come from its journal, without systemd's lines, and from the files that it logs to. Each is one redacted line
     and appears once. Warnings count unless a newer error exists. The list is empty if the host cannot be read.
     """
-    try:
-        return errors_in(logged(host, agent))
-    except Exception as error:  # it must not hide the failure that it explains
-        logger.debug("the log of %s on %s cannot be read: %s", agent, host, error)
-        return []
-
-
-def with_errors(state: object, errors: Sequence[str], journal: str) -> str:
-    r"""Describe a unit that has failed: the agent's error on the first line, and the end of its journal last.
-
-    >>> print(with_errors("nomad is failed", ["==> no data_dir"], "Failed to start"))
-    nomad is failed: ==> no data_dir; its journal ends:
-    Failed to start
-    """
-    head = f"{state}: {errors[0]}" if errors else str(state)
-    others = "".join(f"\n    {error}" for error in errors[1:])
-    return f"{head}{others}\nits journal ends:\n{journal}" if others else f"{head}; its journal ends:\n{journal}"
+    return errors_in(last_messages(host, agent))

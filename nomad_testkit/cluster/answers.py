@@ -93,6 +93,8 @@ class Unanswered(TestkitError):
 
     refused = False
     """Whether all of them refused the token."""
+    host = ""
+    """The instance id of the first of them."""
 
 
 def host_refs(hosts: Iterable[Host]) -> tuple[HostRef, ...]:
@@ -125,6 +127,7 @@ def ask_every(hosts: Sequence[Host], question: Callable[[Host], T]) -> tuple[Ans
             str(error) if str(error).startswith(str(host)) else f"{host}: {error}" for host, error in errors.items()
         )
         silent = Unanswered("; ".join(said))
+        silent.host = next(iter(errors)).instance_id
         silent.refused = all(getattr(error, "status", None) == FORBIDDEN for error in errors.values())
         raise silent
     return tuple(answer for answer in answers if isinstance(answer, Answer))

@@ -28,7 +28,7 @@ from nomad_testkit.cluster.answers import (
     is_empty,
     merged,
 )
-from nomad_testkit.cluster.groups import names_alone, with_names
+from nomad_testkit.cluster.groups import named, names_alone, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import (
@@ -180,7 +180,8 @@ class Check(ABC, Generic[ObservationT]):
         try:
             verdict = self._look(cluster) if not (lacking := _unmet_by(cluster, self)) else NotLookedAt(lacking)
         except (AgentApiError, HostError, Unanswered) as error:
-            verdict = Pending(str(error))
+            host = error.host if isinstance(error, Unanswered) else ""
+            verdict = Pending(str(error), Cause("check-failed", name_of(self), host))
         if missing and isinstance(verdict, Ok | Pending):
             seen = [*missing, verdict.seen] if isinstance(verdict, Pending) else missing
             return Pending("; ".join(seen), Cause("hosts-missing"))
@@ -307,7 +308,7 @@ def require(
         causes = [cause for check, verdict in chosen.items() for cause in _causes(check, verdict)]
         report = _report(chosen, len(checks), deadline.clock() - started, tries)
         cause, _, rest = with_names(report + explained(cluster), names).partition("\n")
-        raise CheckFailed(f"{names_alone(cause)}\n{rest}", causes=causes) from None
+        raise CheckFailed(f"{names_alone(cause)}\n{rest}", causes=named(causes, names)) from None
     finally:
         emit(WaitEvent(run_of(cluster), "", 0.0))
     if not held.keys() - first:

@@ -6,8 +6,10 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
+from nomad_testkit.errors import Cause
 from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
 from nomad_testkit.targets.base import group_of
 from nomad_testkit.wait import Clock
@@ -114,3 +116,8 @@ class LaunchFailures:
                 logger.warning("the scaling activities of %s: %s", self._run_id, describe_error(error))
             self._seen = "".join(f"; {group} cannot be launched: {why}" for group, why in sorted(failures.items()))
         return self._seen
+
+
+def named(causes: Iterable[Cause], names: Mapping[str, str]) -> tuple[Cause, ...]:
+    """Return causes with the names of their hosts in place of instance ids."""
+    return tuple(replace(cause, host=names.get(cause.host, cause.host)) for cause in causes)

@@ -15,12 +15,12 @@ from contextlib import suppress
 
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster import node_ids
-from nomad_testkit.cluster.agent_logs import last_errors, with_errors
+from nomad_testkit.cluster.agent_failure import AgentFailure, indented
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import HostError, TestkitError
+from nomad_testkit.errors import Cause, HostError, TestkitError, stable
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh import SshConnection
-from nomad_testkit.wait import Deadline, Ok, Pending
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in
 
 USER_DATA_UNIT = "cloud-final.service"
 """The unit of cloud-init that runs the user data; it fails if that exits with a status other than 0."""
@@ -81,7 +81,7 @@ class HostWatch:
         self._lock = threading.Lock()
         self._hosts = 0
         self._up: set[str] = set()
-        self._broken: dict[str, str] = {}
+        self._broken: dict[str, Broken] = {}
         self._node_ids: dict[str, dict[str, str]] = {}
 
     def add(self, host: Host) -> None:
@@ -95,10 +95,12 @@ class HostWatch:
             return host.instance_id in self._up
 
     @property
-    def broken(self) -> str | None:
+    def broken(self) -> Broken | None:
         """The failures, host by host, or the hosts that are one node for their agents; None if there are none."""
         with self._lock:
-            return "\n".join(self._broken.values()) or node_ids.shared(self._node_ids)
+            if failed := list(self._broken.values()):
+                return Broken("\n".join(one.reason for one in failed), causes_in(failed))
+            return node_ids.shared(self._node_ids)
 
     def stop(self) -> None:
         """Stop watching; threads that still wait for a host end within seconds."""
@@ -114,7 +116,7 @@ class HostWatch:
                 try:
                     self._prepare(host)
                 except TestkitError as error:
-                    self._is_broken(host, f"{host}: {error}")
+                    self._is_broken(host, Broken(f"{host}: {error}", error.causes or _cause("not-prepared", host)))
                     return
             restarts: dict[str, int] = {}
             patient_until = self._deadline.clock() + USER_DATA_SECONDS
@@ -158,7 +160,7 @@ class HostWatch:
         except (*AWS_ERRORS, TestkitError):
             return False
 
-    def _is_broken(self, host: Host, found: str) -> None:
+    def _is_broken(self, host: Host, found: Broken) -> None:
         with self._lock:
             self._broken[host.instance_id] = found
 
@@ -205,8 +207,9 @@ def is_configured(host: Host) -> bool:
     return starts[0] > 0 and all(start > starts[0] for start in running)
 
 
-def _not_let_in(host: Host) -> str:
-    return f"{host} is up, but {host.ssh.refused}; expected {host.ssh.expected}"
+def _not_let_in(host: Host) -> Broken:
+    reason = f"{host} is up, but {host.ssh.refused}; expected {host.ssh.expected}"
+    return Broken(reason, _cause("login-refused", host))
 
 
 def answers(address: str, port: int = 22, route: SshConnection | None = None) -> Ok[bool] | Pending:
@@ -224,36 +227,28 @@ def sshd_answers(host: Host) -> Ok[bool] | Pending:
     return answers(host.address, host.ssh.port, host.ssh)
 
 
-def explain(host: Host) -> str:
+def explain(host: Host) -> Broken:
     """Describe what has failed on a host, with the logs of the unit or of the user data. Never raises."""
-    parts: list[str] = []
+    parts: list[Broken] = []
     try:
-        parts += [
-            with_errors(state, last_errors(host, agent), _indented(last_failure(host.journal(state.unit, 500))))
-            for agent, state in zip(AGENTS, host.unit_states(*agent_units(host).values()), strict=True)
-            if state.failed or state.restarts or state.result != "success"
-        ]
+        for agent, state in zip(AGENTS, host.unit_states(*agent_units(host).values()), strict=True):
+            if state.failed or state.restarts or state.result != "success":
+                failure = AgentFailure.read(host, agent, state)
+                parts.append(Broken(str(failure), failure.cause))
         if host.unit_state(USER_DATA_UNIT).failed:
             log, text = user_data_log(host)
-            parts.append(f"{_user_data_failed(text)}; {log} ends:\n{_indented(text)}")
+            failed = _user_data_failed(host, text)
+            parts.append(Broken(f"{failed.reason}; {log} ends:\n{indented(text)}", failed.cause))
         if warned := host.run(_WARNED, sudo=True, check=False).stdout.strip():
-            parts.append(f"cloud-init skips its user data, so none of it runs:\n{_indented(warned)}")
+            cause = _cause("user-data-skipped", host, remedy="begin the user data with #! or #cloud-config, in UTF-8")
+            parts.append(Broken(f"cloud-init skips its user data, so none of it runs:\n{indented(warned)}", cause))
     except HostError as error:
-        parts.append(str(error))
-    return f"{host}: " + "\n".join(parts)
+        parts.append(Broken(str(error)))
+    return Broken(f"{host}: " + "\n".join(part.reason for part in parts), causes_in(parts))
 
 
-def last_failure(journal: str) -> str:
-    r"""Return the first and last lines of a unit's last failed start: an agent may print its usage after the cause.
-
-    >>> last_failure("a\nFailed with result 'signal'.\nb\nFailed with result 'exit-code'.\nStarted")
-    "b\nFailed with result 'exit-code'."
-    """
-    starts = re.findall(r"(?s).*?Failed with result [^\n]*", journal) or [journal]
-    # The attempt that systemd refuses after too many has no line of the agent's.
-    real = [start for start in starts if "repeated too quickly" not in start] or starts
-    lines = [line for line in real[-1].splitlines() if line.strip()]
-    return "\n".join(lines if len(lines) <= LINES else [*lines[:8], "...", *lines[9 - LINES :]])
+def _cause(kind: str, host: Host, subject: str = "", remedy: str = "") -> Cause:
+    return Cause(kind, subject, host.instance_id, remedy)
 
 
 def user_data_log(host: Host) -> tuple[str, str]:
@@ -270,20 +265,16 @@ def own_lines(log: str) -> str:
     return f"tail -n 500 -- {log} | grep -avE {shlex.quote(_OF_CLOUD_INIT)}"
 
 
-def user_data_failure(host: Host) -> str:
-    """Say in one line that a host's user data has failed, with its last words; empty if it has not. Never raises."""
+def user_data_failure(host: Host) -> Broken | None:
+    """Say in one line that a host's user data has failed, with its last words; None if it has not. Never raises."""
     with suppress(HostError):
         if host.unit_state(USER_DATA_UNIT).failed:
-            return _user_data_failed(user_data_log(host)[1])
-    return ""
+            return _user_data_failed(host, user_data_log(host)[1])
+    return None
 
 
-def _user_data_failed(log: str) -> str:
+def _user_data_failed(host: Host, log: str) -> Broken:
     # With `set -x` the commands of a trap follow the error.
     lines = [line.strip() for line in log.splitlines() if line.strip()]
-    last = ([line for line in lines if not line.startswith("+")] or lines)[-1]
-    return f"the user data failed after {last[:200]!r}"
-
-
-def _indented(text: str) -> str:
-    return "\n".join(f"    {line}" for line in text.strip().splitlines()) or "    (empty)"
+    last = ([line for line in lines if not line.startswith("+")] or lines)[-1][:200]
+    return Broken(f"the user data failed after {last!r}", _cause("user-data-failed", host, stable(last)))

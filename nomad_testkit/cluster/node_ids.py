@@ -6,6 +6,8 @@ import shlex
 from collections.abc import Mapping
 
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.errors import Cause
+from nomad_testkit.wait import Broken
 
 CONSUL, NOMAD_SERVER, NOMAD_CLIENT = "Consul", "Nomad server", "Nomad client"
 FILES = {
@@ -37,7 +39,7 @@ def read(host: Host) -> dict[str, str]:
     return ids
 
 
-def shared(ids: Mapping[str, Mapping[str, str]]) -> str | None:
+def shared(ids: Mapping[str, Mapping[str, str]]) -> Broken | None:
     """Name the hosts that have an id in common; `ids` maps each host to the result of `read`.
 
     >>> shared({"i-1": {"Consul": "5b2c"}, "i-2": {"Consul": "77aa"}})
@@ -47,7 +49,9 @@ def shared(ids: Mapping[str, Mapping[str, str]]) -> str | None:
         for kind, node_id in own.items():
             if node_id:
                 owners.setdefault((kind, node_id), []).append(host)
-    same = [f"{', '.join(hosts)} have the same {kind} node id" for (kind, _), hosts in owners.items() if len(hosts) > 1]
+    same = {(kind, node_id): hosts for (kind, node_id), hosts in owners.items() if len(hosts) > 1}
     if not same:
         return None
-    return f"{'; '.join(same)}: stop the agents and remove their data before you create an AMI of a host"
+    said = "; ".join(f"{', '.join(hosts)} have the same {kind} node id" for (kind, _), hosts in same.items())
+    remedy = "stop the agents and remove their data before you create an AMI of a host"
+    return Broken(f"{said}: {remedy}", tuple(Cause("same-node-id", kind, remedy=remedy) for kind, _ in same))

@@ -13,13 +13,13 @@ from functools import partial
 from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
-from nomad_testkit.cluster.agent_logs import last_errors
+from nomad_testkit.cluster.agent_failure import AgentFailure
 from nomad_testkit.cluster.answers import FORBIDDEN, Answer, ask_every
-from nomad_testkit.cluster.check import Check, Verdict, is_shared
+from nomad_testkit.cluster.check import Check, Verdict, is_shared, seen_in
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Row
-from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.errors import AgentApiError, Cause, HostError, NeedsAccess
+from nomad_testkit.wait import Broken, Ok, Pending, causes_in
 
 _START_SECONDS = 20.0
 
@@ -69,15 +69,18 @@ def _answers(host: Host, agent: AgentName) -> bool:
 
 def _explained(host: Host, agent: AgentName, why: str) -> Pending | Broken:
     """Put the state of an agent's unit and its own error in the place of a symptom, if it does not run."""
+    cause = Cause("agent-silent", agent, host.name)
     with suppress(HostError):
         state = host.unit_state(agent)
         why = why if state.active == "active" else str(state)
         # Reading the log takes time from a host that is only starting.
         if state.result != "success" or state.restarts or (state.active_seconds or 0) > _START_SECONDS:
-            why = ": ".join([why, *last_errors(host, agent)[:1]])
+            failure = AgentFailure.read(host, agent, state)
+            why = ": ".join([why, *failure.errors[:1]])
+            cause = cause if state.active == "active" and not state.restarts else failure.cause
         if state.failed:
-            return Broken(why)
-    return Pending(why)
+            return Broken(why, cause)
+    return Pending(why, cause)
 
 
 @dataclass(frozen=True)
@@ -108,10 +111,11 @@ class AgentsRespond(Check[tuple[Answer[Ok[None] | Pending | Broken], ...]]):
         return answers
 
     def judge(self, observed: tuple[Answer[Ok[None] | Pending | Broken], ...]) -> Verdict:
-        if failed := [f"{one.host}: {one.value.reason}" for one in observed if isinstance(one.value, Broken)]:
-            return Broken("; ".join(failed))
-        silent = [f"{one.host}: {one.value.seen}" for one in observed if isinstance(one.value, Pending)]
-        return Pending("; ".join(silent)) if silent else Ok("the agents have responded")
+        for kind in (Broken, Pending):
+            if wrong := {one.host: one.value for one in observed if isinstance(one.value, kind)}:
+                said = "; ".join(f"{host}: {seen_in(verdict)}" for host, verdict in wrong.items())
+                return kind(said, causes_in(wrong.values()))
+        return Ok("the agents have responded")
 
     def _look(self, cluster: Any) -> Verdict:
         return self.judge(self.observe(cluster))  # no host to ask is a pass here

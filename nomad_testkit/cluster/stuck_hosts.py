@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import re
-import shlex
 import threading
 from collections.abc import Sequence
 
 from nomad_testkit.agents.agent import AGENTS
-from nomad_testkit.cluster.agent_logs import last_errors
+from nomad_testkit.cluster.agent_logs import last_messages
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units, own_lines
-from nomad_testkit.cluster.log_lines import FOLLOWS, UPDATE_CHECK, VARYING
+from nomad_testkit.cluster.log_lines import VARYING, errors_in
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.redaction import redact
@@ -22,12 +21,8 @@ from nomad_testkit.wait import Deadline
 
 BOUND_SECONDS = 15.0
 """For all hosts together: a hanging host must not delay the error."""
-LOG_LINES, WARNINGS, CONSOLE_LINES = 3, 3, 6
+LOG_LINES, CONSOLE_LINES = 3, 6
 _WIDTH = 200
-_CAUSES = r"[Tt]oo many open files|[Ff]ailed to start|UnauthorizedOperation|AccessDenied|^==> .*([Ee]rror|[Ff]ail)"
-"""What is an error in any line, such as the second of one that Consul breaks."""
-_LOUD = rf"\[(WARN|ERROR)\]|{_CAUSES}"
-_ERROR = re.compile(rf"\[ERROR\]|{_CAUSES}")
 _FORBIDDEN = re.compile(
     r"(UnauthorizedOperation|AccessDenied)\b[^\n]*?:assumed-role/([^/\s]+)/\S+ "
     r"is not authorized to perform: ([\w-]+:\w+)"
@@ -48,12 +43,7 @@ def _script(host: Host) -> str:
         f'echo "{_PART}$unit did not start:"; said=$(journalctl "_SYSTEMD_UNIT=$unit" --no-pager -o cat -n 200); '
         """printf '%s\\n' "$said" | grep -iE 'error|fail|fatal|panic' || printf '%s\\n' "$said"; done"""
     )
-    agents = "; ".join(
-        f"echo '{_PART}{unit} warns:'; "
-        f"journalctl -u {unit} --no-pager -o cat -n 2000 | grep -E {shlex.quote(_LOUD)} | tail -n 300"
-        for unit in map(shlex.quote, agent_units(host).values())
-    )
-    return f"{log}; {units}; {agents}"
+    return f"{log}; {units}"
 
 
 def stuck_hosts(hosts: Sequence[tuple[str, Host]], target: Target) -> str:
@@ -94,22 +84,18 @@ def _lines(host: Host, target: Target) -> list[str]:
         return [f"SSH: {_cut(str(error))}", *_console(host, target)]
     lines: list[str] = []
     for part in redact(output).split(_PART)[1:]:
-        title, *text = (line for line in part.strip().splitlines() if not UPDATE_CHECK.match(line))
-        chosen = likely_causes(text) if title.endswith(" warns:") else _distinct(text)[-LOG_LINES:]
-        lines += [title, *(f"  {_cut(line)}" for line in chosen)] if text else []
-    for agent in AGENTS:
-        # The script misses what an agent logs to a file or prints without a level, and long lines are cut.
-        for cause in last_errors(host, agent)[:1]:
-            if not FOLLOWS.search(cause) and not any(_same_end(cause, line) for line in lines):
-                lines.insert(0, f"{agent}: {cause}")
-    lines[:0] = forbidden(output)
+        title, *text = part.strip().splitlines()
+        lines += [title, *(f"  {_cut(line)}" for line in _distinct(text)[-LOG_LINES:])] if text else []
+    texts = [output]
+    for agent, unit in zip(AGENTS, agent_units(host).values(), strict=True):
+        messages = last_messages(host, agent)
+        texts += [message.text for message in messages]
+        if errors := errors_in(messages):
+            lines += [f"{unit} warns:", *(f"  {error}" for error in errors)]
+    lines[:0] = forbidden("\n".join(texts))
     if not lines:
         return ["neither its user data nor its agents have logged anything", *_console(host, target)]
     return [*lines, *_explanations(host, target)]
-
-
-def _same_end(error: str, line: str) -> bool:
-    return VARYING.sub("#", " ".join(line.split())).endswith(VARYING.sub("#", error)[-40:])
 
 
 def forbidden(text: str) -> list[str]:
@@ -121,23 +107,6 @@ def forbidden(text: str) -> list[str]:
     """
     refusals = dict.fromkeys(_FORBIDDEN.findall(text))
     return [f"{code}: role {role} may not {action}" for code, role, action in refusals]
-
-
-def likely_causes(warnings: Sequence[str]) -> list[str]:
-    """Choose the warnings that most likely name the cause: errors first, warnings that follow from others last.
-
-    A repeated warning appears once, as it was last logged. The result is in the order of time.
-
-    >>> likely_causes(["[ERROR] no key fits", *(f"[ERROR] in {n} s: No cluster leader" for n in range(9))])
-    ['[ERROR] no key fits', '[ERROR] in 8 s: No cluster leader']
-    """
-    lines = _distinct(warnings)
-
-    def rank(place: int) -> tuple[bool, bool, int]:
-        line = lines[place]
-        return bool(FOLLOWS.search(line)), not _ERROR.search(line), -place
-
-    return [lines[place] for place in sorted(sorted(range(len(lines)), key=rank)[:WARNINGS])]
 
 
 def _distinct(text: Sequence[str]) -> list[str]:

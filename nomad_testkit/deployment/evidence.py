@@ -23,6 +23,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
+from nomad_testkit.deployment.failed_units import FAILED_UNITS_FILE, failed_units
 from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, outputs_of
@@ -265,6 +266,7 @@ def _of_units(host: Host, agents: Sequence[AgentName], deadline: Deadline) -> li
     return [
         *((journal_file(agent), partial(journal, agent)) for agent in agents),
         ("units.txt", status),
+        (FAILED_UNITS_FILE, lambda: failed_units(host, timeout=deadline.remaining())),
         *((output_file(agent), partial(log_files, agent)) for agent in agents),
     ]
 

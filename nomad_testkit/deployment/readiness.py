@@ -14,7 +14,7 @@ from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import all_of, servers_of
 from nomad_testkit.cluster.check import Verdict, brief, explained
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import LaunchFailures, group_names, with_names
+from nomad_testkit.cluster.groups import LaunchFailures, group_names, named, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch, is_configured
 from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
@@ -22,7 +22,7 @@ from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.strangers import strangers, withdraw
-from nomad_testkit.errors import AgentApiError, BrokenError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, BrokenError, Cause, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.provision.base import Provisioner
@@ -127,7 +127,8 @@ class Readiness:
             for group, seconds in (limits or {}).items():
                 if seconds is not None and counts[group] < expected[group] and self.boot.elapsed() > seconds:
                     why = self.launches.why([group], now=True)
-                    return Broken(f"{seen} after {seconds:g} s, the wait_for_capacity_timeout of {group}{why}")
+                    reason = f"{seen} after {seconds:g} s, the wait_for_capacity_timeout of {group}{why}"
+                    return Broken(reason, Cause("no-capacity", group))
             launched = Counter(instance.group for instance in found)
             return Pending(seen + self.launches.why([group for group in expected if launched[group] < expected[group]]))
 
@@ -180,9 +181,11 @@ class Readiness:
             return None
         with deferred(partial(self.boot.waits, "its agents to leave"), "leaving the other cluster first"):
             failures = "".join(f"\n{line}" for line in withdraw(hosts))
+        remedy = "check the members of that cluster, and give this one its own auto-join tag"
         return Broken(
             f"its agents have joined hosts that are not this run's: {', '.join(others)}. They were stopped one at a "
-            f"time; check the members of that cluster, and give this one its own auto-join tag{failures}"
+            f"time; {remedy}{failures}",
+            Cause("joined-another-cluster", remedy=remedy),
         )
 
     def phase(
@@ -191,8 +194,7 @@ class Readiness:
         """Wait for a probe while no host fails. Raise BrokenError or WaitTimeout, with the logs of the stuck hosts."""
 
         def look() -> Ok[T] | Pending | Broken:
-            failed = Broken(reason) if (reason := self.watch.broken) else None
-            answer = failed or (self._look() if name != HOSTS_UP else None) or probe()
+            answer = self.watch.broken or (self._look() if name != HOSTS_UP else None) or probe()
             # A merger is the cause of whatever else has failed.
             return self._merged(now=not isinstance(answer, Pending)) or answer
 
@@ -211,7 +213,9 @@ class Readiness:
                 host.rename(names[host.instance_id])  # for the evidence
             # A Broken result already says where and why.
             stuck = "" if self.watch.broken else stuck_hosts(self._stuck(names), self.target)
-            explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names), causes=error.causes)
+            explained_error = type(error)(
+                with_names(f"{error}{explain()}{stuck}", names), causes=named(error.causes, names)
+            )
             explained_error.cause = with_names(brief(error.cause), names)
             raise explained_error from None
         self.timings[name] = self.boot.ended(name)
@@ -257,7 +261,8 @@ class Readiness:
         ended = [instance for instance in self._found if instance.state not in _ALIVE]
         if not ended:
             return None
-        return Broken("; ".join(_describe_end(self.target, instance) for instance in ended))
+        causes = tuple(Cause("host-ended", host=instance.instance_id) for instance in ended)
+        return Broken("; ".join(_describe_end(self.target, instance) for instance in ended), causes)
 
 
 def _describe_end(target: Target, instance: Instance) -> str:

@@ -14,7 +14,7 @@ from typing import Any
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import Check, RunsVersion
 from nomad_testkit.checks.per_agent import hosts_of, servers_of
-from nomad_testkit.cluster.agent_logs import last_errors, with_errors
+from nomad_testkit.cluster.agent_failure import AgentFailure
 from nomad_testkit.cluster.check import Unanswered, ask_every
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -182,10 +182,11 @@ def _replace_program(agent: Agent, host: Host, old: str) -> None:
         deadline = Deadline.after(ANSWER_SECONDS)
         wait_until(f"{name} {agent.version} to answer", lambda: _answer(agent, host), deadline=deadline)
     except (CommandFailed, BrokenError, WaitTimeout) as error:
-        log = with_errors(error, last_errors(host, name), host.journal(name, 20))
+        failure = AgentFailure.read(host, name, host.unit_state(name))
         back = f"mv -fT {kept} {program} && systemctl reset-failed {unit}; systemctl restart {unit}"
         host.run(back, sudo=True, timeout=RESTART_SECONDS)
-        raise DeployError(f"{name} {agent.version} does not start on {host}, which has {old} again: {log}") from error
+        said = f"{name} {agent.version} does not start on {host}, which has {old} again: {failure.told(error)}"
+        raise DeployError(said, causes=[failure.cause]) from error
     host.run(f"rm -f {kept}", sudo=True)
 
 

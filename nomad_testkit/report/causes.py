@@ -7,16 +7,13 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from nomad_testkit.errors import stable
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.words import short
 
-_REFERS = re.compile(r"^no [\w ]+: see (?P<nodeid>.+)$", re.IGNORECASE)
-"""The headline of a test that failed with a fixture whose failure another test reports."""
 _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
 """Figures that differ between failures of the same cause."""
-_OF_ONE_CLUSTER = re.compile(r"\b(nt-\d{8}-\w+|i-[0-9a-f]{8,17}|\d+(\.\d+){3})\b|(?<=[a-z])-\d+\b")
-"""The ids, addresses and numbers of hosts, which differ between deployments that fail alike."""
 _VERDICT = "verdict: "
 """The beginning of an evidence section that repeats the error."""
 _EVIDENCE = re.compile(r"^evidence: .+$", re.MULTILINE)
@@ -30,7 +27,7 @@ _MOST_CAUSES, _WIDTH = 10, 500
 
 
 @dataclass(frozen=True)
-class Cause:
+class Failure:
     """One cause and everything that failed with it."""
 
     sentence: str
@@ -43,9 +40,9 @@ class Cause:
     """The failed tests in the order in which they ran; the first one reports the cause."""
 
 
-def causes(report: RunReport) -> tuple[Cause, ...]:
+def causes(report: RunReport) -> tuple[Failure, ...]:
     """Return the causes of a run's failures: first failed deployments, then tests, then problems outside of tests."""
-    by_key: dict[str, Cause] = {}
+    by_key: dict[str, Failure] = {}
     keys: dict[str, str] = {}
     bad = [test for test in report.tests if test.bad]
     outcomes = {test.nodeid: test.bad for test in report.tests}
@@ -53,20 +50,19 @@ def causes(report: RunReport) -> tuple[Cause, ...]:
         # A test may want a deployment to fail.
         if cluster.outcome == "failed" and outcomes.get(cluster.failed_in, True):
             sentence = cluster.cause or _first_line(cluster.error)
-            alike = _OF_ONE_CLUSTER.sub("", _MEASURED.sub("", sentence))  # a night deploys its example twice
-            by_key.setdefault(alike, Cause(sentence, _more(cluster.error, sentence), cluster))
+            alike = stable(sentence)  # a night deploys its example twice
+            by_key.setdefault(alike, Failure(sentence, _more(cluster.error, sentence), cluster))
             keys[cluster.failed_in] = alike
     for test in bad:
-        reported = _REFERS.match(test.headline)
-        key = keys.get(test.nodeid) or (keys.get(reported["nodeid"]) if reported else None)
+        key = keys.get(test.nodeid) or keys.get(test.reporter)
         key = key or _MEASURED.sub("", test.headline) or test.nodeid
         keys[test.nodeid] = key
         sentence = _first_line(test.headline) or "The test failed"
         notes = [note for note in test.notes if note not in test.headline]
-        cause = by_key.get(key) or Cause(sentence, _more("\n".join([test.headline, *notes]), sentence))
+        cause = by_key.get(key) or Failure(sentence, _more("\n".join([test.headline, *notes]), sentence))
         details = "" if _section(test).startswith(_VERDICT) else cause.details
         by_key[key] = replace(cause, details=details, tests=(*cause.tests, test))
-    return (*by_key.values(), *(Cause(_problem(problem), _more(problem, "")) for problem in report.problems))
+    return (*by_key.values(), *(Failure(_problem(problem), _more(problem, "")) for problem in report.problems))
 
 
 def last_lines(report: RunReport) -> list[str]:
@@ -79,7 +75,8 @@ def last_lines(report: RunReport) -> list[str]:
             continue
         first, *others = cause.tests
         more = f" and {len(others)} more" if others else ""
-        remedies = [line for line in first.headline.splitlines() if line.startswith("remedy: ")]
+        given = dict.fromkeys(one.remedy for one in first.causes)
+        remedies = [f"remedy: {remedy}" for remedy in given if remedy not in cause.sentence]
         # A note of several lines is an excerpt of a log, which the test's own section shows.
         remedies += [note for note in first.notes if "\n" not in note]
         lines.append(_cut(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}"))

@@ -24,6 +24,7 @@ from nomad_testkit.checks.placement import why_unplaced
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.cluster.log_lines import Level, Message, from_file, messages
 from nomad_testkit.deployment.evidence import EVIDENCE_NOTE, HOSTS_FILE, INCOMPLETE_FILE, journal_file, output_file
+from nomad_testkit.deployment.failed_units import FAILED_UNITS_FILE
 from nomad_testkit.errors import TestkitError, full_message, notes_of
 from nomad_testkit.jobs.demands import Client, Needs, ready_clients
 from nomad_testkit.redaction import redact
@@ -282,6 +283,9 @@ def _events(answers: Mapping[str, Any]) -> int:
 
 def _where(folder: Path) -> str:
     lines = [f"evidence: {folder.absolute()}"]
+    if units := sorted(folder.glob(f"*/{FAILED_UNITS_FILE}")):
+        more = f", and on {len(units) - 1} more hosts" if units[1:] else ""
+        lines.append(f"the files of failed units: {units[0].relative_to(folder)} there{more}")
     missing = folder / INCOMPLETE_FILE
     if missing.is_file():
         lines.append(f"some evidence is missing, see {missing.name} there")

@@ -228,7 +228,7 @@ def red_night(artifacts: Path) -> RunReport:
     }
     made = collector([PhaseFacts(first, "setup", "failed", events=[as_facts(one) for one in deployment], **told)])
     for nodeid in others:
-        made.add_phase(PhaseFacts(nodeid, "setup", "failed", headline=f"no cluster: see {first}"))
+        made.add_phase(PhaseFacts(nodeid, "setup", "failed", headline=f"no cluster: see {first}", reporter=first))
 
     before, ready, formed, *_ = cluster_events(run_id, at=BEGAN + 3)
     found = hosts()

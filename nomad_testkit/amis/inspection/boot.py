@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.configuration import without_values
 from nomad_testkit.amis.inspection.configuration import is_incomplete
+from nomad_testkit.cluster.agent_failure import last_failure
 from nomad_testkit.cluster.container_units import excused_on
 from nomad_testkit.cluster.host import Host, UnitState
-from nomad_testkit.cluster.host_watch import last_failure
 from nomad_testkit.errors import HostError
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

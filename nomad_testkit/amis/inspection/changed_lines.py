@@ -7,9 +7,9 @@ from collections.abc import Callable
 from difflib import SequenceMatcher
 from functools import partial
 
-from nomad_testkit.amis.inspection import safe_config, safe_units
-from nomad_testkit.amis.inspection.safe_values import Lines
-from nomad_testkit.redaction import HIDDEN, redact
+from nomad_testkit.amis.inspection import safe_config
+from nomad_testkit.redaction import HIDDEN, redact, safe_units
+from nomad_testkit.redaction.safe_values import Lines
 
 Mask = Callable[[str], Lines]
 

@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from nomad_testkit.amis.inspection import contents, disk, safe_values
+from nomad_testkit.amis.inspection import contents, disk
 from nomad_testkit.amis.inspection.changed_lines import Mask, changed_lines, mask_for
 from nomad_testkit.amis.inspection.contents import File
 from nomad_testkit.amis.inspection.difference import AmiDiff, FileChange, changes
 from nomad_testkit.amis.inspection.safe_config import UnparsableError
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.redaction import HIDDEN, redact
+from nomad_testkit.redaction import HIDDEN, redact, safe_values
 
 T = TypeVar("T")
 

@@ -6,9 +6,8 @@ import re
 from fnmatch import translate
 
 from nomad_testkit.agents.configuration import Document
-from nomad_testkit.amis.inspection import safe_values
-from nomad_testkit.amis.inspection.safe_values import Lines
-from nomad_testkit.redaction import HIDDEN
+from nomad_testkit.redaction import HIDDEN, safe_values
+from nomad_testkit.redaction.safe_values import Lines
 
 _JOIN = "retry_join start_join retry_max"
 _TLS = "ca_file ca_path cert_file key_file tls_min_version tls_server_name tls_cipher_suites"

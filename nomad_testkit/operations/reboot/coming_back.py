@@ -12,13 +12,14 @@ from typing import Any
 from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.checks import BatchCompleted
 from nomad_testkit.checks.host_state import Unit, abilities, belongings, has_booted, identity, node_of, required, units
+from nomad_testkit.cluster.agent_failure import AGENT_FAILED, AgentFailure
 from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CRASHES
 from nomad_testkit.cluster.log_lines import FOLLOWS
 from nomad_testkit.cluster.responses import agents_on, nodes_of, response_of
-from nomad_testkit.errors import AgentApiError, BrokenError, CheckFailed, HostError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, BrokenError, Cause, CheckFailed, HostError, WaitTimeout, stable
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.jobs.probes import DRIVERS, Probe, pinned_job
 from nomad_testkit.operations.health import once_started
@@ -53,58 +54,56 @@ class Expected:
         return once_started(look)
 
 
-def failure_of(cluster: Cluster, host: Host, expected: Expected, within: float) -> str:
+def failure_of(cluster: Cluster, host: Host, expected: Expected, within: float) -> Broken | None:
     """Wait until a host is as expected and, if it is a client, has run a job.
 
-    Return what is wrong with its agents' errors, the cause on the first line; empty if nothing is.
+    Return what is wrong with its agents' errors, the cause on the first line; None if nothing is.
     """
-    seen: list[Pending | Broken] = []
 
     def probe() -> Ok[None] | Pending | Broken:
         try:
-            verdict = _look(cluster, host, expected)
+            return _look(cluster, host, expected)
         except (AgentApiError, HostError) as error:
-            verdict = Pending(str(error))
-        seen.extend([] if isinstance(verdict, Ok) else [verdict])
-        return verdict
+            return Pending(str(error), Cause("host-silent", host=host.name))
 
     try:
         wait_until(str(host), probe, deadline=Deadline.after(within), interval=_INTERVAL)
         if host in cluster.nomad_clients and _run_job(cluster, host, within):
             # Only now is the servers' entry for the node certain to be newer than the boot.
             wait_until(str(host), probe, deadline=Deadline.after(within), interval=_INTERVAL)
-    except (BrokenError, WaitTimeout):
-        last = seen[-1]
-        return _with_errors(
-            cluster, host, last.reason if isinstance(last, Broken) else f"{last.seen} after {within:g} s"
-        )
+    except (BrokenError, WaitTimeout) as error:
+        return _with_errors(cluster, host, Broken(error.seen, error.causes))
     except CheckFailed as error:
-        return _with_errors(cluster, host, f"it cannot run a job: {error}")
-    return ""
+        return _with_errors(cluster, host, Broken(f"it cannot run a job: {error}", error.causes))
+    return None
 
 
 def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pending | Broken:
-    if why := _other_identity(host, expected) or _crashing(cluster, host):
-        return Broken(why)
+    if broken := _other_identity(host, expected) or _crashing(cluster, host):
+        return broken
     response = response_of(cluster, nodes_of(cluster), host)
     if isinstance(response, Broken):  # systemd has given the agent up since it was asked above
-        return Broken(_crashing(cluster, host) or response.reason)
+        return _crashing(cluster, host) or response
     if isinstance(response, Pending) and not has_booted(host):
-        return Pending(f"{_awaited(host)}; {response.seen}")
+        return Pending(f"{_awaited(host)}; {response.seen}", response.cause)
     if not isinstance(response, Ok):
         return response
     if expected.has_booted and not has_booted(host):
-        return Pending(_awaited(host))
+        return Pending(_awaited(host), Cause("boot-unfinished", host=host.name))
     now, absent = units(host) if expected.units else {}, Unit("inactive", stays=False)
     active = [name for name, unit in expected.units.items() if unit.active == "active"]
     if failed := [name for name in active if now.get(name, absent).active == "failed"]:
-        return Broken("; ".join(f"{name} was active and has failed{_last_line(host, name)}" for name in failed))
+        causes = tuple(AgentFailure.read(host, state.unit, state).cause for state in host.unit_states(*failed))
+        return Broken("; ".join(f"{name} was active and has failed{_last_line(host, name)}" for name in failed), causes)
     lost = sorted(expected.abilities - abilities(cluster, host))
     lost += [
         f"the unit {name}" for name in active if expected.units[name].stays and now.get(name, absent).active != "active"
     ]
     lost += sorted(expected.belongings - belongings(cluster, host)) if expected.belongings else []
-    return Pending(f"it is missing {'; '.join(lost)}{_driver_reasons(cluster, host, lost)}") if lost else Ok(None)
+    if not lost:
+        return Ok(None)
+    causes = tuple(Cause("missing-after-boot", stable(what), host.name) for what in lost)
+    return Pending(f"it is missing {'; '.join(lost)}{_driver_reasons(cluster, host, lost)}", causes)
 
 
 def _awaited(host: Host) -> str:
@@ -112,23 +111,25 @@ def _awaited(host: Host) -> str:
     return f"its boot waits for {', '.join(job.split()[1] for job in jobs if 'running' in job) or 'systemd'}"
 
 
-def _other_identity(host: Host, expected: Expected) -> str:
+def _other_identity(host: Host, expected: Expected) -> Broken | None:
     for agent, before in expected.identities.items():
         with suppress(AgentApiError):  # the other agent may answer, and have the cause
             now = identity(host, agent)
             changed = [name for name in before if now.get(name) not in (None, "", before[name])]
             if changed:
-                return "; ".join(f"{agent}'s {name} was {before[name]} and is {now[name]}" for name in changed)
-    return ""
+                said = "; ".join(f"{agent}'s {name} was {before[name]} and is {now[name]}" for name in changed)
+                return Broken(said, tuple(Cause("identity-changed", f"{agent}: {name}", host.name) for name in changed))
+    return None
 
 
-def _crashing(cluster: Cluster, host: Host) -> str:
+def _crashing(cluster: Cluster, host: Host) -> Broken | None:
     """Describe an agent that systemd has given up, or never will."""
     agents = agents_on(cluster, host)
     for agent, state in zip(agents, host.unit_states(*agents), strict=True):
         if state.failed or (state.restarts >= CRASHES and state.active != "active"):
-            return f"{agent} does not start: {next(iter(last_errors(host, agent)), state)}"
-    return ""
+            failure = AgentFailure.read(host, agent, state)
+            return Broken(f"{agent} does not start: {next(iter(failure.errors), state)}", failure.cause)
+    return None
 
 
 def _last_line(host: Host, unit: str) -> str:
@@ -165,10 +166,11 @@ def _run_job(cluster: Cluster, client: Host, within: float) -> bool:
     return True
 
 
-def _with_errors(cluster: Cluster, host: Host, wrong: str) -> str:
-    errors = [(agent, error) for agent in agents_on(cluster, host) for error in last_errors(host, agent)]
-    if any(error in wrong for _, error in errors):
+def _with_errors(cluster: Cluster, host: Host, wrong: Broken) -> Broken:
+    """Add what the agents log, unless the failure of one of them is the cause."""
+    if any(cause.kind == AGENT_FAILED for cause in wrong.causes):
         return wrong
-    cause, _, details = wrong.partition("\n")
-    lines = [f"    {agent} logs: {error}" for agent, error in errors if not FOLLOWS.search(error)]
-    return "\n".join(filter(None, [cause, *lines, details]))
+    errors = [(agent, error) for agent in agents_on(cluster, host) for error in last_errors(host, agent)]
+    first, *details = wrong.reason.splitlines()
+    news = [(agent, error) for agent, error in errors if not FOLLOWS.search(error) and error not in wrong.reason]
+    return Broken("\n".join([first, *(f"    {agent} logs: {error}" for agent, error in news), *details]), wrong.cause)

@@ -24,7 +24,7 @@ from nomad_testkit.operations.health import once_started, server_checks
 from nomad_testkit.operations.reboot.coming_back import Expected, failure_of
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.targets.base import as_target
-from nomad_testkit.wait import Ok
+from nomad_testkit.wait import Broken, Ok, causes_in
 
 CLIENTS_A_GROUP = 2
 _LEAST_SPARING = 3
@@ -108,7 +108,7 @@ def _reboot(cluster: Cluster, hosts: Sequence[Host], within: float) -> None:
         cluster.disturbances.forget(hosts)
 
 
-def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float) -> dict[Host, str]:
+def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float) -> dict[Host, Broken | None]:
     cluster.disturbances.forget(expected)  # each is judged here, and must not delay another's job
     with ThreadPoolExecutor(len(expected) or 1, thread_name_prefix="nomad-testkit-reboot") as pool:
         found = pool.map(lambda host: failure_of(cluster, host, expected[host], within), expected)
@@ -117,9 +117,10 @@ def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float
     return failures
 
 
-def _raise(failures: Mapping[str, str]) -> None:
-    if lines := [f"{what}: {why}" for what, why in failures.items() if why]:
-        raise CheckFailed("\n".join(lines))
+def _raise(failures: Mapping[str, Broken | None]) -> None:
+    if failed := {what: why for what, why in failures.items() if why}:
+        lines = [f"{what}: {why.reason}" for what, why in failed.items()]
+        raise CheckFailed("\n".join(lines), causes=causes_in(failed.values()))
 
 
 def irreplaceable(cluster: Cluster, client: Host) -> str:

@@ -13,14 +13,14 @@ from nomad_testkit.checks.per_agent import agents_of, all_of, servers_of
 from nomad_testkit.cluster.check import explained, verdicts
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.delivery import deliver
-from nomad_testkit.cluster.groups import LaunchFailures
+from nomad_testkit.cluster.groups import LaunchFailures, named
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch, is_configured
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import HostTimeline
-from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
+from nomad_testkit.errors import BrokenError, Cause, DeployError, WaitTimeout
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
 from nomad_testkit.operations.equipment import equipped
 from nomad_testkit.operations.health import server_checks
@@ -121,11 +121,11 @@ def await_new_hosts(
     new: list[Host] = []
 
     def probe() -> Verdict:
-        if reason := watch.broken:
-            return Broken(reason)
+        if broken := watch.broken:
+            return broken
         states = {one: state for one, state in members(scaling_group(cluster, group)).items() if one not in known}
         if ended := [str(host) for host in new if host.instance_id not in states]:
-            return Broken(f"{group} has terminated {', '.join(ended)}")
+            return Broken(f"{group} has terminated {', '.join(ended)}", Cause("host-ended"))
         if len(new) < count:
             cluster.refresh()
             for host in [host for host in cluster.hosts if host.instance_id in states and host not in new]:
@@ -134,10 +134,11 @@ def await_new_hosts(
                 note_hosts(cluster)
             if dead := [one for one in cluster.stopped if one.instance_id in states and one.state != "pending"]:
                 console = as_target(cluster.target).console(dead[0])[-1500:].strip()
-                return Broken(f"{dead[0].instance_id} is {dead[0].state}; its console ends with:\n{console}")
+                reason = f"{dead[0].instance_id} is {dead[0].state}; its console ends with:\n{console}"
+                return Broken(reason, Cause("host-ended", host=dead[0].instance_id))
             why = launches.why([name]) if len(states) < count else ""
             seen = f"{len(new)} of {count} new hosts run{why}"
-            return Broken(seen) if why and retries.passed else Pending(seen)
+            return Broken(seen, Cause("no-capacity", name)) if why and retries.passed else Pending(seen)
         if down := [str(host) for host in new if not watch.is_up(host)]:
             return Pending(f"SSH does not answer on {', '.join(down)}")
         verdict = all_of([HostsJoined(tuple(new), tuple(sorted(drivers))).verdict(cluster)])
@@ -147,7 +148,7 @@ def await_new_hosts(
             verdict = all_of(verdicts(cluster, server_checks(cluster)))
         # An agent that is enabled in the image answers before the user data has restarted it with its role.
         if isinstance(verdict, Broken) and not all(map(is_configured, new)):
-            return Pending(verdict.reason)
+            return Pending(verdict.reason, verdict.cause)
         waiting = [f"{one} is {state} in {group}" for one, state in states.items() if state != "InService"]
         return Pending(", ".join(waiting)) if waiting and isinstance(verdict, Ok) else verdict
 
@@ -155,7 +156,8 @@ def await_new_hosts(
         wait_until(f"healthy new {name}", lambda: probe_aws(probe), deadline=deadline, interval=_INTERVAL)
     except (BrokenError, WaitTimeout) as error:
         logs = "" if watch.broken else stuck_hosts([(host.name, host) for host in new], as_target(cluster.target))
-        raise DeployError(f"{error.cause.partition(': ')[2]}{logs}{explained(cluster)}") from None
+        causes = named(error.causes, {host.instance_id: host.name for host in new})
+        raise DeployError(f"{error.seen}{logs}{explained(cluster)}", causes=causes) from None
     finally:
         watch.stop()
     return new

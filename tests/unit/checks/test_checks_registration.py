@@ -1,6 +1,7 @@
 """Checks of what is registered in Consul and Nomad, against recorded answers of a healthy and a damaged cluster."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ from verdicts import everyone, first, pending
 from nomad_testkit.checks import Check, NodesReady, Registered
 from nomad_testkit.checks.registration import ServiceInstance
 from nomad_testkit.cluster.check import NotLookedAt
-from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending
 
 ON = ("i-0a000000000000001 (172.31.16.11)", "i-0a000000000000002 (172.31.32.12)", "i-0a000000000000003 (172.31.48.13)")
 KILLED = "i-0c000000000000003"
@@ -78,6 +79,24 @@ def test_the_old_node_of_a_client_that_registered_anew_is_told() -> None:
     # It does not stand in for another client.
     twice = [node for node in twice if node["Name"] != KILLED]
     assert check.judge(replace(view, answers=everyone(view.answers, twice))) == pending("is missing", "listed twice")
+
+
+@pytest.mark.parametrize(
+    ("runs_client", "on_purpose", "kind"), [(True, False, Broken), (False, False, Pending), (True, True, Ok)]
+)
+def test_a_server_that_is_a_node(runs_client: bool, on_purpose: bool, kind: type) -> None:
+    healthy = recorded("healthy")
+    server, nodes = healthy.nomad_servers[0], healthy.nomad_servers[0].nomad.nodes(stale=True)
+    node = nodes[0] | {"ID": "own", "Name": server.instance_id, "Address": server.private_ip}
+    cluster = healthy.with_answer("nomad", "/v1/nodes?stale=true", [*nodes, node])
+    cluster = cluster.with_answer("nomad", "/v1/agent/self", {"stats": {"client": {}} if runs_client else {}})
+    clients = [*cluster.nomad_clients, *cluster.nomad_servers[:1]] if on_purpose else cluster.nomad_clients
+    view: Any = SimpleNamespace(hosts=cluster.hosts, nomad_servers=cluster.nomad_servers, nomad_clients=clients)
+    verdict = NodesReady().verdict(view)
+    assert type(verdict) is kind, verdict
+    if isinstance(verdict, Broken):
+        assert verdict.reason.startswith(f"the server {ON[0]} also runs a Nomad client")
+        assert [(cause.kind, cause.host) for cause in verdict.causes] == [("server-runs-client", server.instance_id)]
 
 
 def instance(own: str = "", *statuses: str) -> ServiceInstance:

@@ -10,6 +10,7 @@ from verdicts import pending
 
 from nomad_testkit.checks import UnitsActive
 from nomad_testkit.checks.units import UnitsView
+from nomad_testkit.cluster.agent_failure import AgentFailure
 from nomad_testkit.cluster.check import Answer, HostRef, brief, seen_in
 from nomad_testkit.cluster.host import UnitState
 from nomad_testkit.wait import Broken, Ok, Pending
@@ -65,16 +66,19 @@ def test_each_look_knows_the_restarts_of_the_one_before() -> None:
 def test_a_unit_that_systemd_gave_up_on_is_broken_with_the_end_of_its_journal() -> None:
     refused = "==> Config validation failed: invalid config key telemetry.disable_compat_1.9"
     observed = (
-        Answer(HERE, UnitsView((FAILED, NOMAD), (("consul", refused),))),
+        Answer(HERE, UnitsView((FAILED, NOMAD), (AgentFailure("consul", "i-1", FAILED, journal=refused),))),
         Answer(THERE, UnitsView((CONSUL, STARTING), ())),
     )
     assert UnitsActive().judge(observed) == Broken(
         f"{HERE}: consul is failed (failed), result exit-code, exit status 1, restarted 5 times; "
-        f"its journal ends:\n{refused}"
+        f"its journal ends:\n    {refused}"
     )
 
 
 @pytest.mark.parametrize("state", [FAILED, UnitState("consul", "activating", "auto-restart", "exit-code", 1, 2)])
 def test_the_agents_error_is_on_the_first_line(state: UnitState) -> None:
-    view = UnitsView((state,), (("consul", "Failed to start"),), errors={"consul": ["==> no data_dir", "[WARN] more"]})
-    assert brief(seen_in(UnitsActive().judge((Answer(HERE, view),)))) == f"{HERE}: {state}: ==> no data_dir"
+    failure = AgentFailure("consul", "i-1", state, ("==> no data_dir", "[WARN] more"), "Failed to start")
+    verdict = UnitsActive().judge((Answer(HERE, UnitsView((state,), (failure,))),))
+    assert brief(seen_in(verdict)) == f"{HERE}: {state}: ==> no data_dir"
+    assert not isinstance(verdict, Ok)
+    assert [cause.key for cause in verdict.causes] == [("agent-failed", "consul: no data_dir")]

@@ -47,6 +47,7 @@ def test_a_failing_agent_counts_after_the_user_data(
 
     host: Any = SimpleNamespace(
         instance_id="i-1",
+        name="",
         ssh=SimpleNamespace(ensure=lambda *_, **__: None, patience=1.0),
         discover=dict,
         known_agents={},
@@ -59,7 +60,7 @@ def test_a_failing_agent_counts_after_the_user_data(
     watch.add(host)
     eventually("a verdict", lambda: watch.broken or len(polls) > 3 * host_watch.CRASHES)
     watch.stop()
-    assert ("invalid config key telemetry.old" in (watch.broken or ""), bool(watch.broken)) == (broken, broken)
+    assert ("invalid config key telemetry.old" in str(watch.broken), bool(watch.broken)) == (broken, broken)
 
 
 @pytest.mark.parametrize(("hosts", "seconds"), [(1, 3), (9, 3), (45, 15), (500, 30)])

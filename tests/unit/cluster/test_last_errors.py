@@ -116,4 +116,4 @@ def test_a_stuck_host_shows_the_error_in_a_log_file(host: Any, tmp_path: Path) -
     (tmp_path / "log").write_text(f"{FATAL}\n")
     vars(host).update(instance_id="i-1", address="127.31.0.4", instance=None, ssh=SimpleNamespace(refused=""))
     target: Any = SimpleNamespace(console=lambda instance: "")
-    assert stuck_hosts([("clients-0", host)], target).splitlines()[2].endswith(f": {FATAL}")
+    assert stuck_hosts([("clients-0", host)], target).endswith(f"nomad.service warns:\n      {FATAL}")

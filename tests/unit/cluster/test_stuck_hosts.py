@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.cluster.stuck_hosts import WARNINGS, likely_causes, stuck_hosts
+from nomad_testkit.cluster.log_lines import MOST_ERRORS, errors_in, parse
+from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.redaction import remember
 from nomad_testkit.ssh import CommandResult
@@ -32,42 +33,46 @@ def leaderless(seconds: int) -> list[str]:
 
 
 def test_an_error_that_names_a_cause_outlives_what_follows_from_it() -> None:
-    said = likely_causes([KEY, JOIN, *leaderless(50)])
-    assert said[:2] == [KEY, JOIN]
-    assert len(said) == WARNINGS
+    said = errors_in(map(parse, [KEY, JOIN, *leaderless(50)]))
+    assert said[:2] == [parse(KEY).text, parse(JOIN).text]
+    assert len(said) == MOST_ERRORS
 
 
 def test_what_follows_is_told_where_there_is_nothing_else() -> None:
-    said = likely_causes(leaderless(3))
-    assert len(said) == WARNINGS
-    assert all("T03:05:02" in line for line in said)
+    said = errors_in(map(parse, leaderless(3)))
+    assert said
+    assert all("No cluster leader" in line for line in said)
 
 
 def test_a_warning_without_a_level_counts_as_an_error() -> None:
     files = "http: Accept error: accept tcp 10.0.0.1:8300: accept4: too many open files; retrying in 5ms"
     warnings = [JOIN, *(f"[WARN] agent: {word}" for word in ("one", "two", "three", "four"))]
-    assert files in likely_causes([files, *warnings])
+    assert files in errors_in(map(parse, [files, *warnings]))
 
 
 def stuck(log: str, *, refused: str = "", address: str = "127.31.0.4", instance: str = "i-0123456789abcdef0") -> Any:
+    def run(script: str, **_: object) -> CommandResult:
+        unit = next((name for name in JOURNALS if f"-u {name}.service" in script), None)
+        return CommandResult(0, f"1.0\x1e{JOURNALS[unit]}" if unit else log, "")
+
     return SimpleNamespace(
+        units=lambda name: [f"{name}.service"],
         instance_id=instance,
         known_agents={},
         address=address,
         instance=SimpleNamespace(group="servers"),
         ssh=SimpleNamespace(refused=refused),
-        run=lambda *_, **__: CommandResult(0, log, ""),
+        run=run,
     )
 
 
 LOG = """\x1e/var/log/user-data.log ends:
 waiting for the tag own=x on 172.31.0.{n}, try {n}
-\x1econsul.service warns:
-# not a part: 2026-12-01T02:00:0{n}Z [WARN]  agent: ACL not found: token b1gs33cr3t
-2026-12-01T02:00:1{n}Z [WARN]  agent: ACL not found: token b1gs33cr3t
-\x1enomad.service warns:
-==> Failed to check for updates: no such host
 """
+JOURNALS = {
+    "consul": "2.0 host consul[7]: 2026-12-01T02:00:10Z [WARN]  agent: ACL not found: token b1gs33cr3t\n" * 2,
+    "nomad": "2.0 host nomad[8]: ==> Failed to check for updates: no such host\n",
+}
 
 
 def test_what_the_embedded_ec2_explains_is_told() -> None:
@@ -88,8 +93,7 @@ def test_stuck_hosts_are_told_together_and_without_secrets() -> None:
         "    /var/log/user-data.log ends:\n"
         "      waiting for the tag own=x on 172.31.0.4, try 4\n"
         "    consul.service warns:\n"
-        "      # not a part: 2026-12-01T02:00:04Z [WARN]  agent: ACL not found: token (hidden)\n"
-        "      2026-12-01T02:00:14Z [WARN]  agent: ACL not found: token (hidden)\n"
+        "      [WARN] agent: ACL not found: token (hidden)\n"
         "clients-0 (i-0123456789abcdef0, 127.31.0.6) says:\n"
         "    SSH: nobody is not let in\n"
         "    its console ends:\n"

@@ -37,6 +37,8 @@ class FakeHost:
     def run(self, command: str, **_: object) -> Any:
         if command == log_end("/var/log/user-data.log"):
             return SimpleNamespace(status=1, stdout="", stderr="No such file or directory")
+        if "DropInPaths" in command:
+            return SimpleNamespace(status=0, stdout="a.service /a.service -\n", stderr="")
         if "log_files" in command and "consul" in command:
             return SimpleNamespace(status=0, stdout="", stderr="")
         return SimpleNamespace(status=0, stdout=f"$ {command}\n", stderr="")
@@ -94,6 +96,7 @@ def test_every_host_tells_everything(tmp_path: Path) -> None:
     assert {name for name in files(folder) if not name.startswith("servers-0-i-1/")} == {
         "hosts.json",
         "servers-1-i-2/agents.json",
+        "servers-1-i-2/failed-units.txt",
         "servers-1-i-2/nomad-output.log",
         *(f"servers-1-i-2/{name}.log" for name in ("console", "cloud-init-output", "cloud-init", "user-data")),
         *(f"servers-1-i-2/{name}" for name in ("consul-api.json", "consul-config.json", "consul-journal.log")),

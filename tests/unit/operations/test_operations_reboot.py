@@ -5,6 +5,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from nomad_testkit.cluster import agent_failure
 from nomad_testkit.operations.reboot import coming_back
 from nomad_testkit.operations.reboot.hosts import spared
 from nomad_testkit.wait import Broken
@@ -39,6 +40,8 @@ def test_an_agent_does_not_start_whenever_systemd_gives_it_up(
     host, cluster = MagicMock(), MagicMock(agents=("consul",), nomad_clients=[])
     host.unit_states.side_effect = [*[[MagicMock(failed=False, restarts=0)]] * looks_before, [MagicMock(failed=True)]]
     monkeypatch.setattr(coming_back, "response_of", lambda *_: Broken("consul is failed"))
-    monkeypatch.setattr(coming_back, "last_errors", lambda *_: ["raft.db: permission denied"])
+    monkeypatch.setattr(agent_failure, "last_errors", lambda *_: ["raft.db: permission denied"])
+    host.journal.return_value = ""
     said = coming_back.failure_of(cluster, host, coming_back.Expected(frozenset()), within=600)
-    assert said == "consul does not start: raft.db: permission denied"
+    assert said == Broken("consul does not start: raft.db: permission denied")
+    assert [cause.key for cause in said.causes] == [("agent-failed", "consul: permission denied")]

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 from made_reports import red_night
 
-from nomad_testkit.report.causes import causes, command, excerpt, repeatable, traceback
+from nomad_testkit.errors import Cause
+from nomad_testkit.report.causes import causes, command, excerpt, last_lines, repeatable, traceback
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 
 
@@ -25,14 +26,24 @@ def test_a_cause_is_told_once(tmp_path: Path) -> None:
     [
         (["Leader: none, after 5.0 s", "Leader: none, after 5.1 s"], [2]),
         (["Leader: none", "RaftPeers(3): 2 peers"], [1, 1]),
-        (["Leader: none", "no cluster: see a::0"], [2]),
-        (["Leader: none", "no cluster: see another::test"], [1, 1]),
         (["", ""], [1, 1]),
     ],
 )
 def test_tests_with_the_same_cause(headlines: list[str], groups: list[int]) -> None:
     tests = tuple(TestRecord(f"a::{number}", "failed", headline=one) for number, one in enumerate(headlines))
     assert [len(cause.tests) for cause in causes(RunReport("failed", 0, 1, tests))] == groups
+
+
+@pytest.mark.parametrize(("reporter", "groups"), [("a::0", [2]), ("another::test", [1, 1])])
+def test_a_test_that_refers_to_another(reporter: str, groups: list[int]) -> None:
+    tests = (TestRecord("a::0", "error", headline="none"), TestRecord("a::1", "error", reporter=reporter))
+    assert [len(cause.tests) for cause in causes(RunReport("failed", 0, 1, tests))] == groups
+
+
+def test_the_last_lines_have_each_remedy_once() -> None:
+    why = (Cause("a", remedy="open it"), Cause("b", remedy="close it"), Cause("c", remedy="close it"), Cause("d"))
+    report = RunReport("failed", 0, 1, (TestRecord("a::t", "failed", headline="shut; open it", causes=why),))
+    assert last_lines(report) == ["1. shut; open it", "   in t; remedy: close it"]
 
 
 def test_a_problem_outside_of_tests_names_its_error() -> None:

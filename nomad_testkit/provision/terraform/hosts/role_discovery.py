@@ -24,7 +24,7 @@ from nomad_testkit.provision.base import Waiting
 from nomad_testkit.provision.terraform.hosts.adoption import adopt
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.state import Applied
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in
 
 USER_DATA_SECONDS = 120.0
 """After that long, the agents of a host count although its user data still runs; it may never end."""
@@ -94,8 +94,8 @@ class RoleDiscovery:
         """Look at the hosts that are not settled yet."""
         answers, _ = ask_within(_LOOK_SECONDS, {host.instance_id: partial(self._look, host) for host in self._again})
         self._seen |= {name: answer for name, answer in answers.items() if isinstance(answer, Seen)}
-        if broken := [answer.reason for answer in answers.values() if isinstance(answer, Broken)]:
-            return Broken("\n".join(broken))
+        if broken := [answer for answer in answers.values() if isinstance(answer, Broken)]:
+            return Broken("\n".join(answer.reason for answer in broken), causes_in(broken))
         self._again = [host for host in self._hosts if host.instance_id not in self._seen]
         if self._again:
             whys = {host: getattr(answers.get(host.instance_id), "seen", "it does not answer") for host in self._again}
@@ -113,7 +113,7 @@ class RoleDiscovery:
         try:
             state, *more = host.run(_STAGE, sudo=True, check=False).stdout.split() or ["active"]
             if state == "failed":
-                return Broken(explain(host))
+                return explain(host)
             if state != "active" and not (self._impatience.passed and is_configured(host)):
                 return Pending("its user data still runs")
             seen = _seen(host, "its user data starts it" if "starts-nomad" in more else "")

@@ -6,9 +6,8 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from nomad_testkit.amis.inspection import safe_values
-from nomad_testkit.amis.inspection.safe_values import Lines
-from nomad_testkit.redaction import HIDDEN
+from nomad_testkit.redaction import HIDDEN, safe_values
+from nomad_testkit.redaction.safe_values import Lines
 
 _DIRECTIVE = re.compile(
     r"""(?x) After|Before|Wants|Requires|Requisite|BindsTo|PartOf|Conflicts|OnFailure|RequiresMountsFor|WantedBy
