@@ -53,8 +53,8 @@ class Workspace:
     folder: Path
     lifeline: int
     """While a process has this descriptor, the directory stays."""
-    may_kill: bool
-    """Whether a killed session leaves no host behind."""
+    is_embedded: bool
+    """If so, AMIs can be mixed, and a killed session leaves no host behind."""
     progress: Progress
 
     @contextmanager
@@ -130,7 +130,7 @@ class Workspace:
         with deferred(self.progress):
             process.send_signal(signal.SIGINT)
             try:
-                process.wait(_TEARDOWN_SECONDS if self.may_kill else None)
+                process.wait(_TEARDOWN_SECONDS if self.is_embedded else None)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()

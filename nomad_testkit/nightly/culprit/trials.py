@@ -21,6 +21,8 @@ from nomad_testkit.wait import Deadline
 
 _PATIENCE = 3.0
 """How many times as long as with the old AMIs a step may take."""
+_LONGER = 1.5
+"""How many times as long as in the night a failure may take."""
 _LEAST_TIMEOUT = 30.0
 _EVIDENCE_SECONDS = 30.0
 _WIDTH = 300
@@ -92,24 +94,31 @@ class Bench:
     """The options for a smaller cluster than the night's."""
     ready_seconds: float | None
     _sound_seconds: float | None = None
+    _least_timeout: float = _LEAST_TIMEOUT
 
     def old(self) -> Tried:
         """Try the old version."""
         versions = self.trials.versions
-        if self.symptom.is_rollout and versions.old and self.trials.workspace.may_kill:
+        if self.symptom.is_rollout and versions.old and self.trials.workspace.is_embedded:
             tried = self._mixed(versions.old_name, (), is_added=True)  # a rollout needs another id to go to
         elif versions.old_example:
             tried = self._run(versions.old_name, [f"--nomad-example={versions.old_example}"])
         else:
             tried = self._run(versions.old_name, ami_options("ami", versions.old))
         if tried.keys is not None:
-            self._sound_seconds, self.ready_seconds = tried.seconds, tried.ready_seconds
+            self._sound_seconds, self.ready_seconds = tried.seconds, tried.ready_seconds or tried.seconds
         return tried
 
     def new(self) -> Tried:
         """Try the new version again."""
         versions = self.trials.versions
-        return self._run(versions.new_name, ami_options("ami", versions.new))
+        tried = self._run(versions.new_name, ami_options("ami", versions.new))
+        # A cause may take its time to show, as with a unit that systemd gives 90 s to start.
+        needed = _LONGER * self.symptom.test.setup_seconds
+        if self.symptom.in_setup and tried.keys and not tried.is_same and needed > self._limits()[0]:
+            self._least_timeout = needed
+            tried = self._run(versions.new_name, ami_options("ami", versions.new))
+        return tried
 
     def added(self, changes: Collection[Change]) -> Tried:
         """Try the old AMIs with some changes."""
@@ -156,14 +165,14 @@ class Bench:
         """Return the time for a deployment and for a whole trial: one that hangs must leave time for the others."""
         remaining = self.trials.deadline.remaining()
         if self.ready_seconds is not None:
-            timeout = max(_LEAST_TIMEOUT, _PATIENCE * self.ready_seconds)
+            timeout = max(self._least_timeout, _PATIENCE * self.ready_seconds)
         else:
-            timeout = max(_LEAST_TIMEOUT, remaining / (4 if self.size else 2))
+            timeout = max(self._least_timeout, remaining / (4 if self.size else 2))
         if self.symptom.is_rollout:  # its hosts boot under load
             timeout = self.trials.timeout
         if self._sound_seconds is None:
             return timeout, remaining / 2 if self.size else remaining
-        failing = max(min(timeout, self.trials.timeout), 1.5 * self.symptom.test.call_seconds)
+        failing = max(min(timeout, self.trials.timeout), _LONGER * self.symptom.test.call_seconds)
         return timeout, min(remaining, 2 * self._sound_seconds + failing + _EVIDENCE_SECONDS)
 
 

@@ -121,6 +121,16 @@ def test_a_trial_that_may_hang_leaves_time_for_others(night: Night) -> None:
     assert all(session.seconds < 120 for session in night.sessions[1:])
 
 
+def test_a_cause_that_shows_late_gets_the_time_that_it_took_in_the_night(night: Night) -> None:
+    def behaves(session: Session) -> TestRecord:
+        cause = "a" if float(session.given("timeout")[0]) > 90 else "timeout"
+        return failed(cause, seconds=0) if session.is_strict() else PASSED
+
+    night.behaves = behaves
+    assert night.found(replace(failed("a", seconds=0), setup_seconds=100)).culprits == (UNIT,)
+    assert all(session.how["setup_only"] for session in night.sessions)
+
+
 @pytest.mark.parametrize(
     ("behaves", "result", "sentence"),
     [
