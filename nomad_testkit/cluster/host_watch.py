@@ -34,7 +34,9 @@ CRASHES = 5
 
 _LOOKS, _LOOK_INTERVAL = 2, 3
 _FIRST_LOOK = 6
-"""Seconds from the first login to the first look: until then most clusters are ready, and hosts that boot are busy."""
+"""Seconds from the first login to the first look: hosts that boot are busy."""
+_GLANCES = 2
+"""The number of first polls that skip the inventory unless a unit is in trouble: most clusters are ready by then."""
 _USUAL_HOSTS, _SLOWEST = 9, 10
 """With more hosts, these times grow in proportion, up to tenfold: the looks at all of them would delay the boot."""
 _FAILED = 9
@@ -50,8 +52,10 @@ _OF_CLOUD_INIT = (
 )
 _POLL = (
     f"{_WARNED} >/dev/null 2>&1 && exit {_FAILED}; n=0; while [ $n -lt {_LOOKS} ]; do "
-    f"systemctl is-failed --quiet {{units}} {USER_DATA_UNIT} && exit {_FAILED}; "
-    f"n=$((n+1)); sleep {{interval}}; done"
+    f"{{condition}} && exit {_FAILED}; n=$((n+1)); sleep {{interval}}; done"
+)
+_IN_TROUBLE = (
+    f"systemctl list-units --no-legend --state=failed,auto-restart {USER_DATA_UNIT} '*consul*' '*nomad*' | grep -q ."
 )
 _POLL_TIMEOUT = 60.0
 _SSH_INTERVAL = 2.0
@@ -121,6 +125,7 @@ class HostWatch:
             restarts: dict[str, int] = {}
             patient_until = self._deadline.clock() + USER_DATA_SECONDS
             self._stop.wait(_FIRST_LOOK * self.slowdown())
+            self._glance(host)
             while not self._stop.is_set() and not self._deadline.passed:
                 host.ssh.ensure(self._deadline, interval=_SSH_INTERVAL)
                 if self._failed(host, restarts, patient_until):
@@ -164,6 +169,13 @@ class HostWatch:
         with self._lock:
             self._broken[host.instance_id] = found
 
+    def _glance(self, host: Host) -> None:
+        """Watch for some seconds with one command a poll, and return as soon as something needs a full look."""
+        with suppress(HostError):
+            for _ in range(_GLANCES):
+                if self._stop.is_set() or self._poll(host, _IN_TROUBLE):
+                    return
+
     def _failed(self, host: Host, restarts: dict[str, int], patient_until: float) -> bool:
         """Watch for some seconds. `restarts` are those of each unit when it first counted."""
         try:
@@ -176,12 +188,16 @@ class HostWatch:
             if not waits and any(it.restarts - restarts.setdefault(it.unit, it.restarts) >= CRASHES for it in agents):
                 return True
             watched = [] if waits else [state.unit for state in agents]
-            # As root systemctl asks systemd itself; for other users the host would have to start D-Bus.
-            interval = round(_LOOK_INTERVAL * self.slowdown())
-            poll = _POLL.format(units=shlex.join(watched), interval=interval)
-            return host.run(poll, sudo=True, check=False, timeout=_POLL_TIMEOUT + _LOOKS * interval).status == _FAILED
+            return self._poll(host, f"systemctl is-failed --quiet {shlex.join([*watched, USER_DATA_UNIT])}")
         except HostError:
             return False  # it reboots, perhaps
+
+    def _poll(self, host: Host, condition: str) -> bool:
+        """Return whether a shell condition comes true within some seconds, or cloud-init has skipped the user data."""
+        interval = round(_LOOK_INTERVAL * self.slowdown())
+        poll = _POLL.format(condition=condition, interval=interval)
+        # As root systemctl asks systemd itself; for other users the host would have to start D-Bus.
+        return host.run(poll, sudo=True, check=False, timeout=_POLL_TIMEOUT + _LOOKS * interval).status == _FAILED
 
 
 def agent_units(host: Host) -> dict[str, str]:

@@ -1,5 +1,6 @@
 """When the units of a booting host end a deployment."""
 
+import subprocess
 from itertools import count
 from types import SimpleNamespace
 from typing import Any
@@ -10,6 +11,7 @@ from eventually import eventually
 
 from nomad_testkit.cluster import host_watch
 from nomad_testkit.cluster.host import UnitState
+from nomad_testkit.errors import HostError
 from nomad_testkit.ssh import CommandResult
 from nomad_testkit.wait import Deadline
 
@@ -73,3 +75,29 @@ def test_each_of_many_hosts_is_polled_less_often(monkeypatch: pytest.MonkeyPatch
         watch.add(host)
     watch._failed(host, {}, 0.0)
     assert f"sleep {seconds};" in host.run.call_args.args[0]
+
+
+@pytest.mark.parametrize(
+    ("listed", "glances"), [("", 2), ("my-nomad.service loaded activating auto-restart Nomad", 1)], ids=["sound", "ill"]
+)
+def test_the_inventory_waits_while_no_unit_is_in_trouble(
+    monkeypatch: pytest.MonkeyPatch, listed: str, glances: int
+) -> None:
+    monkeypatch.setattr(host_watch, "_FIRST_LOOK", 0)
+    monkeypatch.setattr(host_watch, "_LOOK_INTERVAL", 0)
+    monkeypatch.setattr(host_watch, "_WARNED", "false")
+    watch, steps = host_watch.HostWatch(Deadline.after(600)), list[str]()
+
+    def run(command: str, **_: Any) -> CommandResult:
+        steps.append("glance")
+        shell = subprocess.run(["sh", "-c", f"systemctl() {{ printf '{listed}'; }}; {command}"], check=False)
+        return CommandResult(shell.returncode, "", "")
+
+    def discover() -> None:
+        watch.stop()
+        steps.append("inventory")
+        raise HostError("it reboots")
+
+    watch.add(Mock(ssh=Mock(patience=1.0), run=run, discover=discover))
+    eventually("the inventory", lambda: "inventory" in steps)
+    assert steps == ["glance"] * glances + ["inventory"]
