@@ -7,6 +7,7 @@ exactly.
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import pkgutil
 import threading
@@ -85,6 +86,8 @@ def install(hardware: Hardware) -> Iterator[None]:
         (autoscaling_models, "FakeAutoScalingGroup", CloudAutoScalingGroup),
         (autoscaling_models, "InstanceState", GroupMember),
         (core_responses, "XFormedAttributePicker", CachedAttributePicker),
+        # For each request, moto would inspect the hundreds of methods of its class again.
+        (core_responses, "method_names_from_class", functools.cache(core_responses.method_names_from_class)),
         (core_responses.BaseResponse, "call_action", call_action),
         (iam_models, "random_alphanumeric", new_secret_key),  # moto's secrets are predictable
         (ActionAuthenticatorMixin, "_authenticate_and_authorize_normal_action", authorize_action),
