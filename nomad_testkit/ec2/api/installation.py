@@ -27,6 +27,7 @@ from moto import settings
 from moto.backends import get_backend
 from moto.core.authorization import ActionAuthenticatorMixin
 from moto.core.base_backend import BackendDict
+from moto.core.serialize import EC2Serializer
 from moto.resourcegroupstaggingapi.models import ResourceGroupsTaggingAPIBackend
 from moto.s3.models import FakeBucket
 from moto.s3.responses import S3Response
@@ -43,7 +44,7 @@ from nomad_testkit.ec2.api.later_services import call_action
 from nomad_testkit.ec2.api.parts import ec2_backend
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance, CloudInterface
 from nomad_testkit.ec2.api.s3 import put_bucket_with_tags
-from nomad_testkit.ec2.api.serialization import CachedAttributePicker
+from nomad_testkit.ec2.api.serialization import CachedAttributePicker, ec2_xml
 from nomad_testkit.ec2.api.tagging import matching_resources
 from nomad_testkit.ec2.aws_services import SERVICES
 from nomad_testkit.ec2.vpc.names import API_SERVICES
@@ -86,6 +87,7 @@ def install(hardware: Hardware) -> Iterator[None]:
         (autoscaling_models, "FakeAutoScalingGroup", CloudAutoScalingGroup),
         (autoscaling_models, "InstanceState", GroupMember),
         (core_responses, "XFormedAttributePicker", CachedAttributePicker),
+        (EC2Serializer, "_serialize_body", ec2_xml),
         # For each request, moto would inspect the hundreds of methods of its class again.
         (core_responses, "method_names_from_class", functools.cache(core_responses.method_names_from_class)),
         (core_responses.BaseResponse, "call_action", call_action),

@@ -9,16 +9,18 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import moto.core.responses as core_responses
 import pytest
 from api_lab import AMI, PUBLIC_KEY, SESSION, Lab, cloud_lab, refused
 from eventually import eventually
-from moto.core.serialize import XFormedAttributePicker
+from moto.core.serialize import EC2Serializer, XFormedAttributePicker
 from werkzeug.test import Client
 from werkzeug.wrappers import Response
 
-from nomad_testkit.ec2.api import metadata
+from nomad_testkit.ec2.api import metadata, serialization
+from nomad_testkit.ec2.api.resource_tags import ResourceTags
 from nomad_testkit.ec2.api.sites import with_sites
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import Ec2Error
@@ -306,7 +308,25 @@ def test_responses_equal_those_of_unmodified_moto(lab: Lab, monkeypatch: pytest.
     answers()
     ours = answers()
     monkeypatch.setattr(core_responses, "XFormedAttributePicker", XFormedAttributePicker)
+    monkeypatch.setattr(EC2Serializer, "_serialize_body", serialization._MOTOS_XML)
+    monkeypatch.delattr(ResourceTags, "describe_tags")
     assert ours == answers()
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        {"@xmlns": "http://ec2/doc", "set": {"item": [{"n": 1, "f": 0.5, "text": "<ä> & 'b' \"c\""}, {"empty": ""}]}},
+        {"@xmlns": "http://ec2/doc"},
+        {"none": {"item": []}, "empty": {}, "texts": ["a", ""]},
+        {"lines": "a\r\nb"},
+        {"@id": "1", "#text": "a"},
+        {"flag": True, "nothing": None},
+    ],
+)
+def test_xml_equals_that_of_unmodified_moto(content: dict[str, Any]) -> None:
+    serializer, body = Mock(pretty_print=False), {"Response": content}
+    assert serialization.ec2_xml(serializer, body) == serialization._MOTOS_XML(serializer, body)
 
 
 def test_a_security_group_in_use_cannot_be_deleted(lab: Lab) -> None:
