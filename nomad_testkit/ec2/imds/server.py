@@ -217,12 +217,12 @@ class _MetadataHandler(BaseHTTPRequestHandler):
         self._answer(status, page, {"Content-Type": "text/html"})
 
     def _answer(self, status: HTTPStatus, body: bytes, headers: dict[str, str]) -> None:
-        self.send_response(status)
-        for name, value in {"Content-Type": "text/plain", **headers, "Content-Length": str(len(body))}.items():
-            self.send_header(name, value)
-        self.end_headers()
-        if self.command != "HEAD":
-            self.wfile.write(body)
+        """Send the response in one piece: each piece wakes the host's program."""
+        usual = {"Server": self.version_string(), "Date": self.date_time_string(), "Content-Type": "text/plain"}
+        fields = {**usual, **headers, "Content-Length": str(len(body))}
+        lines = [f"{self.protocol_version} {status.value} {status.phrase}", *map(": ".join, fields.items()), "", ""]
+        self.log_request(status)
+        self.wfile.write("\r\n".join(lines).encode() + (b"" if self.command == "HEAD" else body))
 
     def _drop_body(self) -> None:
         length = self.headers.get("Content-Length", "0")
