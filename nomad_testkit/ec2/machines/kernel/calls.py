@@ -46,7 +46,8 @@ class Call:
     @property
     def program(self) -> str:
         """The name of the caller's binary."""
-        return (self.process / "exe").readlink().name.removesuffix(" (deleted)")
+        binary = os.readlink(f"/proc/{self.pid}/exe")  # noqa: PTH115 - pathlib would take most of a call's time
+        return binary.rpartition("/")[2].removesuffix(" (deleted)")
 
     @property
     def user(self) -> int:
@@ -55,7 +56,7 @@ class Call:
 
     def memory(self, address: int, count: int) -> bytes:
         """Read from the caller's memory. Raises OSError."""
-        with closing_fd(os.open(self.process / "mem", os.O_RDONLY | os.O_CLOEXEC)) as memory:
+        with closing_fd(os.open(f"/proc/{self.pid}/mem", os.O_RDONLY | os.O_CLOEXEC)) as memory:
             return os.pread(memory, count, address & (2**63 - 1))
 
 

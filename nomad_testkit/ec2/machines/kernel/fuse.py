@@ -75,6 +75,8 @@ class FileSystem:
     def __init__(self, tree: Tree, owner: int) -> None:
         self._tree, self._owner = tree, owner
         self._paths, self._nodes = ["", ""], {"": 1}
+        self._looked_up: dict[str, bytes] = {}
+        """Attributes by path, which the kernel requests again after each read."""
         self.device = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
         """Readable when there is a request."""
 
@@ -110,11 +112,12 @@ class FileSystem:
     def _carry_out(self, operation: int, path: str, data: bytes, user: int, pid: int) -> bytes:
         if operation == _LOOKUP:
             path = f"{path}/{os.fsdecode(data[:-1])}".lstrip("/")
-            attributes = self._attributes(path)
+            attributes = self._looked_up[path] = self._attributes(path)
             cached = _CACHED if self._tree.names_stay else 0
             return struct.pack("=QQQQII", self._nodes[path], 0, cached, _CACHED, 0, 0) + attributes
         if operation in (_GETATTR, _SETATTR):
-            return struct.pack("=QII", _CACHED, 0, 0) + self._attributes(path)
+            known = self._looked_up.get(path) if self._tree.names_stay else None
+            return struct.pack("=QII", _CACHED, 0, 0) + (known or self._attributes(path))
         if operation == _READLINK:
             return os.fsencode(self._tree.entry(path).target)
         if operation in (_OPEN, _ACCESS):

@@ -35,6 +35,7 @@ class Settings:
     """A folder of this machine, which is only ever read, and the `known` settings that it may lack.
 
     `changed` gets the path of each setting that the host writes, its new value, and the id of the process.
+    Reads avoid pathlib, which would double their cost: systemd reads two settings for each unit.
     """
 
     names_stay = True
@@ -63,7 +64,8 @@ class Settings:
         if path in self._written:
             return f"{self._written[path]}\n"
         if self._mode(path) & stat.S_IROTH:  # any other may be a secret of the machine
-            return (self._source / path).read_text(errors="replace")
+            with open(f"{self._source}/{path}", "rb", buffering=0) as file:  # noqa: PTH123
+                return file.read().decode(errors="replace")
         return f"{self._known.get(path, '')}\n"
 
     def write(self, path: str, text: str, pid: int) -> None:
@@ -72,7 +74,7 @@ class Settings:
 
     def _mode(self, path: str) -> int:
         try:
-            return (self._source / path).lstat().st_mode
+            return os.lstat(f"{self._source}/{path}").st_mode
         except FileNotFoundError:
             return 0
 
