@@ -66,7 +66,10 @@ containerd)
     root=$(configured '(^root|.*--root)[^/]+(/[^"'\\'' ]+).*' containerd.service /etc/containerd/config.toml)
     move "${{root:-/var/lib/containerd}}" ;;
 *)
-    for path in {" ".join(_DEFAULTS)}; do move "/$path"; done ;;
+    # Most images have the links already, and this test starts no process.
+    for path in {" ".join(_DEFAULTS)}; do
+        [ "/$path" -ef "/{STORAGE}/$path" ] || move "/$path"
+    done ;;
 esac
 """
 _UNITS = "usr/local/lib/systemd/system"
