@@ -36,7 +36,7 @@ _LOOKS, _LOOK_INTERVAL = 2, 3
 _FIRST_LOOK = 6
 """Seconds from the first login to the first look: hosts that boot are busy."""
 _GLANCES = 2
-"""The number of first polls that skip the inventory unless a unit is in trouble: most clusters are ready by then."""
+"""Polls before each full look, unless a unit is in trouble: its inventory takes five times the CPU time of a poll."""
 _USUAL_HOSTS, _SLOWEST = 9, 10
 """With more hosts, these times grow in proportion, up to tenfold: the looks at all of them would delay the boot."""
 _FAILED = 9
@@ -125,10 +125,10 @@ class HostWatch:
             restarts: dict[str, int] = {}
             patient_until = self._deadline.clock() + USER_DATA_SECONDS
             self._stop.wait(_FIRST_LOOK * self.slowdown())
-            self._glance(host)
             while not self._stop.is_set() and not self._deadline.passed:
                 host.ssh.ensure(self._deadline, interval=_SSH_INTERVAL)
-                if self._failed(host, restarts, patient_until):
+                self._glance(host)
+                if not self._stop.is_set() and self._failed(host, restarts, patient_until):
                     self._is_broken(host, explain(host))
                     return
         except TestkitError:

@@ -44,7 +44,8 @@ def test_a_failing_agent_counts_after_the_user_data(
         return UnitState(unit, active, "", "success", 0, next(restarts) if unit == "consul.service" else 0)
 
     def run(command: str, **_: Any) -> CommandResult:
-        polls.append(command)
+        if "is-failed" in command:
+            polls.append(command)
         return CommandResult(9 * (consul == "failed" and "consul.service" in command), "", "")
 
     host: Any = SimpleNamespace(
