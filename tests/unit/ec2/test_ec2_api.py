@@ -295,11 +295,11 @@ def test_responses_equal_those_of_unmodified_moto(lab: Lab, monkeypatch: pytest.
     lab.ec2.import_key_pair(KeyName="key", PublicKeyMaterial=PUBLIC_KEY.encode())
     tags = [{"ResourceType": "instance", "Tags": [{"Key": "Name", "Value": "one"}]}]
     lab.ended(lab.running())
-    lab.running(KeyName="key", IamInstanceProfile={"Name": "profile"}, TagSpecifications=tags)
+    tagged = lab.running(KeyName="key", IamInstanceProfile={"Name": "profile"}, TagSpecifications=tags)
     lab.group(lab.template(), 1)
 
     def answers() -> dict[str, Any]:
-        found = {}
+        found = {"own tags": lab.ec2.describe_tags(Filters=[{"Name": "resource-id", "Values": [tagged]}])["Tags"]}
         for client in (lab.ec2, lab.autoscaling, lab.iam, lab.client("sts")):
             for name in ASKED[client.meta.service_model.service_name]:
                 found[name] = {**getattr(client, name)(), "ResponseMetadata": None}
