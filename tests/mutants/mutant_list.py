@@ -35,7 +35,15 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_is_ready", '"eligible"', 'node["SchedulingEligibility"]'),
         ("NodesReady._faults", "len(versions) <= 1", "len(versions) <= 2"),
         ("NodesReady._faults", "on_host[host] == 1", "on_host[host] >= 0"),
+        ("_servers_with_client", ' if "client" in server.nomad.agent()["stats"]', ""),
+        ("_servers_with_client", " - {host.instance_id for host in cluster.nomad_clients}", ""),
     ],
+    ("cluster/agent_failure.py", "agent_failure"): [
+        ("AgentFailure._reason", "root_error(error)", "stable(error)"),
+        ("AgentFailure._reason", "status == _OWN_EXIT", "True"),
+    ],
+    ("deployment/failed_units.py", "failed_units"): [("failed_units", "shown for shown, _", "raw for _, raw")],
+    ("errors.py", "wait"): [("causes_of", "link.__suppress_context__", "True")],
     ("cluster/matching.py", "checks_names"): [
         ("HostIndex._find", "named_after, by_address, by_name)", "named_after, by_name, by_address)"),
         ("HostIndex.current", "agent.live, has_id", "True, has_id"),
