@@ -152,10 +152,10 @@ def from_file(text: str, written: float) -> list[Message]:
     return found
 
 
-def errors_in(logged: Iterable[Message]) -> list[str]:
+def errors_in(logged: Iterable[Message], width: int = _WIDTH) -> list[str]:
     """Choose the errors of an agent's last start that has any, the likeliest cause first and each once.
 
-    Warnings count if they are newer than every error.
+    Warnings count if they are newer than every error. Each has at most about `width` characters.
 
     >>> errors_in(map(parse, ["[WARN] old", "[ERROR] no key fits", "[ERROR] try 1: No cluster leader", "[WARN] no"]))
     ['[ERROR] no key fits', '[WARN] no', '[ERROR] try 1: No cluster leader']
@@ -174,10 +174,10 @@ def errors_in(logged: Iterable[Message]) -> list[str]:
     distinct: dict[str, str] = {}
     for message in ranked:
         # By its end: an agent reports one error from several places, and Nomad prints a fatal one twice.
-        distinct.setdefault(VARYING.sub("#", message.text).rstrip('"')[-_ALIKE:], _cut(message.text))
+        distinct.setdefault(VARYING.sub("#", message.text).rstrip('"')[-_ALIKE:], _cut(message.text, width))
     return list(distinct.values())[:MOST_ERRORS]
 
 
-def _cut(text: str) -> str:
+def _cut(text: str, width: int) -> str:
     """Shorten a message in the middle: a chain of Go errors ends with its cause."""
-    return text if len(text) <= _WIDTH else f"{text[: _WIDTH // 2]} ... {text[-_WIDTH // 2 :]}"
+    return text if len(text) <= width else f"{text[: width // 2]} ... {text[-width // 2 :]}"

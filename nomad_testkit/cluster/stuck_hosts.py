@@ -23,6 +23,8 @@ BOUND_SECONDS = 15.0
 """For all hosts together: a hanging host must not delay the error."""
 LOG_LINES, CONSOLE_LINES = 3, 6
 _WIDTH = 200
+_ERROR_WIDTH = 1000
+"""An agent's error is shown almost whole: that of a failed auto-join has its cause in the middle."""
 _FORBIDDEN = re.compile(
     r"(UnauthorizedOperation|AccessDenied)\b[^\n]*?:assumed-role/([^/\s]+)/\S+ "
     r"is not authorized to perform: ([\w-]+:\w+)"
@@ -90,7 +92,7 @@ def _lines(host: Host, target: Target) -> list[str]:
     for agent, unit in zip(AGENTS, agent_units(host).values(), strict=True):
         messages = last_messages(host, agent)
         texts += [message.text for message in messages]
-        if errors := errors_in(messages):
+        if errors := errors_in(messages, _ERROR_WIDTH):
             lines += [f"{unit} warns:", *(f"  {error}" for error in errors)]
     lines[:0] = forbidden("\n".join(texts))
     if not lines:

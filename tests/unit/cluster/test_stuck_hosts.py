@@ -81,6 +81,21 @@ def test_what_the_embedded_ec2_explains_is_told() -> None:
     assert stuck_hosts([("servers-0", stuck(LOG))], target).splitlines()[-1].strip() == why
 
 
+def test_a_refused_auto_join_is_shown_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    error = (
+        f'[ERROR] agent: Cannot discover address: address="provider=aws tag_value={"a-" * 70}" error= '
+        "| discover-aws: UnauthorizedOperation: You are not authorized. User: arn:aws:sts::1:assumed-role/web/i-1 "
+        f"is not authorized to perform: ec2:DescribeInstances {'because ' * 25}"
+    ).strip()
+    monkeypatch.setitem(JOURNALS, "consul", f"2.0 host consul[7]: {error}")
+    target: Any = SimpleNamespace(console=lambda instance: "")
+    assert stuck_hosts([("clients-0", stuck(""))], target).splitlines()[2:] == [
+        "    UnauthorizedOperation: role web may not ec2:DescribeInstances",
+        "    consul.service warns:",
+        f"      {error}",
+    ]
+
+
 def test_stuck_hosts_are_told_together_and_without_secrets() -> None:
     remember("b1gs33cr3t")
     target: Any = SimpleNamespace(console=lambda instance: "booting\nlogin: b1gs33cr3t\n")
