@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.culprit import Investigation
 from nomad_testkit.nightly.keep import Kept
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
@@ -37,6 +38,7 @@ class Night:
     built: Built | None = None
     tested: Tested | None = None
     verdict: Verdict | None = None
+    investigation: Investigation | None = None
     kept: Kept | None = None
 
     @contextmanager

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from nomad_testkit.errors import PackerError, TestkitError
@@ -31,19 +33,26 @@ def clear_outputs(places: Places) -> None:
     forget_substitutions(places.artifacts)
 
 
+def write_files(night: Night) -> None:
+    """Write the report and the JSON as they are so far; `write_outputs` reports what cannot be written."""
+    with suppress(OSError, TestkitError):
+        _write_report(night)
+        _write_facts(night)
+
+
 def write_outputs(night: Night, progress: Progress) -> None:
     """Write all outputs. One that cannot be written fails the night, and those that follow it say so."""
-    writers: list[Callable[[Night, Progress], None]] = [
+    writers: list[Callable[[Night], None]] = [
         _write_packer_log,
         _write_release,
         _write_report,
         _write_junit,
         _write_facts,
-        _tell_github,
+        partial(_tell_github, progress=progress),
     ]
     for write in writers:
         try:
-            write(night, progress)
+            write(night)
         except (OSError, TestkitError) as error:
             with night.step("outputs") as step:
                 step.error = TestkitError(f"a part of the verdict cannot be written: {error}")
@@ -58,28 +67,28 @@ def _write(file: Path, text: str) -> None:
     replace_private(file, text, errors="replace")
 
 
-def _write_packer_log(night: Night, progress: Progress) -> None:
+def _write_packer_log(night: Night) -> None:
     for step in night.failed_steps:
         if isinstance(step.error, PackerError) and step.error.log:
             _write(night.places.packer_log, redact(step.error.log) + "\n")
 
 
-def _write_release(night: Night, progress: Progress) -> None:
+def _write_release(night: Night) -> None:
     if night.is_releasable and summary.named_amis(night):
         _write(night.places.var_file, json.dumps(release.terraform_variables(night), indent=2) + "\n")
         _write(night.places.dotenv, release.dotenv(night))
 
 
-def _write_report(night: Night, progress: Progress) -> None:
+def _write_report(night: Night) -> None:
     page.write(summary.report_of(night), page.prepare(night.places.report))
 
 
-def _write_junit(night: Night, progress: Progress) -> None:
+def _write_junit(night: Night) -> None:
     if failed := _failed_steps(summary.report_of(night)):
         junit.add_failures(night.places.junit, failed)
 
 
-def _write_facts(night: Night, progress: Progress) -> None:
+def _write_facts(night: Night) -> None:
     _write(night.places.facts, json.dumps(summary.facts(night), indent=2) + "\n")
 
 
@@ -107,8 +116,9 @@ def _job_summary(night: Night, report: RunReport) -> str:
     ]
     return "".join(
         [
-            github.headed(f"Night {summary.outcome_line(night)}", report.notes),
+            github.heading(f"Night {summary.outcome_line(night)}"),
             github.verbatim([*report.culprit, *report.news]),
+            github.paragraphs(report.notes),
             github.summary(counts, failures),
             github.audit_summary(page.findings(report)),
             github.substitution_summary(report.substitutions),

@@ -7,9 +7,10 @@ from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.baselines import find_baseline
 from nomad_testkit.nightly.build import build, discarded_on_error
+from nomad_testkit.nightly.culprit import investigate
 from nomad_testkit.nightly.keep import keep
 from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.outputs import clear_outputs, write_outputs
+from nomad_testkit.nightly.outputs import clear_outputs, write_files, write_outputs
 from nomad_testkit.nightly.preflight import preflight
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Places, Request
@@ -54,6 +55,12 @@ def _run_steps(night: Night, request: Request, progress: Progress) -> None:
     with night.step("verdict") as step:
         verdict = night.verdict = judge(request, project, plan, built, report)
         step.error = verdict.objection
+
+    if report.outcome == "failed" and built.start:
+        # The search takes minutes, and a CI job that is killed meanwhile should have its verdict.
+        write_files(night)
+        with night.step("culprit"):
+            night.investigation = investigate(request, project, plan, built, report, progress)
 
     with night.step("keep"):
         night.kept = keep(project, built, verdict, report.origin.commit, progress)

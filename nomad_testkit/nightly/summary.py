@@ -47,6 +47,7 @@ def report_of(night: Night) -> RunReport:
         seconds=time.time() - began,
         tests=(*report.tests, *(_as_test(step, night) for step in night.failed_steps)),
         notes=tuple(notes(night)),
+        culprit=tuple(night.investigation.lines()) if night.investigation else (),
         news=tuple(night.verdict.news.lines()) if night.verdict else (),
     )
 
@@ -108,6 +109,8 @@ def facts(night: Night) -> dict[str, Any]:
         "failures": [
             {"cause": cause.sentence, "tests": [test.nodeid for test in cause.tests]} for cause in causes(report)
         ],
+        "culprits": list(night.investigation.culprits) if night.investigation else [],
+        "search": night.investigation.describe() if night.investigation else None,
         "losses": [loss.describe() for loss in comparison.losses],
         "changes": [change.describe() for change in comparison.others],
         "not_compared": list(comparison.not_compared),
@@ -141,7 +144,8 @@ def last_lines(night: Night) -> list[str]:
         lines.append(f"Packer's log: {night.places.packer_log}")
     if night.is_releasable and named_amis(night):
         lines.append(f"var file: {night.places.var_file}")
-    if night.built and night.kept and not night.passed:
+    has_culprit = night.investigation is not None and night.investigation.culprits
+    if night.built and night.kept and not (night.passed or has_culprit):
         for name, new in night.built.amis.items():
             if old := night.built.start.amis.get(name):
                 lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")

@@ -28,9 +28,14 @@ def annotation(failure: Failure) -> str:
     return f"::error {place}title={_property(failure.nodeid)}::{_data(failure.cause)}"
 
 
-def headed(heading: str, notes: Sequence[str]) -> str:
-    """Return a heading with some paragraphs in Markdown."""
-    return "".join(f"{line}\n\n" for line in (f"## {_cell(heading)}", *map(_cell, notes)))
+def heading(text: str) -> str:
+    """Return a heading in Markdown."""
+    return f"## {_cell(text)}\n\n"
+
+
+def paragraphs(lines: Sequence[str]) -> str:
+    """Return a paragraph for each line in Markdown."""
+    return "".join(f"{_cell(line)}\n\n" for line in lines)
 
 
 def verbatim(lines: Sequence[str]) -> str:

@@ -15,6 +15,7 @@ import pytest
 from botocore.exceptions import ClientError
 from command_line import call, json_answer
 from moto_account import launch, moto_account, snapshots
+from nomad_testkit.nightly.culprit import Investigation
 
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
@@ -22,7 +23,7 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import Group, Record, read_record, write_record
 from nomad_testkit.errors import ExampleError, PackerError
 from nomad_testkit.events import JobEvent
-from nomad_testkit.nightly import preflight, suites
+from nomad_testkit.nightly import preflight, steps, suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.runs.run import Run
@@ -562,3 +563,23 @@ def test_a_damaged_baseline_is_refused_before_the_build(nights: Nights) -> None:
     Path("ours.json").write_text("<<<<<<< HEAD")
     facts = json_answer("nightly", "--target", "aws", "--baseline", "ours.json", exits=2)
     assert ("ours.json: expected a baseline" in facts["failures"][0]["cause"], nights.amis()) == (True, nights.others)
+
+
+def test_every_output_begins_with_the_culprit(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
+    found = Investigation("culprit", "The culprit is /etc/a.conf.", ("  + ProtectSystem=<strict>",), ("/etc/a.conf",))
+    written_before: list[bool] = []
+
+    def investigate(request: Any, *others: Any) -> Investigation:
+        written_before.append(Path("nomad-artifacts/night.json").exists())
+        assert request.culprit_seconds == 90
+        return found
+
+    monkeypatch.setattr(steps, "investigate", investigate)
+    assert nights.night(True)["culprits"] == []
+    assert nights.night(False, "--culprit-time", "90")["culprits"] == ["/etc/a.conf"]
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    monkeypatch.setenv("GITHUB_STEP_SUMMARY", "summary.md")
+    assert call("nightly", "--target", "aws", "--culprit-time", "90").stdout.splitlines()[:2] == found.lines()
+    assert Path("summary.md").read_text().splitlines()[2:4] == [f"    {line}" for line in found.lines()]
+    assert "+ ProtectSystem=&lt;strict&gt;" in Path("nomad-artifacts/report.html").read_text()
+    assert written_before == [True, True]
