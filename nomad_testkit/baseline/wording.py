@@ -18,6 +18,8 @@ _OF_ONE_DEPLOYMENT = (
     (r"(?<![\w.])(?!0\.0\.0\.0|127\.0\.|169\.254\.)\d{1,3}(\.\d{1,3}){3}(?![\w.])", "<address>"),
     # What Terraform appends to a prefix, and times.
     (r"\d{18}[0-9a-f]{8}|\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.]*(Z|[+-]\d\d:?\d\d)?", "<time>"),
+    # A part of a name from Terraform's random_id.
+    (r"(?<=[_-])(?=[a-f]*\d)[0-9a-f]{6,}(?![A-Za-z0-9])|(?<![A-Za-z0-9])(?=[a-f]*\d)[0-9a-f]{6,}(?=[_-])", "<id>"),
 )
 _PLAIN = re.compile(r"(unix://|https?://|tcp://)?[\w<>*./:\[\]-]{0,120}", re.ASCII)
 """A word, path, address or URL that has no room for a login or a query."""
@@ -29,6 +31,8 @@ def general(text: str, own_names: Iterable[str] = ()) -> str:
 
     >>> general("i-0123456789abcdef0 at 172.31.4.7:4646 in us-east-1b, web-7 at 127.0.0.1", ["web-7"])
     '<id> at <address>:4646 in <zone>, <host> at 127.0.0.1'
+    >>> general("shop-214d2396-servers may open 262144 files")
+    'shop-<id>-servers may open 262144 files'
     """
     for pattern, instead in _OF_ONE_DEPLOYMENT:
         text = re.sub(pattern, instead, text)

@@ -63,7 +63,9 @@ def is_new(rule: str, found: str, facts: Mapping[str, Value]) -> bool:
 
 
 def _words(key: str) -> set[str]:
-    return set(re.findall(r"[\w./@-]*\w", re.sub(r"<\w+>", "", key))) - _FILLERS
+    # The name of a resource follows its id, and Terraform may generate it for each deployment.
+    text = re.sub(r"<id> \([^()]*\)|<\w+>", "", general(key))
+    return set(re.findall(r"[\w./@-]*\w", text)) - _FILLERS
 
 
 def is_clearly_worse(key: str, old: Value, new: Value) -> bool:

@@ -92,6 +92,8 @@ def test_a_change_is_judged_by_its_kind(section: Any, key: Any, old: Any, new: A
         ("unit-failed", "motd-news.service has failed", "s3-sync.service has failed", True),
         ("unit-failed", "s3-sync.service has failed", "s3-copy.service has failed", True),
         ("unit-failed", "a.service, b.service have failed", "a.service has failed", False),
+        ("closed", "no rule of sg-0a1b2c3d (web-shy-cat)", "no rule of sg-4e5f6a7b (web-calm-dog)", False),
+        ("no-drain", "shop-214d2396-clients has no hook", "shop-6497ec40-clients has no hook", False),
         ("token-expires", "the token expires on 2027-01-03", "the token expires on 2027-01-04", False),
     ],
 )

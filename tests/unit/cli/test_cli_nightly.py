@@ -15,7 +15,6 @@ import pytest
 from botocore.exceptions import ClientError
 from command_line import call, json_answer
 from moto_account import launch, moto_account, snapshots
-from nomad_testkit.nightly.culprit import Investigation
 
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
@@ -24,6 +23,7 @@ from nomad_testkit.baseline.record import Group, Record, read_record, write_reco
 from nomad_testkit.errors import ExampleError, PackerError
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import preflight, steps, suites
+from nomad_testkit.nightly.culprit import Investigation
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.runs.run import Run
