@@ -226,8 +226,8 @@ class Job(OldJob):
             # A job that is purged before its last evaluation can leave a deployment, of which servers of 1.11.3 crash.
             if not left and any(
                 evaluation["Status"] == "pending"
-                for job_id in (self.id, *ids)
-                for evaluation in self.nomad.job_evaluations(job_id)
+                for job in jobs
+                for evaluation in self.nomad.job_evaluations(job["ID"])
             ):
                 return Pending("Nomad has not evaluated its end")
         except AgentApiError as error:

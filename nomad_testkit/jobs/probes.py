@@ -143,6 +143,11 @@ class Probe:
 
 def pinned_job(cluster: JobCluster, kind: Kind, probes: Sequence[Probe]) -> AbstractContextManager[Job]:
     """Submit a job with a group for each probe. A task runs on its own node only, once, and registers no service."""
+    return cluster.submitted(json.dumps(pinned_spec(kind, probes)))
+
+
+def pinned_spec(kind: Kind, probes: Sequence[Probe]) -> Json:
+    """Return the job that `pinned_job` submits, for callers that change it first."""
     groups = []
     for probe in probes:
         task = _task(kind, probe.driver, MESSAGE)
@@ -161,7 +166,7 @@ def pinned_job(cluster: JobCluster, kind: Kind, probes: Sequence[Probe]) -> Abst
         groups.append(group)
     # A batch job of any kind of task: Nomad neither deploys nor replaces it.
     spec = _job("batch", [dict(probe.node) for probe in probes], 0, None) | {"ID": f"probe-{kind}"}
-    return cluster.submitted(json.dumps(spec | {"TaskGroups": groups}))
+    return spec | {"TaskGroups": groups}
 
 
 def job_network(node: Mapping[str, Any]) -> tuple[str, str]:

@@ -47,6 +47,7 @@ PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_t
 INSIDE = {
     "test_ami": "amis.inspection amis.inspection.defects audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
+    "test_basics": "operations.basics audit.result plugin.audit_hooks",
     "test_cluster": (
         "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks "
         "operations.project_jobs.verdicts suite.own_jobs"

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, Protocol
 from urllib.parse import quote
 
 from nomad_testkit.agents.clients.references import meant_attributes
+from nomad_testkit.agents.clients.remote_exec import first_line
 from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, in_path
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.old_names import OldNomadClient
@@ -249,6 +250,10 @@ class NomadClient(AgentClient, OldNomadClient):
         params = {"task": task, "type": stream, "plain": "true", "follow": "false"}
         params |= {} if last is None else {"origin": "end", "offset": str(last)}
         return self._session.fetch("GET", f"/v1/client/fs/logs/{in_path(alloc_id)}", params=params).text
+
+    def exec_output(self, alloc_id: str, task: str, command: Sequence[str]) -> str:
+        """Run a command in a task, and return the first line of its output (GET /v1/client/allocation/:id/exec)."""
+        return first_line(self._session, f"/v1/client/allocation/{in_path(alloc_id)}/exec", task, command)
 
     def allocation_checks(self, alloc_id: str) -> list[Json]:
         """List the checks of the services that Nomad itself registers (GET /v1/client/allocation/:id/checks)."""

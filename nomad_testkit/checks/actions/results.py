@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, TypeVar
 
 from nomad_testkit.agents.agent import AgentName
@@ -13,7 +13,7 @@ from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.check import NotLookedAt, Verdict, seen_in
 from nomad_testkit.cluster.groups import names_alone
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, CheckFailed, HostError, NothingLookedAt, WaitTimeout
+from nomad_testkit.errors import AgentApiError, Cause, CheckFailed, HostError, NothingLookedAt, WaitTimeout, stable
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
@@ -43,6 +43,14 @@ class Result:
     def failed(self) -> bool:
         """Whether the action was tried and did not work."""
         return isinstance(self.outcome, Pending | Broken)
+
+    @property
+    def causes(self) -> tuple[Cause, ...]:
+        """Why it failed: the causes of its outcome, or else the action itself."""
+        if not isinstance(self.outcome, Pending | Broken):
+            return ()
+        causes = self.outcome.causes or (Cause("action-failed", stable(self.action)),)
+        return tuple(replace(cause, host=cause.host or self.host.name) for cause in causes)
 
     def __str__(self) -> str:
         return redact(f"{self.host}: {self.action}: {seen_in(self.outcome)}")
@@ -99,7 +107,10 @@ class Trial:
         if failed := [result for result in results if result.failed]:
             more = f" (and {len(failed) - 1} more)" if failed[1:] else ""
             lines = [names_alone(str(failed[0]).splitlines()[0]) + more, f"wanted: {self._wanted}"]
-            raise CheckFailed("\n".join([*lines, *(f"- {line}" for line in _first(failed))]))
+            causes = [cause for result in failed for cause in result.causes]
+            lines += [f"- {line}" for line in _first(failed)]
+            lines += dict.fromkeys(f"remedy: {cause.remedy}" for cause in causes if cause.remedy)
+            raise CheckFailed("\n".join(lines), causes=causes)
         if not warns and not any(isinstance(result.outcome, Ok) for result in results):
             raise NothingLookedAt(names_alone("; ".join(_first(results))) or f"needs {needs}")
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import healthy_drivers
+from nomad_testkit.checks.actions.confinement import with_confinement
 from nomad_testkit.checks.actions.results import Outcome, Result, Trial, settled
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.causes import explained_state
@@ -26,10 +27,10 @@ if TYPE_CHECKING:
 
 STARTS = 180.0
 """Seconds that tasks may take to start on a busy machine."""
-_REFUSED_USER = re.compile(r"running as (user|uid|gid) \S+ is disallowed")
+REFUSED_USER = re.compile(r"running as (user|uid|gid) \S+ is disallowed")
 """Nomad's error if the client's configuration denies a user."""
 _NO_INFRA_IMAGE = re.compile(r'pre-run hook "network" failed.*(?i:failed to pull)')
-_CLOSED_DIRECTORY = re.compile(r"fork/exec \S+: permission denied")
+CLOSED_DIRECTORY = re.compile(r"fork/exec \S+: permission denied")
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +56,7 @@ def try_tasks_as_nobody(cluster: Cluster, *, within: float = STARTS) -> dict[Hos
         closed = {}
         for task in tasks:
             error = task.outcome.reason if isinstance(task.outcome, Broken) else ""
-            if task.probe.driver == "raw_exec" and (denied := _CLOSED_DIRECTORY.search(error)):
+            if task.probe.driver == "raw_exec" and (denied := CLOSED_DIRECTORY.search(error)):
                 closed[task.host] = denied[0]
             else:
                 results.append(Result(task.host, f"{task.probe.driver} task as nobody", _as_nobody(task)))
@@ -68,7 +69,7 @@ def _as_nobody(task: Started) -> Outcome:
         return Ok("completed") if isinstance(task.outcome, Ok) else task.outcome
     if "operation not permitted" in task.outcome.reason and task.host.survey()["nomad"].user not in ("", "root"):
         return NotLookedAt("a client that runs as root")  # the test of enabled drivers tells whether it should
-    return task.outcome
+    return with_confinement(task.host, task.outcome)
 
 
 def drivers_of(node: Mapping[str, Any]) -> list[str]:
@@ -114,15 +115,16 @@ def _outcomes(cluster: Cluster, job: Job, goal: str) -> Iterator[tuple[str, Outc
             yield group, Ok(allocation.id)
         elif allocation.status in ("pending", "running"):
             yield group, Pending(f"it is {allocation.status}: {allocation.event}")
-        elif refusal := _REFUSED_USER.search(allocation.event):
+        elif refusal := REFUSED_USER.search(allocation.event):
             yield group, NotLookedAt(f"a client that permits the user ({refusal[0]})")
         elif _NO_INFRA_IMAGE.search(allocation.event):
             yield group, NotLookedAt("Docker's infra_image, which the client could not pull")
         else:
-            yield group, Broken(f"{allocation.event or allocation.status}{_stderr(job, allocation)}")
+            yield group, Broken(f"{allocation.event or allocation.status}{stderr_of(job, allocation)}")
 
 
-def _stderr(job: Job, allocation: Allocation) -> str:
+def stderr_of(job: Job, allocation: Allocation) -> str:
+    """Return the end of a probe's standard error, as the end of a message."""
     with suppress(AgentApiError):  # a task that never started has no log
         if text := " ".join(job.nomad.logs(allocation.id, "probe", stream="stderr", last=300).split()):
             return f"; its stderr: {text}"

@@ -59,9 +59,9 @@ def test_reboots_run_only_on_request_and_last(project: pytest.Pytester) -> None:
         listed = run(project, *SUITE, "--collect-only", "-q", *arguments).stdout.str()
         return list(dict.fromkeys(re.findall(r"(test_\w+)\.py::", listed)))
 
-    assert "test_reboot" not in modules("-m", "not faults")
-    found = modules("-m", "reboot or colocated or rollout or linearizability")
-    assert (found[0], found[-1]) == ("test_rollout", "test_reboot")
+    assert not {"test_basics", "test_reboot"} & set(modules("-m", "not faults"))
+    found = modules("-m", "reboot or basics or colocated or rollout or linearizability")
+    assert (found[0], *found[-2:]) == ("test_rollout", "test_basics", "test_reboot")
 
 
 def test_no_worker_uses_a_cluster_while_another_reboots_it() -> None:

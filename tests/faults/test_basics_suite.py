@@ -1,0 +1,87 @@
+"""`-m basics` on a cluster that is up: it passes on sound ones, and names each kind of defect."""
+
+from pathlib import Path
+
+import pytest
+from pytest_runs import Project
+
+pytestmark = [pytest.mark.faults, pytest.mark.extensive]
+
+SUITE = ("--pyargs", "nomad_testkit.suite", "--nomad-attach=dev", "-m", "basics")
+SECONDS = 900
+TOKEN = "0badc0de-2222-4333-8444-555555555555"
+RESTART = "systemctl daemon-reload; systemctl reset-failed; systemctl restart nomad"
+DRAINS = (
+    'leave_on_terminate = true\nclient {\n disable_remote_exec = true\n drain_on_shutdown {\n deadline = "1h"\n }\n}'
+)
+
+
+def call(project: Project, *arguments: str) -> None:
+    run = project.start_module("nomad_testkit", *arguments)
+    assert run.await_end(SECONDS) == 0, run.text
+
+
+def up(project: Project, example: str = "colocated", servers: int = 1) -> None:
+    Path(project.folder / "conftest.py").unlink()
+    call(project, "up", f"nomad-consul-{example}-cluster", f"--servers={servers}", "--clients=1", "--name=dev")
+
+
+def plant(project: Project, host: str, *, config: str = "", unit: str = "", script: str = "") -> None:
+    """Restart Nomad with more configuration and more lines in its unit, in place of those of an earlier call."""
+    script += f"""
+    mkdir -p /etc/systemd/system/nomad.service.d; echo '{config}' > /opt/nomad/config/zz.hcl
+    printf '[Service]\\n%s\\n' '{unit}' > /etc/systemd/system/nomad.service.d/zz.conf; {RESTART}
+    """
+    call(project, "exec", "--sudo", host, "--", "bash", "-ec", script)
+    call(project, "check")
+
+
+def test_a_cluster_with_tls_and_acls_passes_and_stays_healthy(project: Project) -> None:
+    up(project, "encrypted", 3)
+    status, text = project.run(*SUITE, within=SECONDS)
+    assert (status, " 5 passed" in text) == (0, True), text
+    assert "reads the agents' secrets in /etc/nomad-testkit/" in text
+    call(project, "check")
+
+
+def test_a_client_may_drain_at_shutdown_and_refuse_remote_exec(project: Project) -> None:
+    up(project)
+    plant(project, "clients-0", config=DRAINS)
+    status, text = project.run(*SUITE, "-k", "restarts or daily", within=SECONDS)
+    assert (status, " 2 passed" in text, "without disable_remote_exec" in text) == (0, True, True), text
+    call(project, "check")
+
+
+def test_a_missing_scheduler_secrets_in_tasks_and_orphans_are_named(project: Project) -> None:
+    up(project)
+    plant(project, "servers-0", config='server {\n enabled_schedulers = ["service", "batch", "system"]\n}')
+    unit = f"Environment=METRICS_TOKEN={TOKEN}\nExecStartPre=/bin/rm -f /opt/nomad/data/client/state.db"
+    plant(project, "clients-0", unit=unit, script=f"echo {TOKEN} > /etc/metrics.conf")
+    status, text = project.run(*SUITE, "-k", "job_type or secret or restarts", within=SECONDS)
+    assert (status, " 3 failed" in text) == (1, True), text
+    assert "no server runs a scheduler for sysbatch jobs" in text
+    assert "its variable METRICS_TOKEN has the value of nomad's METRICS_TOKEN; it can read /etc/metrics.conf" in text
+    assert TOKEN not in text
+    assert "outlives the purge of its job" in text
+
+
+def test_a_umask_that_breaks_tasks_is_named(project: Project) -> None:
+    up(project)
+    plant(project, "clients-0", unit="UMask=0077")
+    status, text = project.run(*SUITE, "-k", "secret", within=SECONDS)
+    assert (status, "Nomad runs with UMask=0077, and the task failed" in text) == (1, True), text
+
+
+def test_a_unit_fails_unless_the_audits_rules_are_waived(project: Project) -> None:
+    def run(*rules: str) -> tuple[int, str]:
+        waivers = "\n".join(f"{rule} on clients: Intended." for rule in rules)
+        return project.run(*SUITE, "-k", "restarts", "-o", f"nomad_audit_waivers={waivers}", within=SECONDS)
+
+    up(project)
+    plant(project, "clients-0", unit="Restart=no\nKillMode=control-group")
+    status, text = run("kill-mode")
+    assert (status, "nothing started it again: nomad.service is failed, with Restart=no" in text) == (1, True), text
+    status, text = run("no-restart")
+    assert (status, "remedy: Set KillMode=process" in text) == (1, True), text
+    status, text = run("no-restart", "kill-mode")
+    assert (status, " 1 passed" in text) == (0, True), text
