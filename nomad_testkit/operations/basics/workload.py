@@ -25,7 +25,7 @@ from nomad_testkit.operations.basics.probing import (
     signal,
     submit,
 )
-from nomad_testkit.wait import Broken, Pending
+from nomad_testkit.wait import Broken, Deadline, Pending
 
 ORPHANED, RESTARTED, LOST = "task-orphaned", "task-restarted", "allocation-lost"
 _KEEP_STATE = "Keep the agents' data directories across a restart: see the unit's ExecStartPre, and wrapper scripts."
@@ -34,6 +34,9 @@ _REMEDIES = {
     RESTARTED: f"Set KillMode=process in Nomad's unit. {_KEEP_STATE}",
     LOST: f"Let the agent return within the servers' heartbeat_grace: see RestartSec and ExecStartPre. {_KEEP_STATE}",
 }
+_NOT_ADOPTED = re.compile(r"task not running|unknown allocation", re.IGNORECASE)
+_ADOPTION_SECONDS = 10.0
+"""A client adopts its tasks before it serves its API, so this is only a margin."""
 _STARTS = "Run a task with this driver by hand, and read the client's log."
 
 
@@ -110,22 +113,24 @@ class Workload:
 
     def fates(self) -> dict[str, Broken]:
         """Return what has happened to each task that was not adopted, by its group. Raises Stopped."""
-        fates = {group: until(partial(self._fate, task)) for group, task in self.tasks.items()}
+        adoption = Deadline.after(_ADOPTION_SECONDS)
+        fates = {group: until(partial(self._fate, task, adoption)) for group, task in self.tasks.items()}
         return {group: failures[0] for group, failures in fates.items() if failures}
 
-    def _fate(self, task: Running) -> list[Broken] | Pending:
+    def _fate(self, task: Running, adoption: Deadline) -> list[Broken] | Pending:
         # A client can signal a task only once it has adopted the process, or has started another.
+        is_late = adoption.passed
         try:
             signal(self.host, task.allocation, "SIGCONT")
             refusal = ""
         except AgentApiError as error:
-            refusal = re.sub(r"\s+", " ", error.message)
+            refusal = " ".join(error.message.split())
         status = next((one["ClientStatus"] for one in self.job.allocations() if one["ID"] == task.allocation), "")
         if failure := fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation)):
             return [failure]
         if refusal:
             unknown = _failure(ORPHANED, task, f"is an orphan that its client cannot signal ({refusal})")
-            return Pending(unknown.reason, unknown.cause)
+            return [unknown] if is_late and _NOT_ADOPTED.search(refusal) else Pending(unknown.reason, unknown.cause)
         return []
 
     def forget(self, groups: Sequence[str]) -> None:

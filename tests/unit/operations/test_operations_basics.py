@@ -18,8 +18,8 @@ from nomad_testkit.errors import AgentApiError, CheckFailed
 from nomad_testkit.operations.basics import leaks, probing
 from nomad_testkit.operations.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.operations.basics.restarts import waves
-from nomad_testkit.operations.basics.workload import Running, fate
-from nomad_testkit.wait import Broken, Pending
+from nomad_testkit.operations.basics.workload import Running, Workload, fate
+from nomad_testkit.wait import Broken, Deadline, Pending
 
 TOKEN = "11111111-2222-4333-8444-555555555555"
 
@@ -165,3 +165,18 @@ def test_the_output_of_a_command_is_read_across_messages_and_frames() -> None:
 def test_a_command_that_does_not_run_is_an_error(frames: bytes, message: str) -> None:
     with pytest.raises(AgentApiError, match=message):
         read_line(io.BytesIO(frames), "")
+
+
+@pytest.mark.parametrize(
+    ("refusal", "seconds", "is_final"),
+    [("Task not running", 0, True), ("Task not running", 600, False), ("No cluster leader", 0, False)],
+)
+def test_a_process_that_its_client_does_not_know_is_an_orphan(refusal: str, seconds: int, is_final: bool) -> None:
+    client = MagicMock()
+    client.host.nomad.put.side_effect = AgentApiError("nomad", "http://nomad", 500, refusal)
+    client.host.run.return_value.stdout = "7 1 a1\n"
+    workload = Workload(MagicMock(), client, [])
+    workload.job = MagicMock(id="probe", **{"allocations.return_value": [{"ID": "a1", "ClientStatus": "running"}]})
+    seen = workload._fate(Running("exec", "a1", 7), Deadline.after(seconds))
+    assert isinstance(seen, list) == is_final
+    assert "is an orphan" in str(seen)
