@@ -36,7 +36,7 @@ _LOOKS, _LOOK_INTERVAL = 2, 3
 _FIRST_LOOK = 6
 """Seconds from the first login to the first look: hosts that boot are busy."""
 _GLANCES = 2
-"""Polls before each full look, unless a unit is in trouble: its inventory takes five times the CPU time of a poll."""
+"""Polls before each full look, unless a unit is in trouble: its inventory takes four times the CPU time of a poll."""
 _USUAL_HOSTS, _SLOWEST = 9, 10
 """With more hosts, these times grow in proportion, up to tenfold: the looks at all of them would delay the boot."""
 _FAILED = 9
