@@ -90,6 +90,17 @@ def interrupts_kept() -> Iterator[None]:
         raise raised[0]
 
 
+@contextmanager
+def interruptible_children() -> Iterator[None]:
+    """Let SIGINT end the programs that the block starts, even if this process ignores it, as a background job does.
+
+    A program inherits an ignored signal, but not a handler.
+    """
+    ignored = [signal.SIGINT] if signal.getsignal(signal.SIGINT) is signal.SIG_IGN else []
+    with _handled(ignored, lambda number, frame: None):
+        yield
+
+
 def detach_terminal() -> None:
     """Redirect output from a closed terminal to /dev/null: an EIO would cut the teardown short."""
     null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)

@@ -16,6 +16,7 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.orphans import terminated_if_orphaned
+from nomad_testkit.interrupts import interruptible_children
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import SUITE, Project
@@ -141,6 +142,7 @@ def run_session(options: Sequence[str], *, quiet: bool) -> Tested:
         command = [sys.executable, "-m", "pytest", "--pyargs", SUITE, f"--nomad-night={result.fileno()}", *options]
         interrupted = False
         with (
+            interruptible_children(),
             # In its own session, so that Ctrl-C reaches it once, from here.
             subprocess.Popen(
                 command, stdout=_STDERR if quiet else None, start_new_session=True, pass_fds=[result.fileno()]
