@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -20,8 +20,9 @@ from nomad_testkit.cluster.check import (
     is_shared,
     merged,
 )
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
-from nomad_testkit.errors import Cause, NeedsAccess
+from nomad_testkit.errors import AgentApiError, Cause, NeedsAccess
 from nomad_testkit.wait import Broken, Ok, Pending
 
 CLIENTS = "a cluster with Nomad clients"
@@ -99,7 +100,7 @@ class NodesReady(Check[NodesView]):
         size = None if not is_sized(cluster, "nomad_clients") else sizes.nomad_clients if sizes else len(clients)
         if self.count is size is None and not clients and not any(answer.value for answer in answers):
             raise NeedsAccess("Nomad's nodes", CLIENTS)
-        return NodesView(clients, answers, size, is_shared(cluster), _servers_with_client(cluster, answers))
+        return NodesView(clients, answers, size, is_shared(cluster), _servers_with_client(cluster))
 
     def judge(self, observed: NodesView) -> Verdict:
         """Compare the nodes with the clients in every answer."""
@@ -136,16 +137,23 @@ class NodesReady(Check[NodesView]):
         return [", ".join([_ready(len(ready)), *issues])]
 
 
-def _servers_with_client(cluster: ClusterView, answers: Sequence[Answer[list[dict[str, Any]]]]) -> tuple[HostRef, ...]:
-    """List the servers that are no clients by their role, but are ready nodes and confirm it."""
-    if is_shared(cluster):  # its roles are what its agents are
+def _servers_with_client(cluster: ClusterView) -> tuple[HostRef, ...]:
+    """List the servers that run a client although their role has none.
+
+    Each is asked itself: a client that starts before the first election registers up to 30 s later.
+    """
+    clients = set(cluster.nomad_clients)
+    servers = [server for server in cluster.nomad_servers if server not in clients]
+    if not servers or is_shared(cluster):  # the roles of a connected cluster are what its agents are
         return ()
-    hosts = HostIndex(cluster.hosts)
-    found = (hosts.find(Listed.of(node)) for answer in answers for node in answer.value if _is_ready(node))
-    nodes = {host.instance_id for host in found if host} - {host.instance_id for host in cluster.nomad_clients}
-    # A node stays ready for a while after its agent was restarted without the client, as user data may do.
-    listed = [server for server in cluster.nomad_servers if server.instance_id in nodes]
-    return host_refs(server for server in listed if "client" in server.nomad.agent()["stats"])
+    return tuple(answer.host for answer in ask_every(servers, _runs_client) if answer.value)
+
+
+def _runs_client(server: Host) -> bool:
+    try:
+        return "client" in (server.nomad.agent().get("stats") or {})
+    except AgentApiError:  # its node still fails the check, as one that is not among the clients
+        return False
 
 
 def _not_ready(nodes: list[dict[str, Any]]) -> list[str]:

@@ -35,8 +35,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_is_ready", '"eligible"', 'node["SchedulingEligibility"]'),
         ("NodesReady._faults", "len(versions) <= 1", "len(versions) <= 2"),
         ("NodesReady._faults", "on_host[host] == 1", "on_host[host] >= 0"),
-        ("_servers_with_client", ' if "client" in server.nomad.agent()["stats"]', ""),
-        ("_servers_with_client", " - {host.instance_id for host in cluster.nomad_clients}", ""),
+        ("_servers_with_client", " if answer.value", ""),
+        ("_servers_with_client", " if server not in clients", ""),
     ],
     ("cluster/agent_failure.py", "agent_failure"): [
         ("AgentFailure._reason", "root_error(error)", "stable(error)"),

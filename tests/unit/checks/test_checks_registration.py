@@ -82,16 +82,17 @@ def test_the_old_node_of_a_client_that_registered_anew_is_told() -> None:
 
 
 @pytest.mark.parametrize(
-    ("runs_client", "on_purpose", "kind"), [(True, False, Broken), (False, False, Pending), (True, True, Ok)]
+    ("runs_client", "on_purpose", "kind"), [(True, False, Broken), (False, False, Ok), (True, True, Ok)]
 )
-def test_a_server_that_is_a_node(runs_client: bool, on_purpose: bool, kind: type) -> None:
+def test_a_server_that_runs_a_client(runs_client: bool, on_purpose: bool, kind: type) -> None:
+    """It counts before its node has registered."""
     healthy = recorded("healthy")
     server, nodes = healthy.nomad_servers[0], healthy.nomad_servers[0].nomad.nodes(stale=True)
-    node = nodes[0] | {"ID": "own", "Name": server.instance_id, "Address": server.private_ip}
-    cluster = healthy.with_answer("nomad", "/v1/nodes?stale=true", [*nodes, node])
+    own = [nodes[0] | {"ID": "own", "Name": server.instance_id, "Address": server.private_ip}] if on_purpose else []
+    cluster = healthy.with_answer("nomad", "/v1/nodes?stale=true", [*nodes, *own])
     cluster = cluster.with_answer("nomad", "/v1/agent/self", {"stats": {"client": {}} if runs_client else {}})
-    clients = [*cluster.nomad_clients, *cluster.nomad_servers[:1]] if on_purpose else cluster.nomad_clients
-    view: Any = SimpleNamespace(hosts=cluster.hosts, nomad_servers=cluster.nomad_servers, nomad_clients=clients)
+    clients = [*cluster.nomad_clients, server] if on_purpose else cluster.nomad_clients
+    view: Any = SimpleNamespace(hosts=cluster.hosts, nomad_servers=[server], nomad_clients=clients)
     verdict = NodesReady().verdict(view)
     assert type(verdict) is kind, verdict
     if isinstance(verdict, Broken):
