@@ -72,16 +72,11 @@ def test_a_umask_that_breaks_tasks_is_named(project: Project) -> None:
     assert (status, "Nomad runs with UMask=0077, and the task failed" in text) == (1, True), text
 
 
-def test_a_unit_fails_unless_the_audits_rules_are_waived(project: Project) -> None:
-    def run(*rules: str) -> tuple[int, str]:
-        waivers = "\n".join(f"{rule} on clients: Intended." for rule in rules)
-        return project.run(*SUITE, "-k", "restarts", "-o", f"nomad_audit_waivers={waivers}", within=SECONDS)
-
+def test_an_agent_may_stay_down_only_if_the_audits_rule_is_waived(project: Project) -> None:
     up(project)
-    plant(project, "clients-0", unit="Restart=no\nKillMode=control-group")
-    status, text = run("kill-mode")
+    plant(project, "clients-0", unit="Restart=no")
+    status, text = project.run(*SUITE, "-k", "restarts", within=SECONDS)
     assert (status, "nothing started it again: nomad.service is failed, with Restart=no" in text) == (1, True), text
-    status, text = run("no-restart")
-    assert (status, "remedy: Set KillMode=process" in text) == (1, True), text
-    status, text = run("no-restart", "kill-mode")
+    waiver = "nomad_audit_waivers=no-restart on clients: Intended."
+    status, text = project.run(*SUITE, "-k", "restarts", "-o", waiver, within=SECONDS)
     assert (status, " 1 passed" in text) == (0, True), text

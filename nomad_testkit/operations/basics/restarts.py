@@ -37,6 +37,7 @@ _LEAST_SPARING = 3
 """The fewest servers that keep their quorum without one."""
 _AFTER_A_FAILURE = 5.0
 """Seconds for a task's processes to end, if the test has failed anyway."""
+_KILL_MODE_WAIVED = NotLookedAt("KillMode=process, which the project has waived")
 _REMEDY = "Restart the agent by hand, and read its log."
 _KEEP_SETTINGS = "Write whatever user data sets up for the agent into its configuration files, before it starts."
 
@@ -139,6 +140,9 @@ class _Restarts:
         return results
 
     def _do(self, verb: str, host: Host, agent: AgentName) -> str:
+        if agent == "nomad" and host in self._cluster.nomad_clients and self._is_waived("kill-mode", host):
+            # Such a unit ends its tasks, and systemd then waits minutes for their executors.
+            raise Stopped(_KILL_MODE_WAIVED)
         supervised = Supervised.find(self._cluster, host, agent)
         if verb == "kill":
             supervised.kill(may_stay_down=self._is_waived("no-restart", host))
@@ -157,9 +161,9 @@ class _Restarts:
             return "the client drained itself"
         fates = workload.fates()
         kinds = {cause.kind for failure in fates.values() for cause in failure.causes}
-        if kinds == {RESTARTED} and self._is_waived("kill-mode", host):
+        if kinds == {RESTARTED} and self._is_waived("kill-mode", host):  # Nomad's unit may stop with Consul's
             workload.forget(list(fates))
-            raise Stopped(NotLookedAt("KillMode=process, which the project has waived"))
+            raise Stopped(_KILL_MODE_WAIVED)
         if LOST in kinds and self._was_too_slow(workload):
             workload.forget(list(fates))
             raise Stopped(NotLookedAt("a less busy machine: the client missed a heartbeat while it waited for a CPU"))
