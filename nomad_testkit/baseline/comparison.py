@@ -107,8 +107,7 @@ def compare(old: Record, new: Record) -> Comparison:
                 differences.append(Difference(name, "hosts", "the group", None, True, is_loss=False))
             continue
         earlier = old.groups[partners[name]]
-        if earlier.hosts != group.hosts:
-            differences.append(Difference(name, "hosts", "their number", earlier.hosts, group.hosts, is_loss=False))
+        differences += _of_hosts(name, earlier, group)
         for section in sorted({*earlier.sections, *group.sections}):
             if why := group.why_unseen(section) or earlier.why_unseen(section):
                 not_compared.append(f"{section} on {name}: {why}")
@@ -120,6 +119,14 @@ def compare(old: Record, new: Record) -> Comparison:
                 detail = new.details.get((name, section, key), "")
                 differences.append(Difference(name, section, key, before, now, lost, detail))
     return Comparison(differences, not_compared)
+
+
+def _of_hosts(name: str, old: Group, new: Group) -> Iterator[Difference]:
+    if old.hosts != new.hosts:
+        yield Difference(name, "hosts", "their number", old.hosts, new.hosts, is_loss=False)
+    # Terraform's roles are discovered, so only the earlier record shows that these servers kept jobs away from Raft.
+    if "nomad_servers" in old.roles and "nomad_clients" in set(new.roles) - set(old.roles):
+        yield Difference(name, "hosts", "a Nomad client on these servers", None, True, is_loss=True)
 
 
 def _partners(old: Record, new: Record) -> dict[str, str]:

@@ -134,6 +134,11 @@ def test_a_renamed_group_is_compared_and_a_missing_one_is_lost() -> None:
     ]
 
 
+def test_servers_that_begin_to_run_jobs_are_a_loss() -> None:
+    alone, both = (record({}, roles=("nomad_servers", *more)) for more in ((), ("nomad_clients",)))
+    assert [outcome(alone, both), outcome(both, both)] == [LOSS, SAME]
+
+
 def test_what_was_not_observed_is_listed() -> None:
     old = record({"ports": {"tcp 22": [ANYWHERE]}})
     found = compare(old, record({}, ports="needs `ss` on the host"))
