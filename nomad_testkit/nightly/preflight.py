@@ -55,7 +55,7 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     if not project.has_template and "ami" not in suites and _chooses_its_images(example, settings):
         recipes = {}
     topology = mark_for(example) if example.security.lacking else "encrypted"
-    fitting = ["rollout", "compare", "audit", topology, "reboot"]
+    fitting = ["rollout", "compare", "audit", topology, "basics", "reboot"]
     if recipes or given:
         fitting.insert(0, "ami")
     plan = Plan(example, suites or fitting, recipes, given)

@@ -48,4 +48,4 @@ def test_the_second_night_rolls_out_from_the_first(
     second, passed = night(project)
     assert second["from_amis"] == first["amis"]
     assert not set(second["amis"].values()) & set(first["amis"].values())
-    assert {"test_rollout", "test_cluster", "test_reboot"} <= passed
+    assert {"test_rollout", "test_cluster", "test_basics", "test_reboot"} <= passed

@@ -226,9 +226,15 @@ def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
 @pytest.mark.parametrize(
     ("ini", "marks"),
     [
-        ("", "ami or rollout or compare or audit or colocated or reboot"),
-        ("nomad_example = nomad-consul-separate-cluster", "ami or rollout or compare or audit or separate or reboot"),
-        ("nomad_example = nomad-consul-encrypted-cluster", "ami or rollout or compare or audit or encrypted or reboot"),
+        ("", "ami or rollout or compare or audit or colocated or basics or reboot"),
+        (
+            "nomad_example = nomad-consul-separate-cluster",
+            "ami or rollout or compare or audit or separate or basics or reboot",
+        ),
+        (
+            "nomad_example = nomad-consul-encrypted-cluster",
+            "ami or rollout or compare or audit or encrypted or basics or reboot",
+        ),
         ("nomad_template = .", "ami"),
     ],
 )
@@ -473,7 +479,7 @@ def test_without_a_template_the_rollout_starts_from_the_last_good_configuration(
 ) -> None:
     first = nights.night(True)
     assert (first["amis"], nights.amis()) == ({}, nights.others)
-    assert "rollout or compare or audit or colocated or reboot" in nights.options
+    assert "rollout or compare or audit or colocated or basics or reboot" in nights.options
     assert "--nomad-source-required" in nights.options
     assert nights.given("--nomad-ami") == nights.given("--nomad-from-example") == []
     for text, passes, start in (("red", False, "first"), ("second", True, "first"), ("third", False, "second")):
