@@ -39,6 +39,16 @@ def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object
     return (yield)
 
 
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Give a worker the time for its teardown after an interrupt."""
+    channel = getattr(session.config, "workerinput", {}).get(LINES)
+    settings = session.config.stash.get(SETTINGS, None)
+    if channel is not None and isinstance(settings, Settings):
+        from nomad_testkit.targets import seconds_to_end
+
+        _wait_for_own_teardown(channel.gateway, seconds_to_end(settings))
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
     """Hand a worker's usage error to the controller; otherwise it would look like a crash of the worker."""
@@ -138,6 +148,24 @@ def _let_teardown_end(node: Any) -> None:
         from nomad_testkit.targets import seconds_to_end
 
         node.nodemanager.EXIT_TIMEOUT = max(node.nodemanager.EXIT_TIMEOUT, seconds_to_end(settings))
+
+
+def _wait_for_own_teardown(gateway: Any, seconds: float) -> None:
+    """Keep a worker alive in its teardown.
+
+    Once the controller has left, execnet waits 5 s, interrupts the worker, waits 10 s and exits. It has no setting for
+    that, so the second wait is replaced.
+    """
+    pool = getattr(gateway, "_execpool", None)
+    if pool is None:
+        return
+    wait = pool.waitall
+
+    def wait_then_longer(timeout: float | None = None) -> Any:
+        pool.waitall = lambda timeout=None: wait(timeout and max(timeout, seconds))
+        return wait(timeout)
+
+    pool.waitall = wait_then_longer
 
 
 def _show_lines_of(node: Any) -> None:

@@ -1,6 +1,7 @@
 """A profile with MFA under pytest-xdist: one code for all workers, and no credentials in any output."""
 
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -117,3 +118,20 @@ def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str
     )
     assert done.returncode == pytest.ExitCode.INTERRUPTED, done.stdout
     assert (tmp_path / "torn-down").exists(), done.stdout
+
+
+def test_a_worker_ends_its_teardown_after_the_controller_alone_was_interrupted(tmp_path: Path) -> None:
+    """As in a night. execnet would end the worker 10 s after it has interrupted it."""
+    inner = INTERRUPTED.replace("os.killpg(0,", "os.kill(os.getppid(),").replace("time.sleep(2)", "time.sleep(12)")
+    (tmp_path / "test_inner.py").write_text(inner)
+    command = [sys.executable, "-m", "pytest", "-n1", "-p", "no:cacheprovider"]
+    done = subprocess.run(
+        command,
+        cwd=tmp_path,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
+    assert (done.returncode, (tmp_path / "torn-down").exists()) == (pytest.ExitCode.INTERRUPTED, True), done.stdout
