@@ -22,6 +22,7 @@ VARYING = re.compile(r"\bi-[0-9a-f]{8,}\b|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f
 _TIME = re.compile(r"\s*(\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:?\d\d))\s+")
 _ENTRY = re.compile(r"(?P<at>\d+\.\d+) \S+ (?P<by>\S+?): ?(?P<text>.*)")
 """A line of `journalctl -o short-unix`."""
+_OF_SYSTEMD = re.compile(r"[\w@.-]+\.service: [A-Z]")
 _LEVEL = re.compile(r"\[(TRACE|DEBUG|INFO|WARN|ERROR|ERR|CRIT)\]")
 _START = re.compile(r"==> Starting (Consul|Nomad) agent")
 _CANNOT_START = "Error starting agent"
@@ -130,9 +131,14 @@ def _continues(line: str, before: Message) -> bool:
 
 
 def from_journal(journal: str) -> list[Message]:
-    """Read the output of `journalctl -o short-unix`, without the lines of systemd itself."""
+    """Read the output of `journalctl -o short-unix`, without the lines of systemd itself, even if a script quotes them.
+
+    >>> from_journal("1.5 web run-nomad[89]: nomad.service: Failed with result 'exit-code'.")
+    []
+    """
     entries = filter(None, map(_ENTRY.fullmatch, journal.splitlines()))
-    return messages((float(entry["at"]), entry["text"]) for entry in entries if entry["by"] != "systemd[1]")
+    own = [entry for entry in entries if entry["by"] != "systemd[1]" and not _OF_SYSTEMD.match(entry["text"])]
+    return messages((float(entry["at"]), entry["text"]) for entry in own)
 
 
 def from_file(text: str, written: float) -> list[Message]:
