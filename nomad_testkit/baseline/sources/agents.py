@@ -104,7 +104,8 @@ def node(answer: Mapping[str, Any], general: General) -> Facts:
         facts[f"meta.{safe_key(name)}"] = _text(f"meta.{name}", general(text))
     for name, text in (answer.get("Attributes") or {}).items():
         if not _OF_HARDWARE.match(name):
-            facts[f"attr.{safe_key(name)}"] = shown(name, general(text))
+            # Nomad joins some lists in the random order of a map.
+            facts[f"attr.{safe_key(name)}"] = shown(name, general(",".join(sorted(text.split(",")))))
     for name, driver in (answer.get("Drivers") or {}).items():
         if driver.get("Detected"):
             facts[f"driver {name} is healthy"] = bool(driver.get("Healthy"))

@@ -51,6 +51,11 @@ def test_two_deployments_have_the_same_configuration() -> None:
     assert one["AdvertiseAddrs.HTTP"] == "<address>:4646"
 
 
+def test_the_order_of_an_attributes_items_does_not_matter() -> None:
+    one, other = (agents.node({"Attributes": {"os.signals": text}}, general) for text in ("HUP,INT", "INT,HUP"))
+    assert one == other
+
+
 def test_ports_of_tasks_and_random_ones_are_left_out() -> None:
     listeners = """\
 tcp LISTEN 0 128 0.0.0.0:22 0.0.0.0:* users:(("sshd",pid=5,fd=3))
