@@ -18,6 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         suite:
+          - ami-extensive
           - audit-extensive
           - docker-extensive
           - docs
