@@ -83,6 +83,12 @@ class Unit:
         is_own = self.properties.get("FragmentPath", "").startswith(("/etc/", "/usr/local/", "/opt/"))
         return is_own or self.properties.get("UnitFileState") in ("enabled", "disabled")
 
+    @property
+    def is_on_demand(self) -> bool:
+        """Whether only a socket, a timer or a call on D-Bus starts it."""
+        has_trigger = self.properties.get("TriggeredBy") or self.properties.get("BusName")
+        return bool(has_trigger) and not self.properties.get("WantedBy")
+
 
 def units_of(output: Output) -> list[Unit]:
     """List the units that belong to the host itself, and can work on its kind of machine."""
@@ -103,7 +109,7 @@ def active_units(units: Iterable[Unit], general: General) -> Facts:
     for unit in units:
         state = unit.properties.get("ActiveState")
         if unit.is_wanted and not unit.is_down and state in ("active", "activating", "reloading"):
-            facts[safe_key(general(unit.name))] = True if state == "active" else AT_TIMES
+            facts[safe_key(general(unit.name))] = True if state == "active" and not unit.is_on_demand else AT_TIMES
     return facts
 
 

@@ -42,6 +42,7 @@ section container; cat /run/systemd/container
 section units
 units=$(systemctl list-units --all --type=service,timer,socket,path --plain --no-legend | cut -d ' ' -f 1)
 properties=Id,LoadState,ActiveState,SubState,UnitFileState,FragmentPath,Transient,MainPID,NRestarts,TasksMax,MemoryMax
+properties=$properties,TriggeredBy,BusName,WantedBy
 # shellcheck disable=SC2086
 shown=$(systemctl show -p $properties -- $units); echo "$shown"
 section default-tasks; systemctl show -p DefaultTasksMax --value

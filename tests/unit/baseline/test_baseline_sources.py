@@ -136,6 +136,12 @@ def test_a_unit_fails_if_it_keeps_failing(states: Any, expected: Any) -> None:
     assert found.sections.get("errors a.service", {}).get("a failure") == expected
 
 
+def test_a_unit_that_starts_on_demand_is_active_only_at_times() -> None:
+    active = {"ActiveState": "active", "UnitFileState": "disabled", "TriggeredBy": "a.socket"}
+    units = [host.Unit("dbus.service", active), host.Unit("docker.service", {**active, "WantedBy": "a.target"})]
+    assert host.active_units(units, general) == {"dbus.service": AT_TIMES, "docker.service": True}
+
+
 def test_only_metrics_of_both_last_intervals_are_regular() -> None:
     found = merging.over_intervals([{"old": True}, {"both": True}, {"both": True, "new": True}])
     assert found == {"old": AT_TIMES, "both": True, "new": AT_TIMES}
