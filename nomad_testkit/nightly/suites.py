@@ -63,9 +63,9 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
     if plan.boots_vendor_images:
         options.append("--nomad-source-required")
     if built.new:
-        options += _ami_options("ami", built.amis)
+        options += ami_options("ami", built.amis)
     if not start.is_given:
-        options += _ami_options("from-ami", start.amis)
+        options += ami_options("from-ami", start.amis)
         if start.example:
             options.append(f"--nomad-from-example={start.example}")
         if not request.suites:  # nobody asked for it, and a single server cannot be rolled
@@ -88,7 +88,7 @@ def record_start(request: Request, project: Project, plan: Plan, built: Built, f
     start = built.start
     without = dict.fromkeys(("ami", "amis", "from_ami", "from_amis", "from_example"))
     options = replace(request, settings={**request.settings, **without}).session_options()
-    options += _ami_options("ami", start.amis or built.amis)
+    options += ami_options("ami", start.amis or built.amis)
     if start.example:
         options.append(f"--nomad-example={start.example}")
     if plan.boots_vendor_images:
@@ -98,7 +98,8 @@ def record_start(request: Request, project: Project, plan: Plan, built: Built, f
     return run_session(["--nomad-accept-losses", *options], quiet=request.quiet)
 
 
-def _ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
+def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
+    """Return the options that name one AMI, or a set."""
     if "" in amis:
         return [f"--nomad-{option}={amis['']}"]
     return [f"--nomad-{option}s={name}={ami}" for name, ami in amis.items()]

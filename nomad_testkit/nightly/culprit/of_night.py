@@ -15,10 +15,11 @@ from nomad_testkit.nightly.culprit.repository import changes_since
 from nomad_testkit.nightly.culprit.session import workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
 from nomad_testkit.nightly.culprit.symptom import symptoms
-from nomad_testkit.nightly.culprit.trials import Trials, Versions, ami_options
+from nomad_testkit.nightly.culprit.trials import Trials, Versions
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.suites import ami_options
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import format_duration

@@ -15,6 +15,7 @@ from nomad_testkit.errors import ImageError
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
 from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
 from nomad_testkit.nightly.culprit.symptom import Key, Symptom, failed_in_setup, keys_of
+from nomad_testkit.nightly.suites import ami_options
 from nomad_testkit.report.words import format_duration
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.wait import Deadline
@@ -174,11 +175,6 @@ class Bench:
             return timeout, remaining / 2 if self.size else remaining
         failing = max(min(timeout, self.trials.timeout), _LONGER * self.symptom.test.call_seconds)
         return timeout, min(remaining, 2 * self._sound_seconds + failing + _EVIDENCE_SECONDS)
-
-
-def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
-    """Return the options that name one AMI, or a set."""
-    return [f"--nomad-{option}s={role}={ami}" if role else f"--nomad-{option}={ami}" for role, ami in amis.items()]
 
 
 def _judged(what: str, ended: Ended, symptom: Symptom) -> Tried:
