@@ -26,6 +26,10 @@ datacenter="${datacenter}" # from example.toml; if it is empty, the option is le
     sleep 0.2
   done
 
+  # The exec driver copies /etc for each task, which by default may read every file of its copy, whatever the mode.
+  mv -T "$secrets" /opt/nomad-testkit-secrets
+  ln -s /opt/nomad-testkit-secrets "$secrets"
+
   # Each agent reads only its own key.
   for agent in consul nomad; do
     install -d "/opt/$agent/tls/ca"

@@ -40,8 +40,11 @@ def test_a_cluster_with_tls_and_acls_passes_and_stays_healthy(project: Project) 
     up(project, "encrypted", 3)
     status, text = project.run(*SUITE, within=SECONDS)
     assert (status, " 5 passed" in text) == (0, True), text
-    assert "reads the agents' secrets in /etc/nomad-testkit/" in text
+    assert "reads the agents' secrets" not in text
     call(project, "check")
+    call(project, "exec", "--sudo", "clients-0", "--", "cp", "-p", "/etc/nomad-testkit/consul-nomad.token", "/etc/copy")
+    status, text = project.run(*SUITE, "-k", "secret", within=SECONDS)
+    assert (status, "reads the agents' secrets in /etc/copy" in text) == (0, True), text
 
 
 def test_a_client_may_drain_at_shutdown_and_refuse_remote_exec(project: Project) -> None:
