@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from nomad_testkit.audit import Finding
 from nomad_testkit.baseline.comparison import Difference, has_finding
-from nomad_testkit.baseline.record import Record, read_record
+from nomad_testkit.baseline.record import OBSERVATION, Record, read_record
 from nomad_testkit.settings import Settings
 
 
@@ -30,6 +30,8 @@ class Acceptance:
         group = self.baseline.groups.get(loss.group) if self.baseline else None
         if group is None or group.why_unseen(loss.section):
             return False
+        if loss.section == OBSERVATION:
+            return bool(group.why_unseen(loss.key))
         return group.sections.get(loss.section, {}).get(loss.key) == loss.new
 
     def covers_finding(self, finding: Finding) -> bool:

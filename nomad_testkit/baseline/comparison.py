@@ -15,6 +15,7 @@ from nomad_testkit.baseline.record import (
     LIMITS,
     METRICS,
     NODE,
+    OBSERVATION,
     SUITES,
     WARNINGS,
     Facts,
@@ -92,10 +93,13 @@ class Comparison:
 
 def compare(old: Record, new: Record) -> Comparison:
     """Compare how two clusters behaved."""
-    for what, its, ours in (("target", old.target, new.target), ("example", old.example, new.example)):
-        if its != ours:
-            why = f"everything: the baseline is of the {what} {its}, not of {ours}"
-            return Comparison(not_compared=[why], is_of_another_cluster=True)
+    if old.target != new.target:
+        why = f"everything: the baseline is of the target {old.target}, not of {new.target}"
+        return Comparison(not_compared=[why], is_of_another_cluster=True)
+    if old.example != new.example:
+        why = f"the baseline is of the example {old.example}, not of {new.example}"
+        loss = Difference("all hosts", OBSERVATION, "the cluster", True, None, is_loss=True, detail=why)
+        return Comparison([loss], [f"everything: {why}"], is_of_another_cluster=True)
     not_compared: list[str] = []
     partners = _partners(old, new)
     gone = sorted(old.groups.keys() - partners.values() - {SUITES})
@@ -111,6 +115,9 @@ def compare(old: Record, new: Record) -> Comparison:
         for section in sorted({*earlier.sections, *group.sections}):
             if why := group.why_unseen(section) or earlier.why_unseen(section):
                 not_compared.append(f"{section} on {name}: {why}")
+                # Otherwise whatever hides a section would also hide its losses, from this night and all later ones.
+                if _was_observed(section, earlier):
+                    differences.append(Difference(name, OBSERVATION, section, True, None, is_loss=True, detail=why))
                 continue
             for key, before, now in _changes(section, earlier, group):
                 lost = is_loss(section, key, before, now) and not _is_explained(
@@ -119,6 +126,11 @@ def compare(old: Record, new: Record) -> Comparison:
                 detail = new.details.get((name, section, key), "")
                 differences.append(Difference(name, section, key, before, now, lost, detail))
     return Comparison(differences, not_compared)
+
+
+def _was_observed(section: str, group: Group) -> bool:
+    has_facts = any(value != AT_TIMES for value in group.sections.get(section, {}).values())
+    return has_facts and not group.why_unseen(section)
 
 
 def _of_hosts(name: str, old: Group, new: Group) -> Iterator[Difference]:

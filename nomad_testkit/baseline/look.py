@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 USER_DATA = "user data"
 _OF_THE_SHELL = (UNITS, LIMITS, PORTS, ROUTES, HOST, TASK, ERRORS, WARNINGS)
 _SCRIPT_SECONDS = 120.0
+_LOG_LINES = 20_000
+"""Enough to go back to an agent's start at the level DEBUG."""
 
 
 @dataclass
@@ -153,7 +155,7 @@ def _through_shell(look: Look, cluster: Cluster, host: Host, probes: Mapping[str
             if unit.name == agent.unit:
                 limits |= shell.unit_limits(output, unit)
         look.sections[f"{LIMITS} {name}"] = limits
-        log = logged(host, name)
+        log = logged(host, name, _LOG_LINES)
         if logs.has_start(log):
             look.logs[name] = logs.agent_kinds(log, since, general)
         else:

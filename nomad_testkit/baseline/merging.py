@@ -13,6 +13,7 @@ from nomad_testkit.baseline.record import (
     ERRORS,
     LIMITS,
     PORTS,
+    TASK,
     UNITS,
     VARIES,
     WARNINGS,
@@ -89,6 +90,17 @@ def over_hosts(hosts: Sequence[Mapping[str, Facts]]) -> dict[str, dict[str, Valu
             for key, value in facts.items():
                 values.setdefault(section, {}).setdefault(key, []).append(value)
     return {section: {key: _common(section, found) for key, found in keys.items()} for section, keys in values.items()}
+
+
+def unseen_on(hosts: Sequence[HostFacts]) -> dict[str, str]:
+    """Return why no host of a group has shown a section; only one host runs the probes, so it speaks for all."""
+    unseen: dict[str, str] = {}
+    for host in hosts:
+        for section, why in host.unseen.items():
+            is_of_a_probe = section.startswith(f"{TASK} ")
+            if is_of_a_probe or all(section in other.unseen for other in hosts):
+                unseen.setdefault(section, why)
+    return unseen
 
 
 def _common(section: str, values: Sequence[Value]) -> Value:

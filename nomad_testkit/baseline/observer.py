@@ -24,6 +24,7 @@ from nomad_testkit.baseline.record import (
     Record,
     Value,
     kind_of,
+    recorded_name,
 )
 from nomad_testkit.baseline.sources import findings
 from nomad_testkit.checks.actions.tasks import STARTS, Started, drivers_of, started, usable_clients
@@ -80,20 +81,45 @@ class Observer:
         """Compare the cluster with a record; look again while a lost fact may be late, or a new error may recur."""
         deadline = Deadline.after(within)
         while True:
-            record, doubtful = self._record()
-            found = compare(old, record)
-            kinds = {kind_of(loss.section) for loss in found.losses if not (is_intended and is_intended(loss))}
-            may_recur = any(not _has(old, *error) for error in doubtful)
-            if deadline.passed or kinds & set(_NEVER_LATE) or not (kinds or may_recur):
+            found = compare(old, self.record())
+            losses = [loss for loss in found.losses if not (is_intended and is_intended(loss))]
+            kinds = {kind_of(loss.section) for loss in losses}
+            is_final = found.is_of_another_cluster or any(kind in _NEVER_LATE for kind in kinds)
+            if is_final or deadline.passed:
                 return found
-            self._await_metrics(deadline, {agent: len(seen) + 1 for agent, seen in self._intervals.items()})
+            if not losses and not self._may_have_a_new_error(old):
+                return found
+            one_more_interval = {agent: len(seen) + 1 for agent, seen in self._intervals.items()}
+            self._await_metrics(deadline, one_more_interval)
             self.look()
             if FINDINGS in kinds:
                 self.audit()
 
     def record(self) -> Record:
         """Return what the looks so far have shown."""
-        return self._record()[0]
+        groups: dict[str, Group] = {}
+        details: dict[tuple[str, str, str], str] = {}
+        roles = asdict(self._cluster.roles)
+        for name in dict.fromkeys(host.instance.group for host in self._hosts):
+            facts = [self._facts_of(host) for host in self._hosts if host.instance.group == name]
+            groups[name] = Group(
+                sections=merging.over_hosts([one.sections for one in facts]),
+                hosts=len(facts),
+                roles=tuple(role for role in roles if name in roles[role]),
+                unseen=merging.unseen_on(facts),
+            )
+            for one in facts:
+                for (section, key), text in one.details.items():
+                    details[name, section, key] = text
+        return Record(groups, self._cluster.target.name, recorded_name(self._cluster.example), details)
+
+    def _may_have_a_new_error(self, old: Record) -> bool:
+        """Return whether an error occurs now that `old` does not have, and that counts if it recurs."""
+        for host in self._hosts:
+            for section, key in merging.over_time(self._looks[host]).doubtful:
+                if not _has(old, host.instance.group, section, key):
+                    return True
+        return False
 
     def _await_metrics(self, deadline: Deadline, wanted: Mapping[tuple[Host, AgentName], int]) -> None:
         """Wait until so many intervals of each agent are read, or else until the deadline."""
@@ -130,25 +156,6 @@ class Observer:
                 began, gauges = found
                 self._intervals.setdefault((host, agent), {})[began] = gauges
 
-    def _record(self) -> tuple[Record, set[tuple[str, str, str]]]:
-        """Return the record, and the errors in it that count if they recur."""
-        groups: dict[str, Group] = {}
-        details: dict[tuple[str, str, str], str] = {}
-        doubtful: set[tuple[str, str, str]] = set()
-        roles = asdict(self._cluster.roles)
-        for name in dict.fromkeys(host.instance.group for host in self._hosts):
-            hosts = [host for host in self._hosts if host.instance.group == name]
-            facts = [self._facts_of(host) for host in hosts]
-            sections = merging.over_hosts([one.sections for one in facts])
-            # What one host could not show, another of its group may have shown.
-            unseen = {key: why for key, why in facts[0].unseen.items() if all(key in one.unseen for one in facts)}
-            unseen |= {key: why for one in facts for key, why in one.unseen.items() if key.startswith(f"{TASK} ")}
-            groups[name] = Group(sections, len(hosts), tuple(role for role in roles if name in roles[role]), unseen)
-            for one in facts:
-                details |= {(name, section, key): text for (section, key), text in one.details.items()}
-                doubtful |= {(name, section, key) for section, key in one.doubtful}
-        return Record(groups, self._cluster.target.name, _example_of(self._cluster), details), doubtful
-
     def _facts_of(self, host: Host) -> merging.HostFacts:
         facts = merging.over_time(self._looks[host])
         for agent in agents_of(self._cluster, host):
@@ -181,13 +188,6 @@ class Observer:
                 known |= fact
                 facts.details[FINDINGS, next(iter(fact))] = f"{one.found}; remedy: {one.remedy}"
         facts.sections[FINDINGS] = known
-
-
-def _example_of(cluster: Cluster) -> str:
-    if cluster.example is None:
-        return ""
-    # A team's configuration is the same one in another directory.
-    return "Terraform" if cluster.has("reapply") else cluster.example.name
 
 
 def _has(record: Record, group: str, section: str, key: str) -> bool:

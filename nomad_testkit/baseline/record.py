@@ -6,11 +6,14 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.private import private_folder, replace_private
+
+if TYPE_CHECKING:
+    from nomad_testkit.examples.example import Example
 
 Value = str | int | float | bool | list[str] | None
 Facts = Mapping[str, Value]
@@ -24,6 +27,8 @@ CONFIG, NODE, METRICS, UNITS, LIMITS = "config", "node", "metrics", "units", "li
 PORTS, ROUTES, HOST, TASK, ERRORS, WARNINGS = "ports", "routes", "host", "task", "errors", "warnings"
 FINDINGS, JOBS = "findings", "jobs"
 """The kinds of facts. A section's name is its kind, and then whose facts they are, as in ``config nomad``."""
+OBSERVATION = "observation"
+"""The section of a difference that says that another section can no longer be observed."""
 
 SUITES = "the suites"
 """The name of the group with the results of a night's tests, which belong to no host."""
@@ -32,6 +37,13 @@ SUITES = "the suites"
 def kind_of(section: str) -> str:
     """Return the kind of a section's facts."""
     return section.partition(" ")[0]
+
+
+def recorded_name(example: Example | None) -> str:
+    """Return what a record calls its example. A team's configuration is the same one in another directory."""
+    if example is None:
+        return ""
+    return "Terraform" if example.can_reapply else example.name
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 READ_SECONDS = 15.0
-_LINES, _BYTES = 1000, 1 << 17
+_LINES, _BYTES_A_LINE = 1000, 132
 _PART = "\x1e"
 
 _LOG_FILES = r"""
@@ -52,9 +52,9 @@ def log_files_function(host: Host, agent: AgentName) -> str:
     )
 
 
-def logged(host: Host, agent: AgentName) -> list[Message]:
+def logged(host: Host, agent: AgentName, lines: int = _LINES) -> list[Message]:
     """Return an agent's last messages since its host booted, from its journal and its files. Raises HostError."""
-    read = _OUTPUT.format(unit=shlex.join(host.units(agent)), lines=_LINES, bytes=_BYTES)
+    read = _OUTPUT.format(unit=shlex.join(host.units(agent)), lines=lines, bytes=lines * _BYTES_A_LINE)
     output = host.run(log_files_function(host, agent) + read, sudo=True, check=False, timeout=READ_SECONDS).stdout
     boot, journal, *files = without_values(output).split(_PART)
     found = from_journal(journal)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from nomad_testkit.baseline.record import Record, read_file, read_record, write_record
+from nomad_testkit.baseline.record import Record, read_file, read_record, recorded_name, write_record
 from nomad_testkit.events import Progress
 from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
@@ -27,8 +27,7 @@ class Stored:
     @classmethod
     def of(cls, project: Project) -> Stored:
         """Return that of a project's night on its target."""
-        digest = hashlib.sha256(project.name.encode()).hexdigest()[:16]
-        return cls(state_path() / "baselines" / f"{project.settings.target}-{digest}.json")
+        return cls(state_path() / "baselines" / f"{stored_name(project.name, project.settings.target)}.json")
 
     def commit_of(self, subject: str) -> str | None:
         """Return the commit of the recorded night, which may be empty; None unless the record is of this subject."""
@@ -62,7 +61,7 @@ def find_baseline(request: Request, project: Project, plan: Plan, built: Built, 
     file = own_file(project)
     if file and file.exists():
         return replace(built, baseline=file, commit=commit or "")
-    if commit is not None:
+    if commit is not None and _is_of_tonights_example(stored.file, project, plan):
         return replace(built, baseline=stored.file, commit=commit)
     if not start:
         return replace(built, no_baseline="there is no last good night")
@@ -77,5 +76,10 @@ def find_baseline(request: Request, project: Project, plan: Plan, built: Built, 
         why = found[0].sentence if found else f"pytest exited with status {tested.status}"
         return replace(built, no_baseline=f"{subject} could not be recorded: {why}")
     if not start.is_given:  # the next night needs it too if this one is red
-        stored.write(read_record(made), subject, "")
-    return replace(built, baseline=made)
+        stored.write(read_record(made), subject, commit or "")
+    return replace(built, baseline=made, commit=commit or "")
+
+
+def _is_of_tonights_example(file: Path, project: Project, plan: Plan) -> bool:
+    # Only the session knows the example that a conftest.py chooses; its comparison fails if that is another one.
+    return project.overrides_example or read_record(file).example == recorded_name(plan.example)

@@ -24,6 +24,11 @@ from nomad_testkit.runs.run import state_path
 _FACTS = "last-good.json"
 
 
+def stored_name(name: str, target: str) -> str:
+    """Return the file name under which the state directory has something of a night's name on a target."""
+    return f"{target}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+
+
 @dataclass(frozen=True)
 class Configurations:
     """The stored copies of one nightly run. Methods raise TestkitError."""
@@ -33,8 +38,7 @@ class Configurations:
     @classmethod
     def of(cls, name: str, target: str) -> Configurations:
         """Return those of a night's name on a target."""
-        digest = hashlib.sha256(name.encode()).hexdigest()[:16]
-        return cls(state_path() / "nights" / f"{target}-{digest}")
+        return cls(state_path() / "nights" / stored_name(name, target))
 
     def last_good(self) -> Path | None:
         """Return the directory of the configuration that passed last, or None."""

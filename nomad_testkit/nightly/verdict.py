@@ -39,16 +39,12 @@ class Verdict:
 
 def judge(request: Request, project: Project, plan: Plan, built: Built, report: RunReport) -> Verdict:
     """Judge a night by the report of its suites."""
-    passed, objection = report.outcome == "passed", None
-    unused = [ami for ami in built.amis.values() if unused_image(ami) in report.substitutions]
-    if passed and unused:
-        passed = False
-        objection = CheckFailed(
-            f"no host of the cluster has {' or '.join(unused)}; give the hosts their AMI from a variable"
-        )
     news = news_of(project, built, report)
+    passed, objection = report.outcome == "passed", None
     if passed:
         try:
+            _require_amis_in_use(built, report)
+            _require_a_baseline(project, built, news)
             require_no_loss(news.losses_of_suites, "the baseline")
         except CheckFailed as error:
             passed, objection = False, error
@@ -56,6 +52,21 @@ def judge(request: Request, project: Project, plan: Plan, built: Built, report: 
     is_history_lost = wants_rollout and request.expect_last_good and not built.start
     no_rollout = _why_no_rollout(project, built, report, is_history_lost) if wants_rollout else ""
     return Verdict(passed, not project.is_partial, objection, no_rollout, is_history_lost, news)
+
+
+def _require_amis_in_use(built: Built, report: RunReport) -> None:
+    if unused := [ami for ami in built.amis.values() if unused_image(ami) in report.substitutions]:
+        raise CheckFailed(f"no host of the cluster has {' or '.join(unused)}; give the hosts their AMI from a variable")
+
+
+def _require_a_baseline(project: Project, built: Built, news: News) -> None:
+    """A night that replaces the last good one without a comparison would make its losses the new baseline."""
+    is_uncompared = built.start and built.baseline is None and news.record is not None
+    if is_uncompared and not project.settings.accept_losses:
+        raise CheckFailed(
+            f"tonight's cluster has no baseline to be compared with: {built.no_baseline}\n"
+            "remedy: If the old version can no longer be deployed, run the night once with --accept-losses."
+        )
 
 
 def _why_no_rollout(project: Project, built: Built, report: RunReport, is_history_lost: bool) -> str:

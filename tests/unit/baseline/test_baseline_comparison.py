@@ -139,10 +139,19 @@ def test_servers_that_begin_to_run_jobs_are_a_loss() -> None:
     assert [outcome(alone, both), outcome(both, both)] == [LOSS, SAME]
 
 
-def test_what_was_not_observed_is_listed() -> None:
-    old = record({"ports": {"tcp 22": [ANYWHERE]}})
-    found = compare(old, record({}, ports="needs `ss` on the host"))
-    assert (found.differences, found.not_compared) == ([], ["ports on clients: needs `ss` on the host"])
+def test_what_can_no_longer_be_observed_is_a_loss() -> None:
+    seen, unseen = record({"ports": {"tcp 22": [ANYWHERE]}}), record({}, ports="needs `ss` on the host")
+    found = compare(seen, unseen)
+    assert lines(found.losses) == ["on clients, observation: ports is gone: needs `ss` on the host"]
+    assert found.not_compared == ["ports on clients: needs `ss` on the host"]
+    assert [Acceptance(baseline=one).covers(found.losses[0]) for one in (seen, unseen)] == [False, True]
+    at_times = record({"ports": {"tcp 22": AT_TIMES}})
+    assert [outcome(unseen, seen), outcome(unseen, unseen), outcome(at_times, unseen)] == [SAME, SAME, SAME]
+
+
+def test_a_baseline_of_another_example_fails_and_one_of_another_target_is_left_alone() -> None:
+    old = record({})
+    assert [outcome(old, replace(old, example="other")), outcome(old, replace(old, target="aws"))] == [LOSS, SAME]
     assert "of the target embedded, not of aws" in compare(old, replace(old, target="aws")).not_compared[0]
 
 

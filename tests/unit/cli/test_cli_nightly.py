@@ -51,6 +51,8 @@ class Nights:
         self.node_class, self.jobs = "web", {"api": "works"}
         self.recorded: list[str] = []
         """The AMIs that were deployed only to record them."""
+        self.is_recordable = True
+        self.example = "nomad-consul-colocated-cluster"
 
     def amis(self) -> set[str]:
         return {image["ImageId"] for image in self.ec2.describe_images(Owners=["self"])["Images"]}
@@ -80,9 +82,13 @@ class Nights:
 
     def run_session(self, options: Sequence[str], *, quiet: bool) -> suites.Tested:
         self.options = options
+        only_records = "-k" in options and "compare" in options
+        if only_records and not self.is_recordable:
+            return suites.Tested(1, RunReport("failed", 0, 1, (TestRecord("a", "error", headline="no leader"),)))
         for file in self.given("--nomad-new-baseline"):
-            write_record(Record({"clients": Group({"node": {"node_class": self.node_class}})}, "aws"), Path(file))
-        if "-k" in options and "compare" in options:
+            groups = {"clients": Group({"node": {"node_class": self.node_class}})}
+            write_record(Record(groups, "aws", self.example), Path(file))
+        if only_records:
             self.recorded += self.given("--nomad-ami")
             return suites.Tested(0, RunReport("passed", 0, 1))
         self.old_user_data = [Path(folder, "boot.sh").read_text() for folder in self.given("--nomad-from-example")]
@@ -470,6 +476,7 @@ def without_template(nights: Nights) -> Path:
     (folder := Path("infra")).mkdir()
     (folder / "main.tf").write_text(VENDOR)
     (folder / "boot.sh").write_text("first")
+    nights.example = "Terraform"
     Path("pytest.ini").write_text("[pytest]\nnomad_example = infra\n")
     return folder / "boot.sh"
 
@@ -549,6 +556,23 @@ def test_an_ami_without_a_record_is_recorded_first_and_once(nights: Nights, tmp_
     assert nights.recorded == [old]
     nights.night(False, "--from-ami", other := "ami-0123456789abcdef0")
     assert nights.recorded == [old, other]
+
+
+def test_the_last_good_ami_is_recorded_again_on_another_example(nights: Nights) -> None:
+    old = nights.night(True)["ami"]
+    nights.example = "nomad-consul-separate-cluster"
+    assert (nights.night(True, "--example", nights.example)["not_compared"], nights.recorded) == ([], [old])
+
+
+def test_a_night_whose_old_ami_cannot_be_recorded_is_red_until_that_is_accepted(nights: Nights, tmp_path: Path) -> None:
+    old = nights.night(True)["ami"]
+    (stored,) = (tmp_path / "state/baselines").iterdir()
+    stored.unlink()
+    nights.is_recordable = False
+    (failure,) = json_answer("nightly", "--target", "aws", exits=1)["failures"]
+    assert f"no baseline to be compared with: {old} could not be recorded: no leader" in failure["cause"]
+    accepted = nights.night(True, "--accept-losses")
+    assert (accepted["from_ami"], accepted["releasable"], nights.night(True)["not_compared"]) == (old, True, [])
 
 
 def test_the_repositorys_baseline_is_written_only_by_a_green_night_that_differs(nights: Nights) -> None:
