@@ -340,6 +340,43 @@ def notes_of(error: BaseException) -> list[str]:
     return [note for note in notes if isinstance(note, str)] if isinstance(notes, list | tuple) else []
 
 
+@dataclass(frozen=True)
+class RunEvidence:
+    """Where the evidence of a failed deployment or teardown is.
+
+    >>> RunEvidence("nt-1", "/a b").note
+    'evidence of nt-1 is in /a b'
+    """
+
+    run_id: str
+    folder: str
+    """An absolute path."""
+
+    @property
+    def note(self) -> str:
+        """The line of an error's message that points to it."""
+        return f"evidence of {self.run_id} is in {self.folder}"
+
+
+_EVIDENCE = "_nomad_testkit_evidence"
+
+
+def note_evidence(error: BaseException, evidence: RunEvidence) -> None:
+    """Add the place of a run's evidence to any error, as a note and for `evidence_of`."""
+    error.add_note(evidence.note)
+    keep_evidence(error, [evidence])
+
+
+def keep_evidence(error: BaseException, evidence: Iterable[RunEvidence]) -> None:
+    """Give evidence to an error that repeats the message of another, and so has the notes already."""
+    setattr(error, _EVIDENCE, (*evidence_of(error), *evidence))
+
+
+def evidence_of(error: BaseException) -> tuple[RunEvidence, ...]:
+    """Return the evidence of the runs that an error has ended, the innermost run first."""
+    return tuple(vars(error).get(_EVIDENCE, ()))
+
+
 def full_message(error: BaseException) -> str:
     """Return an error's message with its notes; never raise, even if the error's `__str__` does."""
     try:

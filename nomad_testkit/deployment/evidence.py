@@ -51,17 +51,6 @@ Task = tuple[str, Callable[[], str | None]]
 HOSTS_FILE = "hosts.json"
 """Maps hosts to their folders."""
 INCOMPLETE_FILE = "incomplete.txt"
-EVIDENCE_NOTE = re.compile(r"^evidence of \S+ is in (/.+)$", re.MULTILINE)
-"""Matches the note that a failed deployment's error carries."""
-
-
-def evidence_note(run_id: str, folder: Path) -> str:
-    """Return the note that says where the evidence of a run is.
-
-    >>> EVIDENCE_NOTE.match(evidence_note("nt-1", Path("/a b")))[1]
-    '/a b'
-    """
-    return f"evidence of {run_id} is in {folder.absolute()}"
 
 
 def journal_file(agent: str) -> str:

@@ -14,9 +14,18 @@ from nomad_testkit.cluster.secrets import LOGIN
 from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.cluster.simulated import Simulated
 from nomad_testkit.deployment import evidence
-from nomad_testkit.deployment.evidence import evidence_note, note_api_failures
+from nomad_testkit.deployment.evidence import note_api_failures
 from nomad_testkit.ec2.cut_off import living_warden
-from nomad_testkit.errors import Ec2Error, PreflightError, TeardownError, TestkitError, UsageError, full_message
+from nomad_testkit.errors import (
+    Ec2Error,
+    PreflightError,
+    RunEvidence,
+    TeardownError,
+    TestkitError,
+    UsageError,
+    full_message,
+    note_evidence,
+)
 from nomad_testkit.events import ClusterEvent, Progress, emit
 from nomad_testkit.interrupts import deferred, termination_raises, time_limit
 from nomad_testkit.provision.base import provisioner_of
@@ -63,7 +72,7 @@ def new_run(
                 evidence.collect(hosts, folder, target=target, journal=run.journal)
                 provisioner_of(run).save_evidence(run, folder)
                 note_api_failures(error, folder)
-                error.add_note(evidence_note(run.run_id, folder))
+                note_evidence(error, RunEvidence(run.run_id, str(folder.absolute())))
             raise
         finally:
             with deferred(progress):
@@ -76,7 +85,7 @@ def new_run(
                 except Exception as error:
                     evidence.collect(hosts, folder, target=target, journal=run.journal, reachable=False)
                     note_api_failures(error, folder)
-                    error.add_note(evidence_note(run.run_id, folder))
+                    note_evidence(error, RunEvidence(run.run_id, str(folder.absolute())))
                     raise
                 finally:
                     lock.release()

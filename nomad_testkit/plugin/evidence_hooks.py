@@ -6,13 +6,13 @@ import hashlib
 import re
 import time
 import weakref
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
-from nomad_testkit.errors import FailedBefore, TestkitError, full_message, headline, notes_of
+from nomad_testkit.errors import FailedBefore, TestkitError, evidence_of, full_message, headline, notes_of
 from nomad_testkit.plugin import failures
 from nomad_testkit.plugin.session import WORKERS, is_night, redacted, usable_settings
 
@@ -78,7 +78,8 @@ def pytest_runtest_makereport(
     if not report.failed or call.excinfo is None:
         return report
     error = call.excinfo.value
-    setattr(report, failures.NOTES, [redacted(note) for note in notes_of(error) if not note.startswith("evidence of ")])
+    of_evidence = [evidence.note for evidence in evidence_of(error)]  # the section names the folder
+    setattr(report, failures.NOTES, [redacted(note) for note in notes_of(error) if note not in of_evidence])
     shared = failures.shared_failure(error)
     reporter = _reporter(item, shared[1]) if shared is not None else ""
     repeated = isinstance(error, FailedBefore)
@@ -96,7 +97,9 @@ def pytest_runtest_makereport(
         setattr(report, failures.NOTES, [])
         return report
     alone = not has_users_code or (shared is not None and failures.is_ours(error))
-    section, exits = _evidence_section(item, error, with_verdict=alone)
+    section, folder, exits = _evidence_section(item, error, with_verdict=alone)
+    if folder is not None:
+        setattr(report, failures.EVIDENCE, {"artifacts": str(folder.absolute()), "message_is_section": alone})
     getattr(report, failures.NOTES).extend(why for why in exits if why[-_ALIKE:] not in headline(error))
     if alone:
         report.longrepr = failures.message(section or redacted(full_message(error)), headline=redacted(headline(error)))
@@ -120,28 +123,33 @@ def _reporter(item: pytest.Item, reason: str) -> str:
     return own if workers is None else workers.reporter(reason, own) or own
 
 
-def _evidence_section(item: pytest.Item, error: BaseException, *, with_verdict: bool) -> tuple[str, list[str]]:
-    """Return the section about a test's cluster, and why its agents exited.
+class _Section(NamedTuple):
+    """The section about a failed test's cluster."""
 
-    The evidence of a failed deployment was collected before.
-    """
-    cluster = cluster_of(item)
-    if cluster is None and "evidence of " not in full_message(error):
-        return "", []  # avoid heavy imports in a test without clusters
+    text: str = ""
+    folder: Path | None = None
+    """The folder with the evidence."""
+    exits: Sequence[str] = ()
+    """Why the agents exited."""
+
+
+def _evidence_section(item: pytest.Item, error: BaseException, *, with_verdict: bool) -> _Section:
+    """Collect and summarize the evidence of a test's cluster; that of a failed deployment was collected before."""
+    cluster, collected = cluster_of(item), evidence_of(error)
+    if cluster is None and not collected:
+        return _Section()  # avoid heavy imports in a test without clusters
     from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.deployment.evidence import EVIDENCE_NOTE
     from nomad_testkit.report.failure_section import Window, agent_exits, section
 
     window = Window(item.config.stash.get(_began, 0.0), time.time())
-    if noted := EVIDENCE_NOTE.search(full_message(error)):
+    if collected:
+        folder = Path(collected[0].folder)
         # An agent that starts at boot may fail until the user data has configured it, so its exits prove nothing.
-        return section(Path(noted[1]), error, window, with_verdict=with_verdict), []
-    if cluster is None:
-        return "", []
+        return _Section(section(folder, error, window, with_verdict=with_verdict), folder)
     if not isinstance(cluster, Cluster):
-        return "no evidence: nomad_cluster is overridden, and its value is not a Cluster", []
+        return _Section("no evidence: nomad_cluster is overridden, and its value is not a Cluster")
     folder = _collect(item, cluster, error)
-    return section(folder, error, window, with_verdict=with_verdict), agent_exits(folder, window)
+    return _Section(section(folder, error, window, with_verdict=with_verdict), folder, agent_exits(folder, window))
 
 
 def cluster_of(item: pytest.Item) -> Any:

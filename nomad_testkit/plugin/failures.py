@@ -23,8 +23,10 @@ from nomad_testkit.errors import (
     NothingLookedAt,
     TestkitError,
     causes_of,
+    evidence_of,
     full_message,
     headline,
+    keep_evidence,
     notes_of,
     stable,
 )
@@ -46,6 +48,8 @@ NOTES = "nomad_testkit_notes"
 """The attribute of a failed test's report with the notes of its error; pytest-xdist serializes it."""
 CAUSES = "nomad_testkit_causes"
 """The attribute of a failed test's report with the fields `causes`, `reporter` and `repeated` of PhaseFacts."""
+EVIDENCE = "nomad_testkit_evidence"
+"""The attribute of a report with evidence that has the fields `artifacts` and `message_is_section` of PhaseFacts."""
 _PACKAGE = Path(nomad_testkit.__file__).parent
 _OF_USERS = _PACKAGE / "suite"
 _MACHINERY = tuple(Path(str(module.__file__)).parent for module in (_pytest, pluggy))
@@ -62,6 +66,7 @@ def refusal(error: TestkitError) -> BaseException:
     failure = pytest.fail.Exception(str(error), pytrace=False)
     for note in notes_of(error):
         failure.add_note(note)
+    keep_evidence(failure, evidence_of(error))
     return failure
 
 

@@ -21,7 +21,7 @@ import pytest
 from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
-from nomad_testkit.plugin.failures import CAUSES, NOTES
+from nomad_testkit.plugin.failures import CAUSES, EVIDENCE, NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
 from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, is_night, redacted
 from nomad_testkit.settings import Settings
@@ -35,7 +35,6 @@ _ATTRIBUTE = "nomad_testkit"
 """The attribute of a TestReport; pytest-xdist serializes it."""
 _LATE = "nomad_testkit_events"
 """The key of the events after the last test in a worker's output."""
-_EVIDENCE = re.compile(r"^evidence: (/.+)$", re.MULTILINE)
 _log: pytest.StashKey[EventLog] = pytest.StashKey()
 _page = pytest.StashKey[Path]()
 
@@ -290,7 +289,7 @@ def _phase(report: pytest.TestReport) -> PhaseFacts:
 def _texts(report: pytest.TestReport) -> Facts:
     """Return the texts of a report, without secrets."""
     facts: Facts = {"properties": [[str(name), str(value)] for name, value in report.user_properties]}
-    facts |= getattr(report, CAUSES, {})
+    facts |= getattr(report, CAUSES, {}) | getattr(report, EVIDENCE, {})
     crash = getattr(report.longrepr, "reprcrash", None)
     sections = [*report.sections, *((section[0], section[1]) for section in getattr(report.longrepr, "sections", ()))]
     said = [text for title, text in sections if title == _ATTRIBUTE]
@@ -307,9 +306,10 @@ def _texts(report: pytest.TestReport) -> Facts:
     elif isinstance(report.longrepr, tuple):
         facts["headline"] = redacted(str(report.longrepr[2]).removeprefix("Skipped: "))
     evidence = "\n".join(said)
-    if match := _EVIDENCE.search(evidence) or _EVIDENCE.search(facts.get("message", "")):
-        facts["artifacts"] = match[1]
-        evidence = evidence.replace(match[0], "").strip()
+    if "artifacts" in facts:
+        from nomad_testkit.report.words import evidence_line
+
+        evidence = evidence.replace(evidence_line(facts["artifacts"]), "").strip()  # the page links the folder
     facts["evidence"] = redacted(evidence)
     return facts
 

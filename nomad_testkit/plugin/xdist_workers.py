@@ -17,11 +17,19 @@ import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
-from nomad_testkit.errors import FailedBefore, TestkitError, full_message, headline
+from nomad_testkit.errors import (
+    FailedBefore,
+    RunEvidence,
+    TestkitError,
+    evidence_of,
+    full_message,
+    headline,
+    keep_evidence,
+)
 from nomad_testkit.files.locks import PATIENCE, FileLock
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
@@ -180,7 +188,7 @@ class WorkerGroup:
                 yield value
         except Exception as error:
             if not made:
-                self._failed[name] = _failed_before(full_message(error), headline(error))
+                self._failed[name] = _failed_before(_described(error))
             raise
 
     def _find(
@@ -189,7 +197,7 @@ class WorkerGroup:
         """Return the resource's description, or None if this worker, now its owner, has to create it."""
         result = resource.result()
         if result is not None and "error" in result:
-            raise _failed_before(result["error"], result["cause"])
+            raise _failed_before(result)
         if resource.owner.try_acquire():
             result = resource.result()
             if result is None:
@@ -227,7 +235,7 @@ class WorkerGroup:
                 yield value
         except BaseException as error:
             if not written:
-                resource.write({"worker": self.worker, "error": full_message(error), "cause": headline(error)})
+                resource.write({"worker": self.worker, **_described(error)})
                 resource.owner.release()
             raise
 
@@ -259,9 +267,16 @@ class WorkerGroup:
         resource.users.release()
 
 
-def _failed_before(text: str, cause: str) -> FailedBefore:
-    error = FailedBefore(text)
-    error.cause = cause
+def _described(error: BaseException) -> dict[str, Any]:
+    """Return an error in JSON types, for `_failed_before`."""
+    evidence = [asdict(one) for one in evidence_of(error)]
+    return {"error": full_message(error), "cause": headline(error), "evidence": evidence}
+
+
+def _failed_before(described: Mapping[str, Any]) -> FailedBefore:
+    error = FailedBefore(described["error"])
+    error.cause = described["cause"]
+    keep_evidence(error, [RunEvidence(**one) for one in described["evidence"]])
     return error
 
 

@@ -10,14 +10,10 @@ from dataclasses import dataclass, replace
 from nomad_testkit.errors import stable
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
-from nomad_testkit.report.words import short
+from nomad_testkit.report.words import evidence_line, short
 
 _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
 """Figures that differ between failures of the same cause."""
-_VERDICT = "verdict: "
-"""The beginning of an evidence section that repeats the error."""
-_EVIDENCE = re.compile(r"^evidence: .+$", re.MULTILINE)
-"""The path of the evidence, which the page links."""
 _ONCE = (
     *("--nomad-report", "--nomad-substitutions", "--nomad-night", "--junitxml", "--junit-xml"),
     *("-n", "--numprocesses", "--dist", "--nomad-apart"),
@@ -60,7 +56,7 @@ def causes(report: RunReport) -> tuple[Failure, ...]:
         sentence = _first_line(test.headline) or "The test failed"
         notes = [note for note in test.notes if note not in test.headline]
         cause = by_key.get(key) or Failure(sentence, _more("\n".join([test.headline, *notes]), sentence))
-        details = "" if _section(test).startswith(_VERDICT) else cause.details
+        details = "" if _has_verdict(test) else cause.details
         by_key[key] = replace(cause, details=details, tests=(*cause.tests, test))
     return (*by_key.values(), *(Failure(_problem(problem), _more(problem, "")) for problem in report.problems))
 
@@ -92,8 +88,9 @@ def _cut(line: str) -> str:
 
 def excerpt(test: TestRecord) -> str:
     """Return what the hosts logged and the scheduler decided, after the verdict unless the failed checks tell it."""
-    section = _EVIDENCE.sub("", _section(test)).strip()
-    known = any(check.looked_at and not check.held for check in test.checks) and section.startswith(_VERDICT)
+    linked = redact(evidence_line(test.artifacts))  # the page links the folder
+    section = "\n".join(line for line in _section(test).splitlines() if line != linked).strip()
+    known = any(check.looked_at and not check.held for check in test.checks) and _has_verdict(test)
     return section.partition("\n\n")[2] if known else section
 
 
@@ -104,7 +101,12 @@ def traceback(test: TestRecord) -> str:
 
 def _section(test: TestRecord) -> str:
     """Return the section about the cluster, which is the whole message if no code of the user failed."""
-    return test.evidence or (test.message if test.message.startswith(_VERDICT) else "")
+    return test.evidence or (test.message if test.message_is_section else "")
+
+
+def _has_verdict(test: TestRecord) -> bool:
+    """Return whether the section begins with the error; below a traceback, it does not repeat it."""
+    return test.message_is_section and not test.evidence
 
 
 def repeatable(arguments: Sequence[str], files: Sequence[str]) -> tuple[str, ...]:

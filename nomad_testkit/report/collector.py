@@ -98,6 +98,7 @@ class PhaseFacts:
     """The test that reports the failure of a shared fixture."""
     repeated: bool = False
     """Whether it only got the message of that failure, as another worker does."""
+    message_is_section: bool = False
 
 
 @dataclass
@@ -140,6 +141,7 @@ class Collector:
             notes=(*test.notes, *facts.notes),
             causes=tuple(dict.fromkeys([*test.causes, *causes])) if facts.outcome == "failed" else test.causes,
             reporter=facts.reporter or test.reporter,
+            message_is_section=test.message_is_section if test.message else facts.message_is_section,
             **{named: facts.seconds},  # type: ignore[arg-type]
         )
         self.add_events(facts.events, nodeid=facts.nodeid, in_setup=facts.phase == "setup")

@@ -23,11 +23,12 @@ from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.checks.placement import why_unplaced
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.cluster.log_lines import Level, Message, from_file, messages
-from nomad_testkit.deployment.evidence import EVIDENCE_NOTE, HOSTS_FILE, INCOMPLETE_FILE, journal_file, output_file
+from nomad_testkit.deployment.evidence import HOSTS_FILE, INCOMPLETE_FILE, journal_file, output_file
 from nomad_testkit.deployment.failed_units import FAILED_UNITS_FILE
-from nomad_testkit.errors import TestkitError, full_message, notes_of
+from nomad_testkit.errors import TestkitError, evidence_of, full_message, notes_of
 from nomad_testkit.jobs.demands import Client, Needs, ready_clients
 from nomad_testkit.redaction import redact
+from nomad_testkit.report.words import evidence_line
 
 MOST_HOSTS = 3
 LINES_A_HOST = 12
@@ -117,12 +118,13 @@ def agent_exits(folder: Path, window: Window) -> list[str]:
 
 
 def _verdict(error: BaseException, text: str) -> str:
-    lines = [line for line in text.strip().splitlines() if not EVIDENCE_NOTE.match(line)]
+    of_evidence = [redact(evidence.note) for evidence in evidence_of(error)]  # the section ends with the folder
+    lines = [line for line in text.strip().splitlines() if line not in of_evidence]
     if not isinstance(error, TestkitError):
         # pytest shows the whole message.
         lines = lines[:1]
     # Notes stay, however long the message is: they have the remedy.
-    noted = sum(len(note.splitlines()) for note in notes_of(error) if not EVIDENCE_NOTE.match(note))
+    noted = sum(len(note.splitlines()) for note in notes_of(error) if redact(note) not in of_evidence)
     if (length := len(lines) - noted) > VERDICT_LINES:
         lines[VERDICT_LINES:length] = [f"({length - VERDICT_LINES} more lines)"]
     name = "" if isinstance(error, TestkitError) else f"{type(error).__name__}: "
@@ -282,7 +284,7 @@ def _events(answers: Mapping[str, Any]) -> int:
 
 
 def _where(folder: Path) -> str:
-    lines = [f"evidence: {folder.absolute()}"]
+    lines = [evidence_line(str(folder.absolute()))]
     if units := sorted(folder.glob(f"*/{FAILED_UNITS_FILE}")):
         more = f", and on {len(units) - 1} more hosts" if units[1:] else ""
         lines.append(f"the files of failed units: {units[0].relative_to(folder)} there{more}")

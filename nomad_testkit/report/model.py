@@ -92,6 +92,8 @@ class TestRecord:
     """Why it failed; two tests fail in the same way if their causes have a key in common."""
     reporter: str = ""
     """If a shared fixture failed: the test that reports this failure for all, which may be this one."""
+    message_is_section: bool = False
+    """Whether `message` begins with the section about the cluster, verdict first, since no user code failed."""
 
     @property
     def bad(self) -> bool:

@@ -1,4 +1,4 @@
-"""Format durations, times, and the names of tests."""
+"""Format durations, times, the names of tests, and the place of their evidence."""
 
 from __future__ import annotations
 
@@ -47,3 +47,8 @@ def sparkline(figures: Sequence[float]) -> str:
     least, greatest = min(figures, default=0), max(figures, default=0)
     scale = (len(_BARS) - 1) / ((greatest - least) or 1)
     return "".join(_BARS[round((figure - least) * scale)] for figure in figures)
+
+
+def evidence_line(folder: str) -> str:
+    """Return the line of a failed test's section that names the folder with its evidence."""
+    return f"evidence: {folder}"

@@ -75,10 +75,10 @@ def replace():
         say("deploy")
         progress("ready after 0.0 s")
         if os.environ.get("FAIL_DEPLOYMENT"):
-            from nomad_testkit.errors import BrokenError, Cause
+            from nomad_testkit.errors import BrokenError, Cause, RunEvidence, note_evidence
 
             error = BrokenError("host i-1: unit consul failed", causes=[Cause("agent-failed", "consul")])
-            error.add_note("evidence of nt-1 is in /somewhere")
+            note_evidence(error, RunEvidence("nt-1", "/somewhere"))
             raise error
         roles = Roles(("servers",), ("servers",), ("clients",))
         yield Cluster("nt-20260101-abcdef", target, [], roles, "admin", Path("key"), example)

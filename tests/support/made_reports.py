@@ -225,6 +225,7 @@ def red_night(artifacts: Path) -> RunReport:
     told: dict[str, Any] = {
         "headline": error.splitlines()[0],
         "message": f"verdict: {error}\n\nclients-1: nomad: no leader",
+        "message_is_section": True,
     }
     made = collector([PhaseFacts(first, "setup", "failed", events=[as_facts(one) for one in deployment], **told)])
     for nodeid in others:

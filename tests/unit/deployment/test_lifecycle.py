@@ -21,7 +21,15 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment import evidence, lifecycle, teardown
 from nomad_testkit.deployment.evidence import collect
 from nomad_testkit.deployment.readiness import Readiness
-from nomad_testkit.errors import DeployError, Ec2Error, PreflightError, Requirement, TeardownError, UsageError
+from nomad_testkit.errors import (
+    DeployError,
+    Ec2Error,
+    PreflightError,
+    Requirement,
+    TeardownError,
+    UsageError,
+    evidence_of,
+)
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.interrupts import Expired, Terminated, deferred, termination_raises
@@ -149,6 +157,7 @@ def test_whatever_fails_it_is_destroyed_and_the_evidence_named(
     (note,) = caught.value.__notes__
     assert note.startswith("evidence of nt-")
     assert str(tmp_path / "evidence") in note
+    assert [one.note for one in evidence_of(caught.value)] == [note]
     assert Run.every() == []
 
 

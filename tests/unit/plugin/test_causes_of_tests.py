@@ -9,6 +9,7 @@ import pytest
 from fake_clusters import FAKES, deployments_alone
 
 from nomad_testkit.errors import Cause
+from nomad_testkit.report.causes import excerpt
 from nomad_testkit.report.collector import Collector, PhaseFacts
 from nomad_testkit.report.model import TestRecord
 
@@ -51,6 +52,21 @@ test_two = test_three = test_one
 """
 
 
+EVIDENCE = """
+from nomad_testkit.errors import DeployError, RunEvidence, note_evidence
+
+def test_deployment():
+    error = DeployError("refused")
+    note_evidence(error, RunEvidence("nt-1", "/somewhere"))
+    raise error
+
+def test_quotation():
+    error = DeployError("its log has:\\nevidence: /elsewhere")
+    error.add_note("evidence of nt-2 is in /elsewhere")
+    raise error
+"""
+
+
 def records(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, tests: str, *options: str) -> list[TestRecord]:
     deployments_alone(pytester, monkeypatch)
     if tests == THREE:
@@ -82,6 +98,16 @@ def test_every_failure_reaches_the_controller_with_a_cause(
 def test_a_failed_deployment_keeps_its_cause(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     failed = [test for test in records(pytester, monkeypatch, THREE, "-n", "2") if test.bad]
     assert [test.causes for test in failed] == [(Cause("agent-failed", "consul"),)]
+    assert (failed[0].artifacts, excerpt(failed[0])) == ("/somewhere", "verdict: host i-1: unit consul failed")
+
+
+def test_the_evidence_folder_reaches_the_controller_and_a_quoted_one_does_not(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployment, quotation = records(pytester, monkeypatch, EVIDENCE, "-n", "1")
+    assert (deployment.artifacts, deployment.notes) == ("/somewhere", ())
+    assert "/somewhere" not in excerpt(deployment)  # the page links it
+    assert (quotation.artifacts, quotation.notes) == ("", ("evidence of nt-2 is in /elsewhere",))
 
 
 def test_the_reporter_gets_the_cause_from_the_worker_that_deployed() -> None:

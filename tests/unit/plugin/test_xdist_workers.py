@@ -14,6 +14,7 @@ from eventually import eventually
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment import teardown
+from nomad_testkit.errors import DeployError, FailedBefore, RunEvidence, evidence_of, note_evidence
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.plugin import xdist_cluster
 from nomad_testkit.plugin.xdist_workers import WorkerGroup, expect_worker
@@ -245,6 +246,19 @@ def test_two_workers_leave_at_the_same_moment(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setattr(first._members, "try_acquire", take_late)
     first.leave()
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("with_xdist", [False, True])
+def test_a_repeated_failure_keeps_its_evidence(tmp_path: Path, with_xdist: bool) -> None:
+    evidence, error = RunEvidence("nt-1", "/somewhere"), DeployError("refused")
+    note_evidence(error, evidence)
+    group = WorkerGroup(tmp_path / "shared" if with_xdist else None)
+    for expected in (DeployError, FailedBefore):
+        shared = group.shared("cluster", Mock(side_effect=error), describe=Mock(), attach=Mock(), inherit=Mock())
+        with pytest.raises(expected) as caught, shared:
+            pass
+        assert evidence_of(caught.value) == (evidence,)
+    group.leave()
 
 
 def test_without_xdist_nothing_is_written(tmp_path: Path) -> None:

@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.deployment.evidence import evidence_note
-from nomad_testkit.errors import CheckFailed, TestkitError, WaitTimeout
+from nomad_testkit.errors import CheckFailed, RunEvidence, TestkitError, WaitTimeout, note_evidence
 from nomad_testkit.report.failure_section import LINES_A_HOST, LINES_A_JOB, Window, agent_exits, section
 
 NOON = datetime(2026, 11, 25, 12, 0, 0, tzinfo=UTC).timestamp()
@@ -222,7 +221,7 @@ def test_many_events_and_jobs_are_cut(evidence: Evidence) -> None:
 
 def test_secrets_of_the_verdict_are_hidden_and_evidence_is_named_once(evidence: Evidence) -> None:
     error = CheckFailed('the agent has token = "b1gs33cr3t"')
-    error.add_note(evidence_note("nt-1", evidence.folder))
+    note_evidence(error, RunEvidence("nt-1", str(evidence.folder)))
     error.add_note("then the teardown failed: left: i-1")
     text = evidence.section(error)
     assert "b1gs33cr3t" not in text
