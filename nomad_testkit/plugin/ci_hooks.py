@@ -64,10 +64,10 @@ def _failures(reports: Iterable[Any], root: Path) -> Iterable[Failure]:
     from nomad_testkit.report.github import Failure
 
     for report in reports:
+        if refers_to_another(report):
+            continue
         crash = getattr(report.longrepr, "reprcrash", None)
         cause = redacted(str(crash.message if crash is not None else report.longrepr))
-        if refers_to_another(cause):
-            continue
         cause = " ".join([cause, *(note for note in getattr(report, NOTES, ()) if note not in cause)])
         file, line, _ = report.location
         line = (line or 0) + 1

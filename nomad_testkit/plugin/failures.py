@@ -106,13 +106,9 @@ def _findings(item: pytest.Item) -> list[Cause]:
     ]
 
 
-def refers_to_another(cause: str) -> bool:
-    """Return whether a report only refers to the test that reports the failure.
-
-    >>> refers_to_another("no cluster: see test_cluster.py::test_it_forms")
-    True
-    """
-    return any(cause.startswith(f"{lacking}: see ") for lacking in LACKING.values())
+def refers_to_another(report: pytest.TestReport) -> bool:
+    """Return whether another test reports the failure of a shared fixture for this one."""
+    return getattr(report, CAUSES, {}).get("reporter", "") not in ("", report.nodeid)
 
 
 def skip_if_unseen(call: pytest.CallInfo[None]) -> None:

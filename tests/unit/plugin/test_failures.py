@@ -130,6 +130,24 @@ def test_github_gets_an_annotation_for_each_cause_and_a_summary(
     )
 
 
+def test_a_failure_that_only_reads_like_a_reference_is_annotated(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployments_alone(pytester, monkeypatch)
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    pytester.makeconftest(FAKES)
+    pytester.makepyfile(
+        test_some="""
+        from nomad_testkit.errors import UsageError
+
+        def test_own(nomad_cluster):
+            raise UsageError("no cluster: see the runbook")
+        """
+    )
+    run(pytester).stdout.fnmatch_lines(["::error *::no cluster: see the runbook"])
+
+
 WITH_REMEDIES = """
 import warnings
 import pytest
