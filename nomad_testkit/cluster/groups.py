@@ -29,12 +29,21 @@ def group_names(instances: Iterable[tuple[str, str]], known: Mapping[str, str] |
     {'i-1': 'clients-0', 'i-2': 'servers-0', 'i-3': 'servers-1'}
     """
     names = dict(known or {})
-    counts = Counter(name.rpartition("-")[0] for name in names.values())
+    counts = Counter(map(group_in, names.values()))
     for instance_id, group in instances:
         if instance_id not in names:
             names[instance_id] = f"{group}-{counts[group]}"
             counts[group] += 1
     return names
+
+
+def group_in(name: str) -> str:
+    """Return the group in a name that `group_names` has given.
+
+    >>> group_in("gpu-clients-12")
+    'gpu-clients'
+    """
+    return name.rpartition("-")[0]
 
 
 def with_names(text: str, names: Mapping[str, str]) -> str:

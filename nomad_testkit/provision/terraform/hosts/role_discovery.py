@@ -14,10 +14,11 @@ from functools import partial
 
 from nomad_testkit.agents.api_protection import configured_roles
 from nomad_testkit.agents.configuration import read_files
+from nomad_testkit.cluster.groups import group_in
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT, explain, is_configured
 from nomad_testkit.cluster.state import ask_within
-from nomad_testkit.errors import BrokenError, HostError, WaitTimeout
+from nomad_testkit.errors import BrokenError, Cause, HostError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Waiting
@@ -43,6 +44,7 @@ _STAGE = (
 _BASTION = re.compile(r"(^|_)(bastions?|jump_?(hosts?|box|servers?)?)(_|$)")
 _OF_NOMAD = re.compile(r"(^|_)(clients?|workers?)(_|$)|^(nomad_?)?(servers?|nodes?|agents?)?$")
 OTHER_HOSTS = "if these hosts are not part of the cluster, leave them out with --nomad-other-hosts"
+AGENT_MISSING = "agent-missing"
 ROLES_FOUND = "agents started"
 
 
@@ -105,8 +107,10 @@ class RoleDiscovery:
         if self._again:  # a timer or a reboot may still start it
             groups = ",".join(dict.fromkeys(host.instance.group for host in self._again))
             said = "; ".join(f"{host} {lacking[host.instance_id]}" for host in self._again)
+            remedy = f"{OTHER_HOSTS} {groups}"
+            causes = tuple(Cause(AGENT_MISSING, host.instance.group, host.instance_id, remedy) for host in self._again)
             self._late = self._late or self._end.child(LATE_SECONDS)
-            return (Broken if self._late.passed else Pending)(f"{said}; {OTHER_HOSTS} {groups}")
+            return (Broken if self._late.passed else Pending)(f"{said}; {remedy}", causes)
         return layout(self._seen, self._sizes, self._hints, self._divisible)
 
     def _look(self, host: Host) -> Seen | Pending | Broken:
@@ -223,6 +227,15 @@ def _describe(host: Seen) -> str:
     return " and ".join(roles) or ("Consul clients" if host.agents else "no agent")
 
 
+def _groups_to_leave_out(causes: Sequence[Cause], groups: Collection[str]) -> list[str]:
+    """List the groups of the failed hosts, unless the name of one says that it is part of the cluster."""
+    if any(cause.kind == AGENT_MISSING for cause in causes):  # its message has this remedy already
+        return []
+    of_hosts = {group_in(cause.host) for cause in causes}
+    failed = [group for group in groups if group in of_hosts]
+    return [] if any(map(is_named_for_agents, failed)) else failed
+
+
 def await_roles(applied: Applied, readiness: Waiting, context: Context) -> tuple[Applied, list[Host]]:
     """Return the deployment with its roles, and the hosts of the cluster.
 
@@ -234,9 +247,8 @@ def await_roles(applied: Applied, readiness: Waiting, context: Context) -> tuple
         probe = RoleDiscovery(hosts, applied.hosts, applied.hints, applied.divisible, readiness.deadline)
         layout = readiness.phase(ROLES_FOUND, probe)
     except (BrokenError, WaitTimeout) as error:
-        named = [group for group in applied.hosts if re.search(rf"\b{group}-\d", str(error))]
-        if OTHER_HOSTS not in str(error) and named and not any(map(is_named_for_agents, named)):
-            error.add_note(f"{OTHER_HOSTS} {','.join(named)}")
+        if groups := _groups_to_leave_out(error.causes, applied.hosts):
+            error.add_note(f"{OTHER_HOSTS} {','.join(groups)}")
         raise
     for host in hosts:
         if group := layout.moved.get(host.instance_id):

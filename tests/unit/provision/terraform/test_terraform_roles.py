@@ -2,18 +2,29 @@
 # mypy: allow-untyped-defs, allow-untyped-calls
 
 import json
+from unittest.mock import Mock
 
 import pytest
 from configurations import write
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.api_protection import configured_roles
+from nomad_testkit.errors import BrokenError, Cause, notes_of
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.groups import Group, groups_in
-from nomad_testkit.provision.terraform.hosts.role_discovery import Layout, Seen, is_bastion, lacking_agents, layout
+from nomad_testkit.provision.terraform.hosts.role_discovery import (
+    OTHER_HOSTS,
+    Layout,
+    RoleDiscovery,
+    Seen,
+    await_roles,
+    is_bastion,
+    lacking_agents,
+    layout,
+)
 from nomad_testkit.provision.terraform.state import Resource, State
-from nomad_testkit.wait import Broken, Ok
+from nomad_testkit.wait import Broken, Deadline, Ok
 
 ASG, INSTANCE = "aws_autoscaling_group", "aws_instance"
 CONSUL, NOMAD, CLIENT = "consul_servers", "nomad_servers", "nomad_clients"
@@ -158,3 +169,29 @@ def test_overrides_reach_neither_the_users_module_nor_a_block_that_stands_for_th
 def test_a_bastion_is_known_by_its_name():
     names = ["bastion", "nomad_bastion", "jumphost", "jump_box", "jumpstart_clients", "servers"]
     assert [name for name in names if is_bastion(name)] == names[:4]
+
+
+def test_a_host_without_its_agent_is_a_cause(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RoleDiscovery, "_look", lambda *_: Seen("workers"))
+    worker = Mock(instance_id="i-1", instance=Mock(group="workers"))
+    answer = RoleDiscovery([worker], {"workers": 1}, Roles(), (), Deadline.after(0))()
+    assert isinstance(answer, Broken)
+    assert answer.causes == (Cause("agent-missing", "workers", "i-1", f"{OTHER_HOSTS} workers"),)
+
+
+@pytest.mark.parametrize(
+    ("kind", "hosts", "groups"),
+    [
+        ("user-data-failed", ["vault-0"], "vault"),
+        ("login-refused", ["db-1", "vault-0", "db-0"], "vault,db"),
+        ("user-data-failed", ["vault-0", "servers-1"], ""),
+        ("agent-missing", ["vault-0"], ""),
+        ("timeout", [""], ""),
+    ],
+)
+def test_only_failed_hosts_that_may_be_others_get_that_remedy(kind: str, hosts: list[str], groups: str) -> None:
+    error = BrokenError("its log mentions db-1", causes=[Cause(kind, host=name) for name in hosts])
+    readiness = Mock(await_hosts=Mock(side_effect=error))
+    with pytest.raises(BrokenError):
+        await_roles(Mock(hosts={"servers": 3, "vault": 1, "db": 2}), readiness, Mock())
+    assert notes_of(error) == ([f"{OTHER_HOSTS} {groups}"] if groups else [])
