@@ -35,6 +35,8 @@ class CheckEvent:
     tries: int = 1
     looked_at: bool = True
     """False for a check that could not be made from here, which says nothing about the cluster."""
+    why_not: str = ""
+    """Why it was not looked at, such as ``needs SSH``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -155,7 +155,8 @@ def _look(
         _text(result, cluster.names, earlier)
         for result in [*failed, *(result for result in judged if result not in failed and result not in unseen)]
     ]
-    last = count_unseen([(result.name, result.seen) for result in unseen], len(judged))
+    reasons = [(result.name, result.verdict.why) for result in judged if isinstance(result.verdict, NotLookedAt)]
+    last = count_unseen(reasons, len(judged))
     last = [*last, *closing_lines(substituted)]
     return "\n".join(
         [head, *texts, *([why] if why else []), *(click.style(line, fg="yellow") for line in last)]

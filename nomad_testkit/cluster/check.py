@@ -75,6 +75,11 @@ class NotLookedAt:
 
     needs: str
 
+    @property
+    def why(self) -> str:
+        """The reason, as reports show it."""
+        return f"needs {self.needs}"
+
 
 Verdict = Ok[str] | Pending | Broken
 """Ok says what was seen, Pending what is still missing and where, Broken why waiting longer cannot help."""
@@ -297,7 +302,8 @@ def require(
             verdict = failing.get(check) or unseen.get(check)
             seen, seconds = held.get(check) or (seen_in(verdict) if verdict else "", now() - asked_at)
             facts = (run_of(cluster), name_of(check), check.wanted, seen, check in held, began, seconds, tries)
-            emit(CheckEvent(*facts, looked_at=not isinstance(verdict, NotLookedAt)))
+            why_not = verdict.why if isinstance(verdict, NotLookedAt) else ""
+            emit(CheckEvent(*facts, looked_at=not why_not, why_not=why_not))
 
     try:
         wait_until("the checks", probe, deadline=deadline, on_pending=on_pending)
@@ -372,21 +378,21 @@ def seen_in(verdict: Verdict | NotLookedAt) -> str:
             return seen
         case Broken(reason):
             return reason
-        case NotLookedAt(needs):
-            return f"not looked at: needs {needs}"
+        case NotLookedAt():
+            return f"not looked at: {verdict.why}"
 
 
 def count_unseen(unseen: Sequence[tuple[str, str]], total: int) -> list[str]:
-    """Count and name the checks that were not looked at, given with what was seen of them; a line for each need.
+    """Count and name the checks that were not looked at, each given with the reason; a line for each reason.
 
-    >>> count_unseen([("UnitsActive", "not looked at: needs SSH")], 5)
+    >>> count_unseen([("UnitsActive", "needs SSH")], 5)
     ['1 of 5 checks not looked at: UnitsActive; needs SSH']
     """
     names: dict[str, dict[str, None]] = {}
-    for name, seen in unseen:
-        names.setdefault(seen.partition(": ")[2], {})[name] = None
-    counts = Counter(seen.partition(": ")[2] for _, seen in unseen)
-    return [f"{counts[need]} of {total} checks not looked at: {', '.join(by)}; {need}" for need, by in names.items()]
+    for name, why in unseen:
+        names.setdefault(why, {})[name] = None
+    counts = Counter(why for _, why in unseen)
+    return [f"{counts[why]} of {total} checks not looked at: {', '.join(by)}; {why}" for why, by in names.items()]
 
 
 def brief(seen: str) -> str:

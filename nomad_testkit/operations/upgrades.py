@@ -92,7 +92,7 @@ def _warn_once(run_id: str, agent: AgentName, running: str, wanted: str) -> None
     logger.warning("%s", text)
     name, expected = f"SupportedUpgrade {agent}", "an upgrade that the guide allows"
     # It neither passes nor fails: one rehearsal cannot show that an unsupported step is safe.
-    emit(CheckEvent(run_id, name, expected, f"warning: {text}", False, time.time(), 0.0, looked_at=False))
+    emit(CheckEvent(run_id, name, expected, f"warning: {text}", False, time.time(), 0.0, looked_at=False, why_not=text))
     try:
         warnings.warn(text, stacklevel=3)
     except UserWarning:  # ``-W error`` must not end a rollout halfway

@@ -165,7 +165,7 @@ class Collector:
     def unseen(self) -> list[str]:
         """Return the lines that a run's outcome does not tell: the jobs' rows, and the checks that were not made."""
         checks = [check for some in self._checks.values() for check in some]
-        unseen = [(check.name, check.seen) for check in checks if not check.looked_at]
+        unseen = [(check.name, check.why_not) for check in checks if not check.looked_at]
         if not unseen:
             return job_lines(self._jobs)
         from nomad_testkit.cluster.check import count_unseen

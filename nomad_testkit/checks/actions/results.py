@@ -118,14 +118,15 @@ class Trial:
         """Emit an event for each action and kind of outcome, so that the report does not grow with the cluster."""
         alike: dict[tuple[str, bool, str], list[Result]] = {}
         for result in results:
-            untried = seen_in(result.outcome) if isinstance(result.outcome, NotLookedAt) else ""
+            untried = result.outcome.why if isinstance(result.outcome, NotLookedAt) else ""
             alike.setdefault((result.action, result.failed, untried), []).append(result)
         seconds = time.monotonic() - self._started
         for (action, failed, untried), some in alike.items():
             hosts = _first([result.host.name or result.host.instance_id for result in some])
             name = f"{action} on {', '.join(hosts)}" if untried else action
-            seen, held = redact(untried) or "; ".join(_first(some)), not (failed or untried)
-            emit(CheckEvent(self._run_id, name, self._wanted, seen, held, self._began, seconds, looked_at=not untried))
+            seen = redact(seen_in(some[0].outcome)) if untried else "; ".join(_first(some))
+            facts = (self._run_id, name, self._wanted, seen, not (failed or untried), self._began, seconds)
+            emit(CheckEvent(*facts, looked_at=not untried, why_not=redact(untried)))
 
 
 def _first(items: Sequence[object]) -> list[str]:

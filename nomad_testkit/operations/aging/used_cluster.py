@@ -145,7 +145,8 @@ def _versions(cluster: Cluster, agent: AgentName) -> dict[Host, str]:
 def _not_judged(cluster: Cluster, name: str, why: str) -> None:
     logger.warning("%s is not checked: %s", name, why)
     wanted = "the state of an old cluster survives"
-    emit(CheckEvent(cluster.run_id, name, wanted, f"not looked at: {why}", False, time.time(), 0.0, looked_at=False))
+    seen = f"not looked at: {why}"
+    emit(CheckEvent(cluster.run_id, name, wanted, seen, False, time.time(), 0.0, looked_at=False, why_not=why))
 
 
 def _advance(cluster: Cluster, agent: AgentName) -> bool:

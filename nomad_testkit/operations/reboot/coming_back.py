@@ -147,7 +147,8 @@ def _driver_reasons(cluster: Cluster, host: Host, lost: list[str]) -> str:
 
 def not_tried(cluster: Cluster, what: str, why: str) -> None:
     """List something among the checks that were not looked at, in the terminal and in the report."""
-    emit(CheckEvent(cluster.run_id, what, what, f"not looked at: {why}", False, time.time(), 0.0, looked_at=False))
+    seen = f"not looked at: {why}"
+    emit(CheckEvent(cluster.run_id, what, what, seen, False, time.time(), 0.0, looked_at=False, why_not=why))
 
 
 def _probe_driver(node: Mapping[str, Any]) -> str:

@@ -4,17 +4,19 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from cryptography import x509
 from made_certificates import self_signed
 
-from nomad_testkit import Cluster
+from nomad_testkit import Cluster, events
 from nomad_testkit.checks import actions
 from nomad_testkit.checks.actions.calls import http_probes
 from nomad_testkit.checks.actions.certificates import judge_certificate
 from nomad_testkit.checks.actions.enabled_drivers import judge_drivers
 from nomad_testkit.checks.actions.reloads import reload_errors
+from nomad_testkit.checks.actions.results import Result, Trial
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.errors import Lacking
 from nomad_testkit.jobs.probes import job_network
@@ -136,3 +138,14 @@ def test_a_named_network_replaces_only_a_default_on_loopback(client: Any, networ
 )
 def test_a_client_gets_a_probe_for_each_kind_of_network(client: Any, probes: list[tuple[str, bool]]) -> None:
     assert [(probe.driver, probe.bridge) for probe in http_probes(client)] == probes
+
+
+def test_an_action_that_was_not_tried_is_reported_with_its_reason() -> None:
+    host: Any = SimpleNamespace(name="clients-0")
+    emitted: list[Any] = []
+    stop = events.listen(emitted.append)
+    try:
+        Trial(Mock(), "a reload").conclude([Result(host, "reload", NotLookedAt("a unit"))], needs="", warns=True)
+    finally:
+        stop()
+    assert [(one.seen, one.why_not) for one in emitted] == [("not looked at: needs a unit", "needs a unit")]
