@@ -41,6 +41,8 @@ class Allocation:
     node_id: str = ""
     created_at: int = 0
     """When it was created, in nanoseconds since the epoch."""
+    hits_embedded_limit: bool = False
+    """Whether a task needs something that hosts of the embedded target cannot provide."""
 
     @classmethod
     def parse(cls, alloc: Mapping[str, Any], group: Mapping[str, Any] | None = None, *, finite: bool = False) -> Self:

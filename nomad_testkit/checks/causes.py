@@ -105,13 +105,14 @@ def _explained(cluster: ClusterView, job: Job, alloc: Allocation, errors: str | 
             "with workload identity; set `role` to a Vault role that has these policies)"
         )
     limit = next((what for pattern, what in _LIMITS.items() if re.search(pattern, event)), None)
-    if limit and not unmet(cluster, "embedded"):
+    hits_limit = bool(limit) and not unmet(cluster, "embedded")
+    if hits_limit:
         event += f" (a limit of the embedded target: its hosts do not support {limit})"
     if mode := _MODE_NOT_ALLOWED.search(event):
         event += f" (since Nomad 2.0.4, the client's docker plugin must list this mode in allowed_modes.{mode[1]})"
     if _UNKNOWN_REGISTRY.search(event) and not unmet(cluster, "embedded"):
         event += " (`nomad-testkit image load` makes an image available to embedded hosts)"
-    return replace(alloc, event=event)
+    return replace(alloc, event=event, hits_embedded_limit=hits_limit)
 
 
 def _vault_policies(job: Job, group: str) -> list[str]:

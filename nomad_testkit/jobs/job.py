@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import AgentApiError, UsageError
+from nomad_testkit.errors import AgentApiError, Cause, UsageError, stable
 from nomad_testkit.jobs.copies import isolate
 from nomad_testkit.jobs.owner import OWNER, Owner
 from nomad_testkit.jobs.parsing import parse as parse
@@ -26,6 +26,8 @@ logger = logging.getLogger(__name__)
 
 Json = dict[str, Any]
 
+ID_TAKEN = "job-id-taken"
+"""The kind of cause if a job keeps its id, and another job has it."""
 STOP_WITHIN = 180.0
 _ENDED = ("complete", "failed", "lost", "unknown")
 """Nomad cannot stop what is on a client that it has lost; it does so if that client comes back."""
@@ -334,7 +336,8 @@ def _register_new(job: Job) -> None:
 def _taken(job: Job) -> UsageError:
     return UsageError(
         f"keep_id=True: expected no job {job.id!r} in the namespace {job.namespace}, found one (a stopped job or "
-        "a child job counts too); purge it if it is yours, or omit keep_id"
+        "a child job counts too); purge it if it is yours, or omit keep_id",
+        causes=[Cause(ID_TAKEN, stable(job.id))],
     )
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit import substitutions
-from nomad_testkit.errors import AgentApiError, AgentSourceError, TestkitError, UsageError
+from nomad_testkit.errors import AgentApiError, AgentSourceError, Cause, TestkitError, UsageError, stable
 from nomad_testkit.jobs.files import (
     JobSource,
     Json,
@@ -34,7 +34,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-IN_HCL1 = "it is written in HCL1"
+UNPARSABLE, IN_HCL1 = "job-unparsable", "job-in-hcl1"
+"""The kinds of causes of a job that Nomad cannot parse."""
 _SECONDS = 60.0
 
 
@@ -56,13 +57,22 @@ def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str 
     except AgentApiError as error:
         if error.status != 400:
             raise
-        message = explain_files(error.message.strip()) + _hcl1_hint(nomad, job_source.text)
-        raise UsageError(f"{job_source.label}: Nomad cannot parse this job: {message}") from error
+        message = explain_files(error.message.strip())
+        raise _unparsable(job_source, message, is_hcl1=_is_hcl1(nomad, job_source.text)) from error
     return job | {"TaskGroups": canonical(job_source.label, job)["TaskGroups"]}  # without groups or tasks, it has null
 
 
-def _hcl1_hint(nomad: NomadClient, text: str) -> str:
-    """Say what to do with a job in HCL1, as Nomad's command line does; empty if it is none."""
+def _unparsable(source: JobSource, message: str, *, is_hcl1: bool = False) -> UsageError:
+    """Return the error for a job that Nomad cannot parse; one in HCL1 gets a remedy, as from Nomad's command line."""
+    text, subject = f"{source.label}: Nomad cannot parse this job: {message}", stable(source.label)
+    if not is_hcl1:
+        return UsageError(text, causes=[Cause(UNPARSABLE, subject)])
+    remedy = "convert it with `nomad job run -hcl1 -output`, and use the JSON"
+    return UsageError(f"{text} (it is written in HCL1: {remedy})", causes=[Cause(IN_HCL1, subject, remedy=remedy)])
+
+
+def _is_hcl1(nomad: NomadClient, text: str) -> bool:
+    """Return whether Nomad parses a job only as HCL1."""
 
     def parses(*, hcl1: bool) -> bool:
         try:
@@ -72,8 +82,7 @@ def _hcl1_hint(nomad: NomadClient, text: str) -> str:
         return True
 
     # Since 1.9 Nomad reads both as HCL2, and accepts a job whose only fault was the value of a variable.
-    is_hcl1 = parses(hcl1=True) and not parses(hcl1=False)
-    return f" ({IN_HCL1}: convert it with `nomad job run -hcl1 -output`, and use the JSON)" if is_hcl1 else ""
+    return parses(hcl1=True) and not parses(hcl1=False)
 
 
 def find_program(nomad: NomadClient) -> Path | None:
@@ -110,7 +119,7 @@ def convert(program: Path, source: JobSource, variables: Mapping[str, Any], var_
             ended = beside if beside.returncode == 0 else ended
     if ended.returncode != 0:
         refuse_unknown(source, variables)
-        raise UsageError(f"{source.label}: Nomad cannot parse this job: {ended.stderr.strip()}")
+        raise _unparsable(source, ended.stderr.strip())
     return canonical(source.label, json.loads(ended.stdout)["Job"])
 
 

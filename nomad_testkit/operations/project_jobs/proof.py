@@ -56,7 +56,7 @@ PROGRESS = 15.0
 """Seconds between two lines of progress."""
 _INTERVAL = 1.0
 _NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
-_NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download|a limit of the embedded target")
+_NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download")
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,7 +179,8 @@ class Proof:
                 self.done, self.outcome = True, Outcome(NOT_JUDGED, self.outcome.seen, runs_long=True)
             return
         # What the test's cluster lacks is no defect of the job, unless the job has had it.
-        lacks = _NO_DATA.search(seen) or (_NO_DOWNLOAD.search(seen) and self.cluster.has("embedded"))
+        hits_limit = any(alloc.hits_embedded_limit for alloc in state.allocations if alloc.version == state.version)
+        lacks = hits_limit or _NO_DATA.search(seen) or (_NO_DOWNLOAD.search(seen) and self.cluster.has("embedded"))
         if not self.before and (lacks or why_no_place(state)):
             self._waits(seen, now, stuck=isinstance(verdict, Broken) or bool(lacks), state=NOT_JUDGED)
         else:

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.agents.clients.session import in_path
-from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused
+from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
 from nomad_testkit.jobs.files import assignments, canonical, is_template, read_source, shared_variables
-from nomad_testkit.jobs.job import Job
-from nomad_testkit.jobs.parsing import IN_HCL1, parse
+from nomad_testkit.jobs.job import ID_TAKEN, Job
+from nomad_testkit.jobs.parsing import IN_HCL1, UNPARSABLE, parse
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.project_jobs.ignored import ignored_settings
 from nomad_testkit.operations.project_jobs.proof import FAILS, NOT_JUDGED, Outcome
@@ -37,7 +37,7 @@ Json = dict[str, Any]
 STAND_IN = "1"
 """The value of a parameterized job's required meta keys and payload: a number, a word and JSON alike."""
 _LACKING = re.compile(
-    r"Vault.*not enabled|nonexistent (node pool|namespace)|[Pp]ermission denied|Enterprise|expected no job|is disabled"
+    r"Vault.*not enabled|nonexistent (node pool|namespace)|[Pp]ermission denied|Enterprise|is disabled"
 )
 """A refusal that is about the cluster, not about the job."""
 _OWN = re.compile(rf"{JOB_PREFIX}|probe-(batch|service|http)-[0-9a-f]{{6}}$")
@@ -65,7 +65,7 @@ class JobFile:
             try:
                 return once_started(lambda: parse(cluster.nomad, self.file, var_files=[own] if self.variables else []))
             except UsageError as error:
-                if IN_HCL1 not in str(error):
+                if not _has_cause(error, IN_HCL1):
                     raise
         # A team that runs it with -hcl1 has a working job until Nomad 1.9, which a rollout has to show.
         return canonical(self.path, cluster.nomad.parse(read_source(self.file).text, hcl1=True))
@@ -96,11 +96,15 @@ def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Itera
     return jobs
 
 
+def _has_cause(error: Exception, kind: str) -> bool:
+    return any(cause.kind == kind for cause in causes_of(error))
+
+
 def _unparsed(path: Path, error: Exception) -> Outcome:
     if "Unset variable" in str(error):
         names = ", ".join(dict.fromkeys(re.findall(r'Unset variable "([^"]+)"', str(error))))
         return Outcome(NOT_JUDGED, f"its variable {names} has no value; see --nomad-job-var-file")
-    if "cannot parse" in str(error) and is_template(read_source(path).text):
+    if _has_cause(error, UNPARSABLE) and is_template(read_source(path).text):
         return Outcome(NOT_JUDGED, "it is a template of Levant or Nomad Pack; render it first")
     return refusal(error)
 
@@ -108,7 +112,7 @@ def _unparsed(path: Path, error: Exception) -> Outcome:
 def refusal(error: Exception) -> Outcome:
     """Return the outcome of a job that was not accepted."""
     text = error.message if isinstance(error, AgentApiError) else str(error)
-    lacking = isinstance(error, WriteRefused) or _LACKING.search(text)
+    lacking = isinstance(error, WriteRefused) or _has_cause(error, ID_TAKEN) or _LACKING.search(text)
     return Outcome(NOT_JUDGED if lacking else FAILS, f"Nomad rejects it: {text}" if text != str(error) else text)
 
 
