@@ -26,8 +26,9 @@ _ALWAYS = ("pytest.toml", ".pytest.toml", "pytest.ini", ".pytest.ini")
 """The files that pytest chooses even if they have no section for it."""
 _PYTEST = (*_ALWAYS, "pyproject.toml", "tox.ini", "setup.cfg")
 
+_REPEATABLE = ("template_var_file", "builds", "audit_waivers")
 INI_ONLY = {
-    f"nomad_{name}": Setting(name, None, str, "TEXT", help, repeatable="one per line" in help)
+    f"nomad_{name}": Setting(name, None, str, "TEXT", help, repeatable=name in _REPEATABLE)
     for name, help in {
         "template": "Packer template of the project's AMI: a file or directory",
         "template_only": "glob that selects the build, if nomad_template has several",

@@ -59,6 +59,7 @@ def compare(old: Booted, new: Booted) -> AmiDiff:
             *(redact(f"{why} ({len(paths)}): {', '.join(paths)}") for why, paths in gaps.items() if paths),
             *disk.NEVER_COMPARED,
         ),
+        packages_compared=not unlisted,
     )
 
 

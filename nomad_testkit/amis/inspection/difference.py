@@ -60,6 +60,7 @@ class AmiDiff:
     """Those of the agents come first, and those of changed packages last."""
     not_compared: tuple[str, ...] = ()
     """Where a difference would not have been found."""
+    packages_compared: bool = True
 
     @property
     def same(self) -> bool:
@@ -68,7 +69,9 @@ class AmiDiff:
 
     def describe(self) -> dict[str, Any]:
         """Return all of it for JSON."""
-        return {**asdict(self), "same": self.same}
+        facts = asdict(self)
+        del facts["packages_compared"]  # `not_compared` has it, with the reason
+        return {**facts, "same": self.same}
 
     def text(self, *, whole: bool = False) -> str:
         """Return a summary that fits on one screen, or with `whole` every difference."""
@@ -111,7 +114,7 @@ class AmiDiff:
             none = "no difference"
             if title == "files" and self.not_compared:
                 none = "no difference in those that were compared"
-            elif any(why.startswith(f"{title},") for why in self.not_compared):
+            elif title == "packages" and not self.packages_compared:
                 none = "not compared"
             entries.append(f"{title}: {len(found)} changed" if found else f"{title}: {none}")
             shown = found if whole else found[: _MOST.get(title)]

@@ -214,16 +214,16 @@ class HostSender:
         self._started.set()
 
     def _read(self) -> None:
-        why = "its connection closed"
+        why, is_missing_binary = "its connection closed", False
         try:
             with self._ssh.converse(COMMAND) as connection, connection.makefile("r", errors="replace") as lines:
                 with self._lock:
                     self._socket = connection
                 for line in () if self.failure else lines:
                     if line.startswith("no "):
-                        why = f"the host has {line.strip()}"
+                        why, is_missing_binary = f"the host has {line.strip()}", True
                     self._heard(line.rstrip("\n"))
-            if not self._started.is_set() and "has no" not in why:
+            if not self._started.is_set() and not is_missing_binary:
                 why = "bash did not start"
         except (HostError, OSError) as error:
             why = str(error)

@@ -116,7 +116,7 @@ def launch_refusals(ec2: Any, launches: Sequence[LaunchRequest], remark: Progres
                 SubnetId=subnet.subnet_id,
                 **{"TagSpecifications": _tagged("instance", "volume", "network-interface"), **launch.options},
             )
-            said = _dry(try_it)
+            code, said = _dry(try_it)
             # Report the same refusal of a group once, with its first subnet.
             if _short(said) in reported:
                 continue
@@ -124,12 +124,11 @@ def launch_refusals(ec2: Any, launches: Sequence[LaunchRequest], remark: Progres
             what = (
                 f"{launch.count} x {launch.instance_type} of {launch.image_id} in {subnet.subnet_id} ({launch.group})"
             )
-            code = said.partition(":")[0]
             if code in _DENIED and _EXPLICITLY in said:
                 missing.append(Requirement(f"a launch of {what}: a policy denies it: {_short(said)}", _POLICY_REMEDY))
             elif code in _DENIED or code in _PASSES:
                 remark(f"the launch of {what} could not be tried: {_short(said)}")
-            elif said != _WOULD_SUCCEED:
+            elif code != _WOULD_SUCCEED:
                 missing.append(Requirement(f"a launch of {what}: EC2 refuses it: {said}", "change what it names"))
     return missing
 
@@ -156,20 +155,21 @@ def _dry_runs(ec2: Any, vpc_id: str, remark: Progress) -> Iterator[tuple[str, st
         ),
     }
     for action, call in calls.items():
-        said = _dry(call)
-        if said == _WOULD_SUCCEED or said.partition(":")[0] in _DENIED:
+        code, said = _dry(call)
+        if code == _WOULD_SUCCEED or code in _DENIED:
             yield action, _short(said)
         else:
             remark(f"{action} could not be tried: {said}")
 
 
-def _dry(call: Callable[[], object]) -> str:
-    """Make a call with DryRun; return DryRunOperation if it would have succeeded, else the refusal."""
+def _dry(call: Callable[[], object]) -> tuple[str, str]:
+    """Make a call with DryRun; return AWS's code and the refusal, both DryRunOperation if it would have succeeded."""
     try:
         call()
     except AWS_ERRORS as error:
-        return _WOULD_SUCCEED if code_of(error) == _WOULD_SUCCEED else describe_error(error)
-    return _WOULD_SUCCEED
+        if code_of(error) != _WOULD_SUCCEED:
+            return code_of(error), describe_error(error)
+    return _WOULD_SUCCEED, _WOULD_SUCCEED
 
 
 def _short(said: str) -> str:

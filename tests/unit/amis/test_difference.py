@@ -147,14 +147,16 @@ def test_a_configured_token_is_found(monkeypatch: pytest.MonkeyPatch, text: str,
     assert baked_in._in_settings(Mock(agents={}), 0, "a token") == [(HCL, "a token")] * found
 
 
-def compared(monkeypatch: pytest.MonkeyPatch, old: dict[str, File], new: dict[str, File]) -> AmiDiff:
+def compared(
+    monkeypatch: pytest.MonkeyPatch, old: dict[str, File], new: dict[str, File], *, has_packages: bool = True
+) -> AmiDiff:
     """Compare two disks. The digest of a file is its image's own, unless its name says that it cannot be read."""
     agents = {"nomad": Agent("nomad", data_dir="/opt/nomad")}
     hosts = [Mock(files=files, version=version, known_agents=agents) for files, version in ((old, "1"), (new, "2"))]
     fakes: dict[str, Any] = {
         "agent_versions": lambda _: {},
         "units": lambda _: {},
-        "packages": lambda host: {"p": host.version},
+        "packages": lambda host: {"p": host.version} if has_packages else {},
         "package_files": lambda *_: {"/usr/bin/packaged"},
         "agent_paths": lambda _: [HCL],
         "texts": lambda host, paths: dict.fromkeys(paths, f"ports {{ http = {host.version} }}"),
@@ -202,6 +204,10 @@ def test_packages_and_large_directories_do_not_crowd_out_other_files(monkeypatch
     old = dict.fromkeys([*tree, "/usr/bin/packaged", "/usr/bin/z", HCL], OPEN) | {"/opt/app": DIRECTORY}
     paths = [one.path for one in compared(monkeypatch, old, {}).files]
     assert paths == [HCL, "/opt/app", "/usr/bin/z", *tree, "/usr/bin/packaged"]
+
+
+def test_packages_are_not_compared_without_a_package_manager(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "packages: not compared" in compared(monkeypatch, {}, {}, has_packages=False).text().splitlines()
 
 
 def test_a_large_difference_fits_on_one_screen() -> None:
