@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.audit.script import sections
 from nomad_testkit.baseline import wording
 from nomad_testkit.baseline.record import (
     CONFIG,
     ERRORS,
+    FIREWALL,
     HOST,
     LIMITS,
     METRICS,
@@ -24,7 +26,7 @@ from nomad_testkit.baseline.record import (
     WARNINGS,
     Facts,
 )
-from nomad_testkit.baseline.sources import agents, logs
+from nomad_testkit.baseline.sources import agents, firewall, logs
 from nomad_testkit.baseline.sources import host as shell
 from nomad_testkit.cluster.agent_logs import logged
 from nomad_testkit.cluster.log_lines import from_journal, messages
@@ -37,7 +39,7 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
 
 USER_DATA = "user data"
-_OF_THE_SHELL = (UNITS, LIMITS, PORTS, ROUTES, HOST, TASK, ERRORS, WARNINGS)
+_OF_THE_SHELL = (UNITS, LIMITS, PORTS, ROUTES, FIREWALL, HOST, TASK, ERRORS, WARNINGS)
 _SCRIPT_SECONDS = 120.0
 _LOG_LINES = 20_000
 """Enough to go back to an agent's start at the level DEBUG."""
@@ -117,7 +119,18 @@ def _through_api(look: Look, cluster: Cluster, host: Host, agent: AgentName) -> 
     else:
         look.sections[f"{CONFIG} {agent}"] = config
     if agent == "nomad" and (node_id := (answer.get("stats") or {}).get("client", {}).get("node_id")):
-        look.sections[NODE] = agents.node(cluster.nomad.node(node_id), general)
+        node = cluster.nomad.node(node_id)
+        look.sections[NODE] = {**agents.node(node, general), **_writers_of_volumes(host, node)}
+
+
+def _writers_of_volumes(host: Host, node: Mapping[str, Any]) -> Facts:
+    """Return who may write to each host volume: Nomad mounts it whether or not a task's user may."""
+    facts = {}
+    for name, volume in agents.static_volumes(node).items():
+        command = shlex.join(["stat", "-L", "-c", shell.WRITERS_FORMAT, "--", volume["Path"]])
+        if status := host.run(command, sudo=True, check=False).stdout.strip():
+            facts[f"host_volume.{wording.safe_key(name)} writers"] = shell.writers(status)
+    return facts
 
 
 def _through_shell(look: Look, cluster: Cluster, host: Host, probes: Mapping[str, str], since: float | None) -> None:
@@ -170,6 +183,7 @@ def _through_shell(look: Look, cluster: Cluster, host: Host, probes: Mapping[str
         look.sections[ROUTES] = shell.routes(output, host.private_ip)
     else:
         look.unseen[ROUTES] = "needs `ip` on the host"
+    look.sections[FIREWALL] = firewall.rules(output["nftables"], output["iptables"], general)
     for driver in probes:
         if (seen := shell.task(output, driver, general)) is None:
             look.unseen[f"{TASK} {driver}"] = "the probe's process was not found"

@@ -25,7 +25,7 @@ VARIES = "(varies)"
 
 CONFIG, NODE, METRICS, UNITS, LIMITS = "config", "node", "metrics", "units", "limits"
 PORTS, ROUTES, HOST, TASK, ERRORS, WARNINGS = "ports", "routes", "host", "task", "errors", "warnings"
-FINDINGS, JOBS = "findings", "jobs"
+FIREWALL, FINDINGS, JOBS = "firewall", "findings", "jobs"
 """The kinds of facts. A section's name is its kind, and then whose facts they are, as in ``config nomad``."""
 OBSERVATION = "observation"
 """The section of a difference that says that another section can no longer be observed."""

@@ -109,10 +109,9 @@ def node(answer: Mapping[str, Any], general: General) -> Facts:
     for name, driver in (answer.get("Drivers") or {}).items():
         if driver.get("Detected"):
             facts[f"driver {name} is healthy"] = bool(driver.get("Healthy"))
-    for name, volume in (answer.get("HostVolumes") or {}).items():
-        if not volume.get("ID"):  # a dynamic one is an object of the cluster, like a job
-            facts[f"host_volume.{safe_key(name)}"] = shown("path", general(volume.get("Path") or ""))
-            facts[f"host_volume.{safe_key(name)} is writable"] = not volume.get("ReadOnly")
+    for name, volume in static_volumes(answer).items():
+        facts[f"host_volume.{safe_key(name)}"] = shown("path", general(volume.get("Path") or ""))
+        facts[f"host_volume.{safe_key(name)} is writable"] = not volume.get("ReadOnly")
     resources = answer.get("NodeResources") or {}
     for network in resources.get("NodeNetworks") or ():
         facts[f"network mode {safe_key(network['Mode'])}"] = True
@@ -120,6 +119,11 @@ def node(answer: Mapping[str, Any], general: General) -> Facts:
             if address.get("Family") == "ipv4":
                 facts[f"host_network.{safe_key(address['Alias'])}"] = general(address["Address"])
     return facts
+
+
+def static_volumes(answer: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a node's configured host volumes; a dynamic one is an object of the cluster, like a job."""
+    return {name: volume for name, volume in (answer.get("HostVolumes") or {}).items() if not volume.get("ID")}
 
 
 def gauges(answer: Mapping[str, Any], general: General) -> Facts:

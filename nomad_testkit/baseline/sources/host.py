@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import stat
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from importlib import resources
@@ -20,6 +21,7 @@ UNLIMITED = "unlimited"
 INHERITED = " (the host's default)"
 """Follows a limit that nobody has set, and that depends on the machine's memory or kernel."""
 ANYWHERE = "any address"
+WRITERS_FORMAT = "%u %U %g %G %a"
 _LIMITS = {
     "Max open files": "open files",
     "Max processes": "processes",
@@ -194,6 +196,23 @@ def settings(output: Output, general: General) -> Facts:
         if words and all(re.fullmatch(r"-?\d+", word) for word in words):
             facts[f"sysctl {name}"] = int(words[0]) if len(words) == 1 else " ".join(words)
     return facts | _lookups(output["resolves"])
+
+
+def writers(status: str) -> list[str]:
+    """List who may write to a directory, from `stat -c` with WRITERS_FORMAT.
+
+    >>> writers("65534 nobody 0 root 755"), writers("0 root 999 UNKNOWN 2775"), writers("0 root 0 root 1777")
+    (['nobody', 'root'], ['root', 'the group 999'], ['anyone', 'root'])
+    """
+    uid, user, gid, group, octal = status.split()
+    mode, found = int(octal, 8), {"root"}
+    if mode & stat.S_IWOTH:
+        return ["anyone", "root"]
+    if mode & stat.S_IWUSR:
+        found.add(uid if user == "UNKNOWN" else user)
+    if mode & stat.S_IWGRP:
+        found.add(f"the group {gid if group == 'UNKNOWN' else group}")
+    return sorted(found)
 
 
 def _lookups(text: str) -> dict[str, Value]:

@@ -27,8 +27,9 @@ task() {  # a driver and an allocation's id
   section "process $1"; process "$pid"
   section "variables $1"; sed -z 's/=..*/=set/' "/proc/$pid/environ" | tr '\0' '\n'
   section "files $1"
+  # What even a minimal base image has: programs, accounts, the resolver's files, certificates and time zones.
   for path in /bin /sbin /lib /lib64 /usr /etc /tmp /dev/shm /etc/passwd /etc/hosts /etc/resolv.conf \
-    /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt; do
+    /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt /usr/share/zoneinfo/America; do
     [ ! -e "$root$path" ] && [ ! -L "$root$path" ] || echo "$path"
   done
   section "resolves $1"
@@ -67,6 +68,8 @@ fi
 if routes=$(ip -4 route show table all); then
   section routes; echo "$routes"
 fi
+section nftables; nft list ruleset
+section iptables; iptables-save
 
 section mounts; findmnt -rn -o TARGET --fstab | while read -r target; do ! mountpoint -q "$target" || echo "$target"; done
 section sysctls

@@ -8,7 +8,7 @@ import pytest
 from nomad_testkit.baseline import merging
 from nomad_testkit.baseline.look import Look
 from nomad_testkit.baseline.record import AT_TIMES, VARIES
-from nomad_testkit.baseline.sources import agents, host, logs
+from nomad_testkit.baseline.sources import agents, firewall, host, logs
 from nomad_testkit.baseline.wording import general
 from nomad_testkit.cluster.log_lines import messages
 
@@ -67,6 +67,48 @@ tcp LISTEN 0 128 127.0.0.1:41234 0.0.0.0:* users:(("containerd",pid=8,fd=3))
 udp UNCONN 0 0 *:2345 *:* users:(("statsd-client",pid=9,fd=3))"""
     found = host.ports({"ports": listeners, "tasks": "77", "ephemeral": "1024 65535"})
     assert found == {"tcp 22": [host.ANYWHERE], "udp 53": ["loopback"]}
+
+
+NFTABLES = """\
+table inet fence { # handle 1
+\tset banned {
+\t\telements = { 10.0.0.9 }
+\t}
+
+\tchain output {
+\t\ttype filter hook output priority filter; policy drop;
+\t\tip daddr 172.31.0.4 tcp dport 9911 counter packets 3 bytes 180 drop comment "hunter2"
+\t}
+
+\tchain empty {
+\t\ttype filter hook input priority filter; policy accept;
+\t}
+}
+table ip filter {
+\tchain DOCKER-USER {
+\t\tiifname "docker0" ip daddr 169.254.169.254 drop
+\t}
+}
+"""
+IPTABLES = """\
+*filter
+:INPUT ACCEPT [9:99]
+:FORWARD DROP [0:0]
+-A FORWARD -m comment --comment "CNI firewall plugin rules" -j CNI-FORWARD
+-A FORWARD -i docker0 ! -o docker0 -j ACCEPT
+-A CNI-FORWARD -s 172.26.64.2/32 -j ACCEPT
+-A DOCKER-USER -d 169.254.169.254/32 -i docker0 -j DROP
+*nat
+-A POSTROUTING -s 172.17.0.2/32 -d 172.17.0.2/32 -p tcp -m tcp --dport 23817 -j MASQUERADE
+"""
+
+
+def test_a_firewall_has_the_teams_rules_and_not_those_of_tasks() -> None:
+    assert firewall.rules(NFTABLES, IPTABLES, general) == {
+        "inet fence output": ["ip daddr <address> tcp dport 9911 drop", "policy drop"],
+        "ip filter FORWARD": ["policy drop"],
+        "ip filter DOCKER-USER": ["-d 169.254.169.254/32 -i docker0 -j DROP"],
+    }
 
 
 def test_routes_are_alike_in_every_subnet() -> None:
