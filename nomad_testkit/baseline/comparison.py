@@ -25,7 +25,7 @@ from nomad_testkit.baseline.record import (
     kind_of,
 )
 from nomad_testkit.baseline.sources.agents import VERSION
-from nomad_testkit.baseline.sources.findings import is_new, known_as
+from nomad_testkit.baseline.sources.findings import is_new, known_as, rule_of
 from nomad_testkit.baseline.wording import in_words
 from nomad_testkit.errors import Cause, CheckFailed
 
@@ -59,6 +59,8 @@ class Difference:
         return "has another value" if old == new else f"was {old}, is {new}"
 
     def __str__(self) -> str:
+        if self.section == FINDINGS and self.old is None and self.detail:  # its key only repeats the finding
+            return f"{FINDINGS}: {rule_of(self.key)} is new: {self.detail}"
         detail = f": {self.detail}" if self.detail else ""
         return f"{self.section}: {self.key} {self.change}{detail}"
 
@@ -178,7 +180,7 @@ def _is_explained(section: str, key: str, old: Group, new: Group, is_resized: bo
     """Return whether what looks like a loss only follows from another size of the cluster, or another version."""
     kind = kind_of(section)
     if kind == FINDINGS:
-        return is_resized and key.partition(": ")[0] in _rules_of_clusters()
+        return is_resized and rule_of(key) in _rules_of_clusters()
     if kind == METRICS:  # a single server has no followers to report on
         return old.hosts > 1 and new.hosts == 1 and any(role.endswith("_servers") for role in new.roles)
     if kind == CONFIG:

@@ -27,6 +27,11 @@ def key_of(rule: str, found: str) -> str:
     return f"{rule}: " + _VARYING.sub(lambda word: word[0] if has_ports and word[0].isdigit() else "#", text)
 
 
+def rule_of(key: str) -> str:
+    """Return the rule in a key of `key_of`."""
+    return key.partition(": ")[0]
+
+
 def not_checked(rule: str) -> dict[str, Value]:
     """Return the fact that a rule could not look. It may have missed what a later audit finds."""
     return {f"{rule}: (not checked)": AT_TIMES}
@@ -46,10 +51,10 @@ def known_as(key: str, facts: Mapping[str, Value]) -> str | None:
     """Return the key of the finding that covers another, which may list fewer things; None if it is new."""
     if key in facts:
         return key
-    rule = key.partition(": ")[0]
+    rule = rule_of(key)
     if unchecked := not_checked(rule).keys() & facts.keys():
         return unchecked.pop()
-    earlier = [other for other in facts if other.partition(": ")[0] == rule]
+    earlier = [other for other in facts if rule_of(other) == rule]
     if earlier and _words(key) <= set().union(*map(_words, earlier)):
         return max(earlier, key=lambda other: len(_words(other) & _words(key)))
     return None
@@ -72,7 +77,7 @@ def is_clearly_worse(key: str, old: Value, new: Value) -> bool:
     """Return whether a finding's value has changed by more than a factor of two, the way that its rule calls worse."""
     if isinstance(old, bool) or isinstance(new, bool) or not (isinstance(old, int) and isinstance(new, int)):
         return False
-    worse = next((rule.worse for rule in rules() if rule.id == key.partition(": ")[0]), None)
+    worse = next((rule.worse for rule in rules() if rule.id == rule_of(key)), None)
     if worse == "lower":
         return 2 * new < old
     if worse == "fuller":
