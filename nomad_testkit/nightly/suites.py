@@ -70,7 +70,8 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
             options.append(f"--nomad-from-example={start.example}")
         if not request.suites:  # nobody asked for it, and a single server cannot be rolled
             options.append("--nomad-may-skip=rollout")
-    if start and "rollout" in plan.suites and len(plan.suites) > 1:
+    # With one server the rollout is skipped, and a worker for it would only cost its start.
+    if start and "rollout" in plan.suites and len(plan.suites) > 1 and project.settings.servers != 1:
         if reason := _why_in_turn(project, plan):
             progress(f"the rollout runs before the other suites: {reason}")
         else:

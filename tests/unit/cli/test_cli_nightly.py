@@ -507,7 +507,14 @@ def test_what_git_ignores_is_not_stored(nights: Nights, without_template: Path) 
 
 @pytest.mark.parametrize(
     ("options", "hosts", "beside"),
-    [((), 1000, True), ((), 40, False), (("--", "-n0"), 1000, False), (("--allow-outside", "vault"), 1000, False)],
+    [
+        ((), 1000, True),
+        ((), 40, False),
+        (("--", "-n0"), 1000, False),
+        (("--allow-outside", "vault"), 1000, False),
+        (("--", "-x"), 1000, False),
+        (("--servers", "1"), 1000, False),
+    ],
 )
 def test_the_rollout_runs_beside_the_other_suites_where_there_is_room(
     options: tuple[str, ...], hosts: int, beside: bool, nights: Nights, monkeypatch: pytest.MonkeyPatch
