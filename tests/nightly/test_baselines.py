@@ -1,19 +1,19 @@
 """Records of real clusters: two deployments of one AMI have no difference, and what a host loses is named.
 
-BASELINE_DEPLOYMENTS sets the number of deployments of each example that are compared with its first (default 20).
+BASELINE_DEPLOYMENTS sets the number of deployments of each example that are compared with its first (default 20),
+and NOMAD_TESTKIT_SERVERS their servers.
 """
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from nomad_testkit import Cluster, Example, Settings, deployed
 from nomad_testkit.baseline.comparison import compare, lines
 from nomad_testkit.baseline.observer import probed
-from nomad_testkit.baseline.record import Record
+from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.checks import NodesReady
 from nomad_testkit.plugin.topologies import TOPOLOGIES
 from nomad_testkit.targets import open_target
@@ -36,16 +36,6 @@ systemctl daemon-reload; systemctl start sweep; systemctl restart nomad
 """
 
 
-@contextmanager
-def cluster_of(name: str, settings: Settings) -> Iterator[Cluster]:
-    example = Example.load(name).with_settings(settings)
-    with (
-        open_target(settings, progress=print) as target,
-        deployed(settings, example, target=target, progress=print) as cluster,
-    ):
-        yield cluster
-
-
 def record_of(cluster: Cluster, earlier: Record | None = None) -> Record:
     with probed(cluster) as observer:
         if earlier:
@@ -53,19 +43,27 @@ def record_of(cluster: Cluster, earlier: Record | None = None) -> Record:
         return observer.record()
 
 
-@pytest.mark.parametrize("name", TOPOLOGIES.values())
-def test_deployments_of_one_ami_have_no_difference(name: str) -> None:
-    first = None
-    for number in range(1 + int(os.environ.get("BASELINE_DEPLOYMENTS", "20"))):
-        with cluster_of(name, SETTINGS) as cluster:
-            record = record_of(cluster, first)
-        first = first or record
-        found = compare(first, record)
-        assert (lines(found.differences), list(found.not_compared)) == ([], []), f"deployment {number}"
+@pytest.mark.parametrize("name", [*TOPOLOGIES.values(), "nomad-consul-docker-cluster", "consul-cluster"])
+def test_deployments_of_one_ami_have_no_difference(name: str, tmp_path: Path) -> None:
+    example = Example.load(name).with_settings(SETTINGS)
+    first, noise = None, []
+    with open_target(SETTINGS, progress=print) as target:
+        for number in range(1 + int(os.environ.get("BASELINE_DEPLOYMENTS", "20"))):
+            with deployed(SETTINGS, example, target=target, progress=print) as cluster:
+                record = record_of(cluster, first)
+            write_record(record, tmp_path / f"{number}.json")
+            first = first or record
+            found = compare(first, record)
+            for line in (*lines(found.differences), *found.not_compared):
+                noise.append(f"deployment {number}: {line}")
+                print(noise[-1])
+    assert noise == []
 
 
 def test_what_a_client_loses_is_named() -> None:
-    with cluster_of(TOPOLOGIES["colocated"], replace(SETTINGS, servers=1)) as cluster:
+    settings = replace(SETTINGS, servers=1)
+    example = Example.load(TOPOLOGIES["colocated"]).with_settings(settings)
+    with open_target(settings) as target, deployed(settings, example, target=target, progress=print) as cluster:
         records: list[Record] = []
         for script in (GOOD, BAD):
             cluster.clients[0].run(script, sudo=True, timeout=300)
