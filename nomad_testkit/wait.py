@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
@@ -60,6 +62,25 @@ def causes_in(answers: Iterable[Pending | Broken]) -> tuple[Cause, ...]:
     return tuple(dict.fromkeys(cause for answer in answers for cause in answer.causes))
 
 
+_most_seconds = math.inf
+
+
+@contextmanager
+def deadlines_within(seconds: float) -> Iterator[None]:
+    """Shorten every deadline that any thread sets during the block.
+
+    >>> with deadlines_within(5):
+    ...     Deadline.after(300).remaining() <= 5
+    True
+    """
+    global _most_seconds  # checks wait in threads of their own, which inherit no context
+    before, _most_seconds = _most_seconds, seconds
+    try:
+        yield
+    finally:
+        _most_seconds = before
+
+
 @dataclass(frozen=True, slots=True)
 class Deadline:
     """A point in time on a monotonic clock.
@@ -75,7 +96,7 @@ class Deadline:
     @classmethod
     def after(cls, seconds: float, *, clock: Clock = time.monotonic) -> Deadline:
         """Return a deadline `seconds` from now."""
-        return cls(clock() + seconds, clock)
+        return cls(clock() + min(seconds, _most_seconds), clock)
 
     def child(self, seconds: float) -> Deadline:
         """Return a deadline `seconds` from now, but not after this one."""

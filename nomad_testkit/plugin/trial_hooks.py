@@ -10,8 +10,11 @@ from typing import Any
 
 import pytest
 
+from nomad_testkit.wait import deadlines_within
+
 _TRIAL = pytest.StashKey[dict[str, Any]]()
-"""``test``, a node id or empty for all; ``setup_only``; and ``mixes``, each with its id, layer and AMI below."""
+"""``test``, a node id or empty for all; ``setup_only``; ``longest_wait`` of the test, in seconds or null; and
+``mixes``, each with its id, layer and AMI below."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -49,3 +52,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     """Leave out the test itself if its fixtures show the failure, as a deployment does."""
     return True if pyfuncitem.config.stash.get(_TRIAL, {}).get("setup_only") else None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
+    """Shorten the test's waits: most failures show only when a wait ends, and a search has no time for that."""
+    seconds = item.config.stash.get(_TRIAL, {}).get("longest_wait")
+    if seconds is None:
+        return (yield)
+    with deadlines_within(seconds):
+        return (yield)

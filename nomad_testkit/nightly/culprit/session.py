@@ -73,12 +73,14 @@ class Workspace:
         *,
         test: str = "",
         setup_only: bool = False,
+        longest_wait: float | None = None,
         mixes: Sequence[Mix] = (),
     ) -> Ended:
         """Run the bundled suites, or one test of them. After Ctrl-C, wait for the clean-up and raise it."""
         with self.trial_folder() as folder, (folder / "result").open("w+b") as result:
             described = [[mix.ami_id, str(mix.layer), mix.below] for mix in mixes]
-            (folder / "trial").write_text(json.dumps({"test": test, "setup_only": setup_only, "mixes": described}))
+            trial = {"test": test, "setup_only": setup_only, "longest_wait": longest_wait, "mixes": described}
+            (folder / "trial").write_text(json.dumps(trial))
             command = [
                 *(sys.executable, "-m", "pytest", "--pyargs", SUITE, *options),
                 f"--nomad-night={result.fileno()}",

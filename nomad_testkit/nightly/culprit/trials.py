@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -58,6 +59,8 @@ class Tried:
     """The failure, or why it cannot tell."""
     seconds: float = 0.0
     ready_seconds: float | None = None
+    call_seconds: float = 0.0
+    """Those of the test itself, without its fixtures."""
 
     @property
     def result(self) -> str:
@@ -96,6 +99,7 @@ class Bench:
     ready_seconds: float | None
     _sound_seconds: float | None = None
     _least_timeout: float = _LEAST_TIMEOUT
+    _longest_wait: float | None = None
 
     def old(self) -> Tried:
         """Try the old version."""
@@ -108,6 +112,8 @@ class Bench:
             tried = self._run(versions.old_name, ami_options("ami", versions.old))
         if tried.keys is not None:
             self._sound_seconds, self.ready_seconds = tried.seconds, tried.ready_seconds or tried.seconds
+        if tried.result == "passes" and not self.symptom.in_setup:
+            self._longest_wait = max(_LEAST_TIMEOUT, _PATIENCE * tried.call_seconds)
         return tried
 
     def new(self) -> Tried:
@@ -118,6 +124,9 @@ class Bench:
         needed = _LONGER * self.symptom.test.setup_seconds
         if self.symptom.in_setup and tried.keys and not tried.is_same and needed > self._limits()[0]:
             self._least_timeout = needed
+            tried = self._run(versions.new_name, ami_options("ami", versions.new))
+        elif tried.keys and not tried.is_same and (self._longest_wait or math.inf) < self.symptom.test.call_seconds:
+            self._longest_wait = None
             tried = self._run(versions.new_name, ami_options("ami", versions.new))
         return tried
 
@@ -149,7 +158,12 @@ class Bench:
         if timeout < trials.timeout:
             options.append(f"--nomad-timeout={timeout:.0f}")
         ended = trials.workspace.run(
-            options, seconds, test=symptom.test.nodeid, setup_only=symptom.in_setup, mixes=mixes
+            options,
+            seconds,
+            test=symptom.test.nodeid,
+            setup_only=symptom.in_setup,
+            longest_wait=self._longest_wait,
+            mixes=mixes,
         )
         if ended.report is None and trials.deadline.passed:
             raise OutOfTimeError
@@ -186,7 +200,9 @@ def _judged(what: str, ended: Ended, symptom: Symptom) -> Tried:
     why = "" if test.outcome == "passed" else test.headline.strip().partition("\n")[0][:_WIDTH]
     has_run = test.outcome == "passed" or (bool(keys) and (symptom.in_setup or not failed_in_setup(test)))
     ready = max((one.ready_seconds for one in ended.report.clusters if one.ready_seconds is not None), default=None)
-    return Tried(what, keys if has_run or is_same else None, is_same, why, ready_seconds=ready)
+    return Tried(
+        what, keys if has_run or is_same else None, is_same, why, ready_seconds=ready, call_seconds=test.call_seconds
+    )
 
 
 def _named(changes: Collection[Change]) -> str:

@@ -121,6 +121,20 @@ def test_a_trial_that_may_hang_leaves_time_for_others(night: Night) -> None:
     assert all(session.seconds < 120 for session in night.sessions[1:])
 
 
+def test_a_trial_waits_three_times_as_long_as_the_old_ami_needs(night: Night) -> None:
+    night.behaves = lambda session: failed("a") if session.is_strict() else replace(PASSED, call_seconds=15)
+    assert night.found(failed("a", seconds=180)).culprits == (UNIT,)
+    assert [session.how["longest_wait"] for session in night.sessions] == [None, 45, 45, 45]
+
+
+def test_a_test_that_fails_otherwise_in_less_time_gets_its_own_time(night: Night) -> None:
+    def behaves(session: Session) -> TestRecord:
+        return failed("early" if session.how["longest_wait"] else "a") if session.is_strict() else PASSED
+
+    night.behaves = behaves
+    assert night.found(failed("a", seconds=180)).culprits == (UNIT,)
+
+
 def test_a_cause_that_shows_late_gets_the_time_that_it_took_in_the_night(night: Night) -> None:
     def behaves(session: Session) -> TestRecord:
         cause = "a" if float(session.given("timeout")[0]) > 90 else "timeout"

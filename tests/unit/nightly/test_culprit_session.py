@@ -34,6 +34,12 @@ def pytest_collection_modifyitems(items):
     for item in items:
         item.own_markers[:] = [mark for mark in item.own_markers if mark.name != "nomad_needs"]
 """
+MEASURES = """
+from nomad_testkit.wait import Deadline
+
+def pytest_collection_finish(session):
+    session.items[0].obj = lambda **_: print(Deadline.after(3600).remaining(), file=open("remaining", "w"))
+"""
 SEARCH = f"""
 from nomad_testkit.nightly.culprit.session import workspace
 with workspace("embedded", print) as space:
@@ -71,6 +77,14 @@ def test_a_trial_runs_one_test_on_a_mix_and_leaves_no_trace(
     assert not list((tmp_path / "state").glob("history*"))
     assert [path.name for path in imported.images_path().iterdir()] == [below]
     assert capfd.readouterr().out == ""
+
+
+def test_a_trials_test_waits_no_longer_than_it_may() -> None:
+    with Path("conftest.py").open("a") as file:
+        file.write(MEASURES)
+    with workspace("embedded", print) as space:
+        space.run([], None, test=TEST, longest_wait=30)
+    assert float(Path("remaining").read_text()) <= 30
 
 
 def test_a_session_without_a_verdict_says_why() -> None:
