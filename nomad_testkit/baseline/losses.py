@@ -19,7 +19,7 @@ from nomad_testkit.baseline.record import (
 from nomad_testkit.baseline.sources.findings import is_clearly_worse
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED, UNLIMITED
 
-_LIMIT = re.compile(r"(?i)limit|max|burst|conns|watches|instances|backlog")
+_LIMIT = re.compile(r"(?i)limit|max|threshold|burst|conns|watches|instances|backlog")
 _NOT_A_CAPACITY = re.compile(r"(?i)time|ttl|age\b|interval|duration|delay|stale|wait|rotate|port")
 """A shorter wait or fewer old files are choices; a lower limit refuses work."""
 _NOTHING: tuple[Value, ...] = (None, "", [], False, "false", "0s", "null", "None", "default", "dc1", "global")

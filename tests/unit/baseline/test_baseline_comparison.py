@@ -54,6 +54,7 @@ def outcome(old: Record, new: Record) -> str:
         ("config consul", "HTTPMaxConnsPerClient", 5000, -1, LISTED),
         ("config nomad", "Client.TemplateConfig.MaxStale", 900, 10, LISTED),
         ("config nomad", "Client.MaxDynamicPort", 64000, 30000, LISTED),
+        ("config nomad", "Client.GCDiskUsageThreshold", 90.0, 10.0, LOSS),
         ("limits nomad", "limit of open files", 8192, 256, LOSS),
         ("limits nomad", "limit of open files", f"20000{INHERITED}", 1024, LOSS),
         ("limits nomad", "limit of tasks", f"90000{INHERITED}", f"9000{INHERITED}", SAME),
