@@ -41,6 +41,11 @@ def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object
     return (yield)
 
 
+def is_shortened(config: pytest.Config) -> bool:
+    """Return whether the session is a trial whose test may wait less than in a night."""
+    return config.stash.get(_TRIAL, {}).get("longest_wait") is not None
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Keep only the trial's test."""
     if test := config.stash.get(_TRIAL, {}).get("test"):
