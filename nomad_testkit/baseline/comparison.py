@@ -17,6 +17,8 @@ from nomad_testkit.baseline.record import (
     NODE,
     OBSERVATION,
     SUITES,
+    TASK,
+    TASK_STARTS,
     WARNINGS,
     Facts,
     Group,
@@ -161,7 +163,10 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
         return
     if kind == FINDINGS:
         before, now = _under_common_keys(before, now)
-    for key in sorted({*before, *now}):
+    keys = sorted({*before, *now})
+    if kind == TASK and before.get(TASK_STARTS) != now.get(TASK_STARTS):  # all else only follows from that
+        keys = [TASK_STARTS]
+    for key in keys:
         one, other = before.get(key), now.get(key)
         if is_same(one, other) or AT_TIMES in (one, other):
             continue

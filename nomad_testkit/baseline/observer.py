@@ -19,6 +19,7 @@ from nomad_testkit.baseline.record import (
     FINDINGS,
     LIMITS,
     TASK,
+    TASK_STARTS,
     Facts,
     Group,
     Record,
@@ -197,12 +198,12 @@ def _has(record: Record, group: str, section: str, key: str) -> bool:
 def _add_outcome(facts: merging.HostFacts, task: Started) -> None:
     section = f"{TASK} {task.probe.driver}"
     if isinstance(task.outcome, Ok):
-        facts.add(section, "it starts", True)
+        facts.add(section, TASK_STARTS, True)
     elif isinstance(task.outcome, NotLookedAt):
         facts.unseen[section] = general_for(task.host)(f"needs {task.outcome.needs}")
     else:
         why = task.outcome.seen if isinstance(task.outcome, Pending) else task.outcome.reason
-        facts.add(section, "it starts", False, redact(why))
+        facts.add(section, TASK_STARTS, False, redact(why))
 
 
 @contextmanager

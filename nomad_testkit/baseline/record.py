@@ -27,6 +27,8 @@ CONFIG, NODE, METRICS, UNITS, LIMITS = "config", "node", "metrics", "units", "li
 PORTS, ROUTES, HOST, TASK, ERRORS, WARNINGS = "ports", "routes", "host", "task", "errors", "warnings"
 FIREWALL, FINDINGS, JOBS = "firewall", "findings", "jobs"
 """The kinds of facts. A section's name is its kind, and then whose facts they are, as in ``config nomad``."""
+TASK_STARTS = "it starts"
+"""The key of the fact that a probe task runs."""
 OBSERVATION = "observation"
 """The section of a difference that says that another section can no longer be observed."""
 

@@ -143,6 +143,12 @@ def test_servers_that_begin_to_run_jobs_are_a_loss() -> None:
     assert [outcome(alone, both), outcome(both, both)] == [LOSS, SAME]
 
 
+def test_a_task_that_does_not_start_is_one_loss() -> None:
+    old = record({"task exec": {"OOM score": 0, "file /bin": True, "it starts": True}})
+    found = compare(old, record({"task exec": {"it starts": False}}))
+    assert lines(found.differences) == ["on clients, task exec: it starts was true, is false"]
+
+
 def test_what_can_no_longer_be_observed_is_a_loss() -> None:
     seen, unseen = record({"ports": {"tcp 22": [ANYWHERE]}}), record({}, ports="needs `ss` on the host")
     found = compare(seen, unseen)
