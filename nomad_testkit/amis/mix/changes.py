@@ -16,6 +16,8 @@ STORAGE = f"/{container_storage.STORAGE}"
 """A host takes its container images from one layer, so they cannot be mixed."""
 DATABASES: tuple[Callable[[Tree], Database], ...] = (Dpkg, Rpm)
 _ACCOUNTS = ("/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow")
+_MOST_REMOVED_APART = 10
+"""A removed directory with more entries is one change: a proof takes trials for each file that has to be gone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +56,7 @@ class Difference:
         left = differing(old, new)
         changes: list[Change] = []
         # Each of these takes its paths out of `left`.
-        for group in (_whole_trees, _packages, _renumbered):
+        for group in (_whole_trees, _packages, _removed_trees, _renumbered):
             changes += group(old, new, left)
         # A directory that only one tree has comes and goes with its content.
         left -= {path for path in old.entries.keys() ^ new.entries.keys() if old.children(path) or new.children(path)}
@@ -92,6 +94,13 @@ def _packages(old: Tree, new: Tree, left: set[str]) -> Iterator[Change]:
             paths -= {path for path in paths if old.has_directory(path) and new.has_directory(path)}
             was, now = (one.packages[name].version if name in one.packages else None for one in (before, after))
             yield Change(name, _take(left, paths), (was, now), having[-1].packages[name].source)
+
+
+def _removed_trees(old: Tree, new: Tree, left: set[str]) -> Iterator[Change]:
+    """Yield each large directory that is gone with all of its content."""
+    for path in sorted(left - new.entries.keys()):
+        if path in left and len(left.intersection(old.below(path))) > _MOST_REMOVED_APART:
+            yield Change(path, _take(left, {path, *old.below(path)}))
 
 
 def _renumbered(old: Tree, new: Tree, left: set[str]) -> Iterator[Change]:
