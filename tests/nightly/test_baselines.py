@@ -63,7 +63,10 @@ def test_deployments_of_one_ami_have_no_difference(name: str, tmp_path: Path) ->
 def test_what_a_client_loses_is_named() -> None:
     settings = replace(SETTINGS, servers=1)
     example = Example.load(TOPOLOGIES["colocated"]).with_settings(settings)
-    with open_target(settings) as target, deployed(settings, example, target=target, progress=print) as cluster:
+    with (
+        open_target(settings, progress=print) as target,
+        deployed(settings, example, target=target, progress=print) as cluster,
+    ):
         records: list[Record] = []
         for script in (GOOD, BAD):
             cluster.clients[0].run(script, sudo=True, timeout=300)
