@@ -9,10 +9,16 @@ from nomad_testkit.baseline.record import Facts
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.wording import safe_key
 
-_CHAIN_OF_A_PROGRAM = re.compile(r"\b(DOCKER(?!-USER)|CNI[-_]|NOMAD-|NETAVARK|CONSUL_|f2b-|sshguard)", re.IGNORECASE)
+_CHAIN_OF_A_PROGRAM = re.compile(
+    r"\b(DOCKER(?!-USER)|docker-bridges|CNI-|cni_|NOMAD-ADMIN|(?i:netavark)|f2b-|sshguard)"
+)
 """Runtimes and ban lists add and remove rules as tasks and callers come and go."""
-_RULE_OF_A_CONTAINER = re.compile(r'[ "](docker0|nomad|br-\w+|podman\d+)\b|(?i:dport.*masquerade)')
-_DOCKERS_CHAIN_FOR_USERS = "DOCKER-USER"
+_RULE_OF_A_RUNTIME = re.compile(
+    r"""(?x) \b(docker0|podman\d+)\b.*(?i:accept|masquerade)  # a team's own rules on these links deny or redirect
+    | \bbr-[0-9a-f]{12}\b | dport.*(?i:masquerade)
+    | ^-d\ \S+/32\ !\ -i\ .*-j\ DROP  # since Docker 28, for each published port
+    | ^-j\ RETURN$"""
+)
 _NO_CONDITION = re.compile(r' ?(counter packets \d+ bytes \d+|(-m comment --)?comment ("[^"]*"|\S+))')
 
 
@@ -29,11 +35,9 @@ def rules(nftables: str, iptables: str, general: General) -> Facts:
 
 
 def _is_of_a_program(chain: str, rule: str) -> bool:
-    if chain.endswith(_DOCKERS_CHAIN_FOR_USERS):
-        return False
     jump = re.search(r"(?:-j|-g|jump|goto) (\S+)", rule)
     names = f"{chain} {jump[1] if jump else ''}"
-    return bool(_CHAIN_OF_A_PROGRAM.search(names) or _RULE_OF_A_CONTAINER.search(rule))
+    return bool(_CHAIN_OF_A_PROGRAM.search(names) or _RULE_OF_A_RUNTIME.search(rule))
 
 
 def _of_nftables(text: str, skipped_tables: set[str]) -> Iterator[tuple[str, str]]:

@@ -70,7 +70,7 @@ udp UNCONN 0 0 *:2345 *:* users:(("statsd-client",pid=9,fd=3))"""
 
 
 NFTABLES = """\
-table inet fence { # handle 1
+table inet nomad-fence { # handle 1
 \tset banned {
 \t\telements = { 10.0.0.9 }
 \t}
@@ -96,8 +96,12 @@ IPTABLES = """\
 :FORWARD DROP [0:0]
 -A FORWARD -m comment --comment "CNI firewall plugin rules" -j CNI-FORWARD
 -A FORWARD -i docker0 ! -o docker0 -j ACCEPT
+-A FORWARD -i docker0 -p tcp -j REJECT
 -A CNI-FORWARD -s 172.26.64.2/32 -j ACCEPT
 -A DOCKER-USER -d 169.254.169.254/32 -i docker0 -j DROP
+-A DOCKER-USER -j RETURN
+*raw
+-A PREROUTING -d 172.17.0.2/32 ! -i docker0 -j DROP
 *nat
 -A POSTROUTING -s 172.17.0.2/32 -d 172.17.0.2/32 -p tcp -m tcp --dport 23817 -j MASQUERADE
 """
@@ -105,8 +109,8 @@ IPTABLES = """\
 
 def test_a_firewall_has_the_teams_rules_and_not_those_of_tasks() -> None:
     assert firewall.rules(NFTABLES, IPTABLES, general) == {
-        "inet fence output": ["ip daddr <address> tcp dport 9911 drop", "policy drop"],
-        "ip filter FORWARD": ["policy drop"],
+        "inet nomad-fence output": ["ip daddr <address> tcp dport 9911 drop", "policy drop"],
+        "ip filter FORWARD": ["-i docker0 -p tcp -j REJECT", "policy drop"],
         "ip filter DOCKER-USER": ["-d 169.254.169.254/32 -i docker0 -j DROP"],
     }
 
