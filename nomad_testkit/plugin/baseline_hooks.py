@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit.errors import UsageError
-from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin import topologies, trial_hooks
 from nomad_testkit.plugin.session import SETTINGS, is_night
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import values as read
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 KNOWN = "known warning"
 """The name of a test's property with the rule of a warning that the baseline has too."""
+_LOSS_SECONDS_IN_A_TRIAL = 15.0
+"""The night has already shown that the loss lasts."""
 _TOLD = ("accepted loss", "changed", "not compared")
 _baseline: pytest.StashKey[Record | None] = pytest.StashKey()
 
@@ -60,6 +62,13 @@ def new_baseline_of(config: pytest.Config) -> Path | None:
         return None if text is None else read.new_file(text)
     except read.Wrong as expected:
         raise UsageError(f"--nomad-new-baseline: found {text!r}, expected {expected}") from None
+
+
+def loss_seconds(config: pytest.Config) -> float:
+    """Return how long a fact that may only be late has to be missing."""
+    from nomad_testkit.baseline.observer import LOSS_SECONDS
+
+    return _LOSS_SECONDS_IN_A_TRIAL if trial_hooks.is_shortened(config) else LOSS_SECONDS
 
 
 def is_known(config: pytest.Config, entry: Entry) -> bool:

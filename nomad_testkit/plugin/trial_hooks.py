@@ -10,8 +10,6 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.wait import deadlines_within
-
 _TRIAL = pytest.StashKey[dict[str, Any]]()
 """``test``, a node id or empty for all; ``setup_only``; ``longest_wait`` of the test, in seconds or null; and
 ``mixes``, each with its id, layer and AMI below."""
@@ -65,5 +63,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
     seconds = item.config.stash.get(_TRIAL, {}).get("longest_wait")
     if seconds is None:
         return (yield)
+    from nomad_testkit.wait import deadlines_within
+
     with deadlines_within(seconds):
         return (yield)

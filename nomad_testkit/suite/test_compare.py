@@ -15,18 +15,14 @@ import pytest
 
 from nomad_testkit import Cluster, Settings
 from nomad_testkit.baseline.comparison import Comparison, lines, require_no_loss
-from nomad_testkit.baseline.observer import LOSS_SECONDS, probed
+from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import Record, write_record
-from nomad_testkit.plugin.baseline_hooks import baseline_of, new_baseline_of, tell
-from nomad_testkit.plugin.trial_hooks import is_shortened
+from nomad_testkit.plugin.baseline_hooks import baseline_of, loss_seconds, new_baseline_of, tell
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
 
 pytestmark = [pytest.mark.compare, pytest.mark.nomad_needs("dedicated", "shell")]
-
-_LOSS_SECONDS_IN_A_TRIAL = 15.0
-"""The night has already shown that the loss lasts."""
 
 
 @pytest.fixture(scope="session")
@@ -46,9 +42,8 @@ def test_nothing_is_lost(
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
     request: pytest.FixtureRequest,
 ) -> None:
-    within = _LOSS_SECONDS_IN_A_TRIAL if is_shortened(request.config) else LOSS_SECONDS
     with probed(nomad_cluster, _nomad_waivers) as observer:
-        found = observer.compared_with(earlier, within=within) if earlier else Comparison()
+        found = observer.compared_with(earlier, within=loss_seconds(request.config)) if earlier else Comparison()
         record = observer.record()
     if file := new_baseline_of(request.config):
         write_record(record, file)
