@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit.errors import UsageError
-from nomad_testkit.plugin import topologies, trial_hooks
+from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.session import SETTINGS, is_night
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import values as read
@@ -67,8 +67,9 @@ def new_baseline_of(config: pytest.Config) -> Path | None:
 def loss_seconds(config: pytest.Config) -> float:
     """Return how long a fact that may only be late has to be missing."""
     from nomad_testkit.baseline.observer import LOSS_SECONDS
+    from nomad_testkit.plugin.trial_hooks import is_shortened  # after pytest has loaded it as a plugin
 
-    return _LOSS_SECONDS_IN_A_TRIAL if trial_hooks.is_shortened(config) else LOSS_SECONDS
+    return _LOSS_SECONDS_IN_A_TRIAL if is_shortened(config) else LOSS_SECONDS
 
 
 def is_known(config: pytest.Config, entry: Entry) -> bool:
