@@ -1,5 +1,6 @@
 """`-m basics` on a cluster that is up: it passes on sound ones, and names each kind of defect."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,12 @@ RESTART = "systemctl daemon-reload; systemctl reset-failed; systemctl restart no
 DRAINS = (
     'leave_on_terminate = true\nclient {\n disable_remote_exec = true\n drain_on_shutdown {\n deadline = "1h"\n }\n}'
 )
+
+
+@pytest.fixture(autouse=True)
+def _destroyed_afterwards(project: Project) -> Iterator[None]:
+    with project.commands():
+        yield
 
 
 def call(project: Project, *arguments: str) -> None:
