@@ -200,7 +200,7 @@ def _add_outcome(facts: merging.HostFacts, task: Started) -> None:
     if isinstance(task.outcome, Ok):
         facts.add(section, TASK_STARTS, True)
     elif isinstance(task.outcome, NotLookedAt):
-        facts.unseen[section] = general_for(task.host)(f"needs {task.outcome.needs}")
+        facts.unseen[section] = general_for(task.host)(task.outcome.why)
     else:
         why = task.outcome.seen if isinstance(task.outcome, Pending) else task.outcome.reason
         facts.add(section, TASK_STARTS, False, redact(why))
