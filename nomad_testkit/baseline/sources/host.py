@@ -21,7 +21,7 @@ UNLIMITED = "unlimited"
 INHERITED = " (the host's default)"
 """Follows a limit that nobody has set, and that depends on the machine's memory or kernel."""
 ANYWHERE = "any address"
-WRITERS_FORMAT = "%u %U %g %G %a"
+WRITERS_FORMAT = "%u:%U:%g:%G:%a"
 _LIMITS = {
     "Max open files": "open files",
     "Max processes": "processes",
@@ -201,10 +201,12 @@ def settings(output: Output, general: General) -> Facts:
 def writers(status: str) -> list[str]:
     """List who may write to a directory, from `stat -c` with WRITERS_FORMAT.
 
-    >>> writers("65534 nobody 0 root 755"), writers("0 root 999 UNKNOWN 2775"), writers("0 root 0 root 1777")
+    >>> writers("65534:nobody:0:root:755"), writers("0:root:999:UNKNOWN:2775"), writers("0:root:0:root:1777")
     (['nobody', 'root'], ['root', 'the group 999'], ['anyone', 'root'])
+    >>> writers("0:root:513:domain users:775")
+    ['root', 'the group domain users']
     """
-    uid, user, gid, group, octal = status.split()
+    uid, user, gid, group, octal = status.split(":")
     mode, found = int(octal, 8), {"root"}
     if mode & stat.S_IWOTH:
         return ["anyone", "root"]
