@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import logging
-import shlex
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.checks.registration import ServiceInstance, unresolved
 from nomad_testkit.checks.services import ServiceHealthy
+from nomad_testkit.cluster.calls import NO_RESPONSE, callers, connect
 from nomad_testkit.cluster.check import Check, ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
@@ -21,10 +21,6 @@ from nomad_testkit.wait import Ok, Pending
 
 logger = logging.getLogger(__name__)
 
-CONNECT_SECONDS = 3
-_TIMED_OUT, _NOT_FOUND = 124, 127  # exit statuses of timeout(1)
-# Not `ssh.dial`: sshd cannot abandon an attempt that gets no response, short of dropping the connection that all share.
-_CONNECT = f"LC_ALL=C timeout {CONNECT_SECONDS} bash -c ': </dev/tcp/$0/$1'"
 _MOST_SHOWN = 3
 
 
@@ -96,26 +92,17 @@ class ServiceReachable(Check[tuple[Call, ...]]):
 
 def _caller(home: Host | None, clients: Sequence[Host], servers: Sequence[Host]) -> Host:
     """Return the client after `home`, so that each makes a share of the calls, or else a server."""
-    start = clients.index(home) if home in clients else 0
-    for host in (*clients[start:], *clients[:start], *servers):
-        if host != home:
-            return host
-    raise NeedsAccess(str(home), "a second host")
+    if not (others := callers(home, clients, servers)):
+        raise NeedsAccess(str(home), "a second host")
+    return others[0]
 
 
 def _call(cluster: ClusterView, caller: Host, instance: ServiceInstance, home: Host | None) -> Call:
-    call = Call(HostRef.of(caller), instance, "")
     if not instance.port:
-        return replace(call, error="the service is registered without a port")
-    done = caller.run(f"{_CONNECT} {shlex.quote(instance.address)} {instance.port}", check=False)
-    if done.status == _NOT_FOUND:
-        raise NeedsAccess(str(caller), "bash and timeout")
-    if done.status == _TIMED_OUT:
-        rule = _missing_rule(cluster, caller, home, instance.port) if home else ""
-        return replace(call, error=f"no response within {CONNECT_SECONDS} s", missing_rule=rule)
-    if done.status:
-        return replace(call, error=done.stderr.strip().rpartition(": ")[2] or f"exit status {done.status}")
-    return call
+        return Call(HostRef.of(caller), instance, "the service is registered without a port")
+    error = connect(caller, instance.address, instance.port)
+    rule = _missing_rule(cluster, caller, home, instance.port) if home and error == NO_RESPONSE else ""
+    return Call(HostRef.of(caller), instance, error, rule)
 
 
 def _missing_rule(cluster: ClusterView, caller: Host, home: Host, number: int) -> str:
@@ -157,3 +144,30 @@ class CloudRules:
 
         way = (self._parties[caller], self._parties[home], Port("tcp", number, "job"))
         return missing_rule(self._groups, *way) or dropped_by(self._acls, *way) or ""
+
+
+@dataclass(frozen=True, slots=True)
+class Reach:
+    """Whether other hosts reach a port."""
+
+    caller: Host | None
+    """The host that got through."""
+    errors: tuple[str, ...] = ()
+    """What the others got, each with its name."""
+    rule: str = ""
+    """The security group or network ACL rule that keeps all of them away."""
+
+
+def reach(home: Host, port: int, others: Sequence[Host], rules: CloudRules, call: Callable[[Host], str]) -> Reach:
+    """Call a port of `home` from one of the `others` in each group, until a `call` returns no error."""
+    admitted = [host for host in others if not rules.obstacle(host, home, port)]
+    first_of_group: dict[str, Host] = {}
+    # A call that gets through beats a reading of the rules, so there is one even if they admit nobody.
+    for host in admitted or others[:1]:
+        first_of_group.setdefault(host.instance.group, host)
+    errors = []
+    for caller in first_of_group.values():
+        if not (error := call(caller)):
+            return Reach(caller)
+        errors.append(f"from {caller.name}: {error}")
+    return Reach(None, tuple(errors), "" if admitted else rules.obstacle(others[0], home, port))

@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
 
 _TARGET = re.compile(r"(?P<to>[\w.-]+):(?P<port>\d+)(?:/(?P<protocol>tcp|udp))?", re.ASCII)
-_CONNECT_SECONDS = 4
 
 
 @dataclass(frozen=True)
@@ -190,15 +189,12 @@ def _listener(host: Host, port: int, protocol: str) -> Finding:
 
 
 def _connection(host: Host, address: str, port: int) -> Finding:
-    script = f"exec 3<>/dev/tcp/{address}/{port}"
-    command = f"timeout {_CONNECT_SECONDS} bash -c {shlex.quote(script)}"
+    from nomad_testkit.cluster.calls import connect  # slow, and every command loads this module
+
     try:
-        said = host.run(command, check=False)
+        why = connect(host, address, port)
     except HostError as error:
         return Finding("a connection", None, str(error))
-    if said.status == 0:
-        return Finding("a connection", True, f"{address} accepts it")
-    why = said.stderr.strip().rpartition(": ")[2] or f"status {said.status}"
-    if said.status == 124:
-        why = f"no answer within {_CONNECT_SECONDS} s"
-    return Finding("a connection", False, f"{address}:{port}: {why}")
+    if why:
+        return Finding("a connection", False, f"{address}:{port}: {why}")
+    return Finding("a connection", True, f"{address} accepts it")

@@ -6,15 +6,16 @@ container and of a bridge network take different ways through that firewall.
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.actions.results import Outcome, Result, Trial, at_once, settled
 from nomad_testkit.checks.actions.tasks import STARTS, Started, drivers_of, started, usable_clients
-from nomad_testkit.checks.reachability import CONNECT_SECONDS, CloudRules
+from nomad_testkit.checks.reachability import CloudRules, reach
+from nomad_testkit.cluster.calls import Page, callers, connect, request
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.jobs.probes import MESSAGE, Probe, job_network
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -24,8 +25,7 @@ if TYPE_CHECKING:
 ROUNDS = 2
 """How often all callers have to fail while the probe responds on its own host."""
 _BRIDGE_PLUGINS = ("bridge", "firewall", "host-local", "loopback", "portmap")
-_REQUEST = 'exec 3<>"/dev/tcp/$0/$1" && printf "GET / HTTP/1.0\\r\\n\\r\\n" >&3 && cat <&3'
-_TIMED_OUT, _NOT_FOUND = 124, 127  # exit statuses of timeout(1)
+_RESPONSE_SECONDS = 10.0
 
 
 def try_calls(cluster: Cluster, *, within: float = STARTS) -> None:
@@ -65,12 +65,6 @@ def _described(probe: Probe) -> str:
     return f"{probe.driver} task {'in a bridge network' if probe.bridge else f'on {port}'}"
 
 
-def callers(home: Host, clients: Sequence[Host], hosts: Sequence[Host]) -> list[Host]:
-    """List the hosts but `home`: first the clients after it, so that each makes a share of the calls."""
-    start = clients.index(home)
-    return [host for host in dict.fromkeys([*clients[start:], *clients[:start], *hosts]) if host != home]
-
-
 class _Calls:
     """The calls of one allocation."""
 
@@ -85,23 +79,18 @@ class _Calls:
         address, number = port["HostIP"], port["Value"]
         if not (others := callers(home, cluster.nomad_clients, cluster.hosts)):
             return NotLookedAt("a second host")
-        admitted = [host for host in others if not self._rules.obstacle(host, home, number)]
-        # A call that gets through beats a reading of the rules, so there is one even if they admit nobody.
-        by_group = {host.instance.group: host for host in reversed(admitted or others[:1])}
-        errors = []
-        for caller in sorted(by_group.values(), key=others.index):
-            if isinstance(error := _get(caller, address, number), NotLookedAt):
-                return error
-            if not error:
-                return Ok(f"{caller.name} got a response from {address}:{number}")
-            errors.append(f"from {caller.name}: {error}")
-        seen = f"{address}:{number} does not respond to other hosts ({'; '.join(errors)})"
-        if not admitted:
-            rule = self._rules.obstacle(others[0], home, number)
-            if f"job_ports_{home.instance.group}" in cluster.outputs:
-                return Broken(f"{seen}: {rule}")
-            return NotLookedAt(f"a host that may reach the ports of jobs ({rule})")
-        return self._judge(seen, address, number)
+        try:
+            found = reach(home, number, others, self._rules, lambda caller: _get(caller, address, number))
+        except NeedsAccess as error:
+            return NotLookedAt(f"{error.needs} on the hosts")
+        if found.caller:
+            return Ok(f"{found.caller.name} got a response from {address}:{number}")
+        seen = f"{address}:{number} does not respond to other hosts ({'; '.join(found.errors)})"
+        if not found.rule:
+            return self._judge(seen, address, number)
+        if f"job_ports_{home.instance.group}" in cluster.outputs:
+            return Broken(f"{seen}: {found.rule}")
+        return NotLookedAt(f"a host that may reach the ports of jobs ({found.rule})")
 
     def _judge(self, seen: str, address: str, port: int) -> Pending | Broken:
         """Tell a probe that does not listen yet from one that is cut off."""
@@ -118,14 +107,12 @@ class _Calls:
         return (Broken if self._rounds >= ROUNDS else Pending)(f"{seen}, only to its own; {why}")
 
 
-def _get(caller: Host, address: str, port: int) -> str | NotLookedAt:
-    """Request the probe's page; return the error, or nothing."""
-    line = shlex.join(["timeout", str(CONNECT_SECONDS), "bash", "-c", _REQUEST, address, str(port)])
-    done = caller.run(f"LC_ALL=C {line}", check=False)
-    if MESSAGE in done.stdout:
+def _get(caller: Host, address: str, port: int) -> str:
+    """Request the probe's page; return the error, or nothing. Raises HostError."""
+    if error := connect(caller, address, port):
+        return error
+    response = request(caller, address, port, Page(), timeout=_RESPONSE_SECONDS)
+    text = (response.body or b"").decode(errors="replace")
+    if MESSAGE in text:
         return ""
-    if done.status == _NOT_FOUND:
-        return NotLookedAt("bash and timeout on the hosts")
-    if done.status == _TIMED_OUT:
-        return f"no response within {CONNECT_SECONDS} s"
-    return done.stderr.strip().rpartition(": ")[2] or f"unexpected response {done.stdout[:80]!r}"
+    return response.error or f"unexpected response {text[:80]!r}"

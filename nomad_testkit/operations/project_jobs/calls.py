@@ -6,14 +6,14 @@ So a silent port is a defect only if a host's firewall cuts off a service, or if
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from nomad_testkit.checks.actions.calls import callers
 from nomad_testkit.checks.listeners import host_of, ports_of, why_refused
-from nomad_testkit.checks.reachability import CONNECT_SECONDS, CloudRules
+from nomad_testkit.checks.reachability import CloudRules, reach
+from nomad_testkit.cluster.calls import callers, connect
 
 if TYPE_CHECKING:
     from nomad_testkit.checks.job_state import JobState
@@ -21,9 +21,6 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.jobs.job import Job
     from nomad_testkit.operations.project_jobs.health import Instance
-
-_CONNECT = f"LC_ALL=C timeout {CONNECT_SECONDS} bash -c ': </dev/tcp/$0/$1'"
-_TIMED_OUT = 124
 
 
 @dataclass
@@ -81,24 +78,15 @@ def _call(
         return f"{address} is {'a loopback address' if _is_loopback(address) else 'no address of its host'}", False
     if not (others := [host for host in callers(home, [home], cluster.hosts) if host in cluster.own_hosts]):
         return "a call needs a second host", False
-    if not (admitted := [host for host in others if not rules().obstacle(host, home, port)]):
-        rule = rules().obstacle(others[0], home, port)
-        return (rule if _connect(others[0], address, port) else ""), False
-    errors = []
-    for caller in _one_of_each_group(admitted):
-        if not (error := _connect(caller, address, port)):
-            return "", False
-        errors.append(f"from {caller.name}: {error}")
-    seen = f"TCP to {address}:{port} {'; '.join(errors)}"
-    if _connect(home, address, port):
+    found = reach(home, port, others, rules(), lambda caller: connect(caller, address, port))
+    if found.caller or found.rule:
+        return found.rule, False
+    seen = f"TCP to {address}:{port} {'; '.join(found.errors)}"
+    if connect(home, address, port):
         return seen, False
     # Without the cloud's rules, a security group may be closed on purpose.
     known = rules().known
     return f"{seen}; its own host connects, so see the hosts' firewalls{' and security groups' * (not known)}", known
-
-
-def _one_of_each_group(hosts: Sequence[Host]) -> Iterator[Host]:
-    return iter({host.instance.group: host for host in hosts}.values())
 
 
 def _is_loopback(address: str) -> bool:
@@ -106,11 +94,3 @@ def _is_loopback(address: str) -> bool:
         return ip_address(address).is_loopback
     except ValueError:
         return address == "localhost"
-
-
-def _connect(caller: Host, address: str, port: int) -> str:
-    """Return why a host cannot connect; empty if it can. `address` is one of a host, so the shell may read it."""
-    done = caller.run(f"{_CONNECT} {address} {int(port)}", check=False)
-    if done.status == _TIMED_OUT:
-        return f"no response within {CONNECT_SECONDS} s"
-    return (done.stderr.strip().rpartition(": ")[2] or f"exit status {done.status}") if done.status else ""
