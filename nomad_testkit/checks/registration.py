@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
-from nomad_testkit.checks.failing_checks import check_text
 from nomad_testkit.checks.nodes import CLIENTS
 from nomad_testkit.checks.nodes import NodesReady as NodesReady  # earlier releases defined it here
 from nomad_testkit.checks.per_agent import is_sized
+from nomad_testkit.checks.service_health import ServiceInstance as ServiceInstance
+from nomad_testkit.checks.service_health import service_instances
 from nomad_testkit.cluster.check import (
     UNNAMED,
     Answer,
@@ -31,42 +31,6 @@ from nomad_testkit.wait import Broken, Ok, Pending
 
 _NOMAD_SERVICES = {"nomad": "_nomad-server-", "nomad-client": "_nomad-client-"}
 """The default names of Nomad's own services, and how their ids begin whatever they are named."""
-
-
-@dataclass(frozen=True, slots=True)
-class ServiceInstance:
-    """One instance of a service, with its failing checks."""
-
-    node: str
-    address: str
-    port: int
-    failing: tuple[str, ...]
-    """The checks that do not pass, with their output."""
-    node_address: str = ""
-    node_id: str = ""
-
-    @property
-    def listed(self) -> Listed:
-        """Its node."""
-        return Listed(self.node, self.node_address, self.node_id)
-
-    @classmethod
-    def parse(cls, entry: Mapping[str, Any]) -> ServiceInstance:
-        """Read one entry of GET /v1/health/service/:service."""
-        service, node = entry["Service"], entry["Node"]
-        failing = tuple(
-            check_text(check["Name"], check["Status"], check["Output"])
-            for check in entry["Checks"]
-            if check["Status"] != "passing"
-        )
-        # An empty service address means the node's address (API documentation of the health endpoint).
-        address, port = str(service["Address"] or node["Address"]), int(service.get("Port", 0))
-        return cls(str(node["Node"]), address, port, failing, str(node["Address"]), str(node.get("ID", "")))
-
-
-def service_instances(answer: Sequence[Mapping[str, Any]]) -> tuple[ServiceInstance, ...]:
-    """Read the answer of GET /v1/health/service/:service."""
-    return tuple(ServiceInstance.parse(entry) for entry in answer)
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,17 +9,14 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.clients.nomad import NomadClient
-from nomad_testkit.agents.clients.session import in_path
-from nomad_testkit.checks.failing_checks import check_text
 from nomad_testkit.checks.per_agent import agents_of, own_hosts
 from nomad_testkit.checks.registration import (
     Registered,
-    ServiceInstance,
     ServiceView,
     observe_service,
-    service_instances,
     unresolved,
 )
+from nomad_testkit.checks.service_health import ServiceInstance, nomad_registrations, service_instances
 from nomad_testkit.cluster.check import (
     Answer,
     Check,
@@ -59,31 +56,19 @@ def _dns_of(cluster: ClusterView, server: Host) -> ConsulDns:
 
 def _instances(host: Host, service: str) -> tuple[ServiceInstance, ...]:
     """Return the instances that one server knows, each with the checks that its client reports as failing."""
-    listed = host.nomad.get("/v1/services", namespace="*", stale="true")
-    homes = [space["Namespace"] for space in listed if service in {entry["ServiceName"] for entry in space["Services"]}]
-    if not homes:
+    entries = list(nomad_registrations(host.nomad, service, stale="true"))
+    if not entries:
         return ()
     nodes = {str(node["ID"]): str(node["Name"]) for node in host.nomad.nodes(stale=True)}
-    instances = []
-    for nomad in map(host.nomad.in_namespace, homes):
-        for entry in nomad.get(f"/v1/service/{in_path(service)}", stale="true"):
-            node = nodes.get(str(entry["NodeID"]), str(entry["NodeID"]))
-            failing = _failing(nomad, entry)
-            instances.append(ServiceInstance(node, str(entry["Address"]), int(entry["Port"]), failing))
-    return tuple(instances)
+    return tuple(_instance(host.nomad, entry, nodes.get(entry["NodeID"], entry["NodeID"])) for entry in entries)
 
 
-def _failing(nomad: NomadClient, entry: Mapping[str, Any]) -> tuple[str, ...]:
-    """Describe the checks of an instance that do not succeed."""
+def _instance(nomad: NomadClient, entry: Mapping[str, Any], node: str) -> ServiceInstance:
     try:
-        checks = nomad.allocation_checks(entry["AllocID"])
+        return ServiceInstance.of_nomad(nomad, entry, node)
     except AgentApiError as error:  # the client may be lost, or the allocation
-        return (f"of {entry['AllocID'][:8]} is unknown: {error.message.strip()}",)
-    return tuple(
-        check_text(check["Check"], check["Status"], check["Output"])
-        for check in checks
-        if check["Service"] == entry["ServiceName"] and check["Status"] != "success"
-    )
+        unknown = f"of {entry['AllocID'][:8]} is unknown: {error.message.strip()}"
+        return ServiceInstance(node, str(entry["Address"]), int(entry["Port"]), (unknown,))
 
 
 @dataclass(frozen=True)

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -305,27 +304,22 @@ def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_j
 
 
 def _await(submitted: Job, timeout: float, run: Run, cluster: Cluster) -> None:
-    from nomad_testkit.checks.failing_checks import failing_checks
     from nomad_testkit.checks.job_state import Goal
-    from nomad_testkit.checks.listeners import why_refused
     from nomad_testkit.checks.placement import lacks_room
     from nomad_testkit.checks.scheduling import judge_state
 
     goal: Goal = "complete" if submitted.spec["Type"] in _FINITE else "running"
     version: list[int] = []
-    consul = cluster.consul if "consul" in cluster.agents else None
-    agents = {host.instance_id: host.consul for host in cluster.hosts} if consul else {}
-    refused = partial(why_refused, cluster, submitted.nomad)
-    failing = partial(failing_checks, submitted.nomad, consul, agent_of=agents.get, why_refused=refused)
+    has_consul = cluster.has("consul")
 
     def probe() -> Verdict:
         state = _state(run, cluster, submitted)
         version.append(state.version)  # the first one is the version that was just submitted
         growth = cluster.growth() if lacks_room(state.decisive) else ""
         groups = [*submitted.groups.items()]
-        verdict = judge_state(state, goal, groups, asked_version=version[0], growth=growth, has_consul=bool(consul))
+        verdict = judge_state(state, goal, groups, asked_version=version[0], growth=growth, has_consul=has_consul)
         # Tasks that fail soon after their start run for a moment, too.
-        return (_still_deploying(state, failing) if isinstance(verdict, Ok) else None) or verdict
+        return (_still_deploying(cluster, submitted, state) if isinstance(verdict, Ok) else None) or verdict
 
     def tell(seen: str) -> None:
         say(with_names(seen, cluster.names))
@@ -333,21 +327,23 @@ def _await(submitted: Job, timeout: float, run: Run, cluster: Cluster) -> None:
     wait_until(f"{submitted.id} to be {goal}", probe, deadline=Deadline.after(timeout), interval=0.5, on_pending=tell)
 
 
-def _still_deploying(state: JobState, failing: Callable[[Sequence[str]], Mapping[str, str]]) -> Pending | None:
-    """Name the allocations that a deployment waits for; None if Nomad has finished it.
+def _still_deploying(cluster: Cluster, submitted: Job, state: JobState) -> Pending | None:
+    """Name the allocations that a deployment waits for; None if Nomad has finished it."""
+    from nomad_testkit.operations.project_jobs.health import instances_of, why_unhealthy
 
-    `failing` describes the failing checks of allocations, by id.
-    """
     deployment = next((one for one in state.deployments if one.version == state.version and one.goes_on), None)
     if deployment is None:
         return None
     current = [alloc for alloc in state.running if alloc.version == state.version]
     waiting = [alloc for alloc in current if not alloc.healthy]
-    checks = failing([alloc.id for alloc in waiting])
-    waits = [
-        f"{alloc.name} on {alloc.node} to be healthy{f' ({checks[alloc.id]})' if alloc.id in checks else ''}"
-        for alloc in waiting
-    ]
+    faults: dict[str, str] = {}
+    with suppress(AgentApiError):  # they only explain the wait
+        instances = instances_of(cluster, submitted, waiting)
+        faults = {alloc.id: why_unhealthy(cluster, submitted, alloc, instances) for alloc in waiting}
+    waits = []
+    for alloc in waiting:
+        why = f" ({faults[alloc.id]})" if faults.get(alloc.id) else ""
+        waits.append(f"{alloc.name} on {alloc.node} to be healthy{why}")
     return Pending(f"{deployment} waits for {', '.join(waits) or 'Nomad, though all allocations are healthy'}")
 
 

@@ -26,9 +26,11 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_bootstrap_expect", 'if running["Bootstrap"]', "if False"),
     ],
     ("checks/per_agent.py", "checks_raft"): [("all_of", "if broken:", "if broken and False:")],
-    ("checks/registration.py", "checks_registration checks_services"): [
-        ("ServiceInstance.parse", 'if check["Status"] != "passing"', 'if check["Status"] == "critical"'),
+    ("checks/service_health.py", "checks_registration checks_services"): [
+        ("CheckResult.passes", 'in ("passing", "success")', 'not in ("critical", "failure")'),
         ("ServiceInstance.parse", 'service["Address"] or node["Address"]', 'node["Address"]'),
+    ],
+    ("checks/registration.py", "checks_registration checks_services"): [
         ("Registered.judge", "if wrong:", "if False:"),
     ],
     ("checks/nodes.py", "checks_registration"): [

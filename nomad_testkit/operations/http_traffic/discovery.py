@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -10,13 +9,11 @@ from typing import Any
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.agents.inventory import with_port
+from nomad_testkit.checks.service_health import ServiceInstance, nomad_registrations, service_instances
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, did_you_mean
 from nomad_testkit.jobs.services import services_of
-
-_ALLOCATION = re.compile(r"_nomad-task-([0-9a-f-]{36})")
-"""The beginning of the ids of the services that Nomad registers in Consul."""
 
 
 @dataclass(frozen=True)
@@ -74,23 +71,11 @@ class Discovery:
         return f"it is not registered in {where}{did_you_mean(self._service, known)}"
 
     def _in_consul(self, consul: Any) -> list[Endpoint]:
-        return [
-            Endpoint(
-                row["Service"]["Address"] or row["Node"]["Address"],
-                row["Service"]["Port"],
-                Listed.of(row["Node"]),
-                found[1] if (found := _ALLOCATION.match(row["Service"]["ID"])) else "",
-            )
-            for row in consul.health(self._service, passing=True)
-        ]
+        instances = service_instances(consul.health(self._service, passing=True))
+        return [Endpoint(one.address, one.port, one.listed, one.allocation) for one in instances]
 
     def _in_nomad(self, nomad: Any) -> list[Endpoint]:
-        rows = [
-            row
-            for space in nomad.get("/v1/services", namespace="*")
-            if any(entry["ServiceName"] == self._service for entry in space["Services"])
-            for row in nomad.get(f"/v1/service/{in_path(self._service)}", namespace=space["Namespace"])
-        ]
+        rows = list(nomad_registrations(nomad, self._service))
         if any(row["NodeID"] not in self._nodes for row in rows):
             self._nodes |= {node["ID"]: Listed.of(node) for node in nomad.nodes()}
         endpoints, unknown = [], None
@@ -109,15 +94,14 @@ class Discovery:
         """Return whether an instance has passed its checks once: Nomad lists it before its task has started."""
         if row["ID"] in self._passed:
             return True
-        path, space = f"allocation/{in_path(row['AllocID'])}", row["Namespace"]
-        allocation = nomad.get(f"/v1/{path}", namespace=space)
+        allocation = nomad.get(f"/v1/allocation/{in_path(row['AllocID'])}", namespace=row["Namespace"])
         job = allocation["Job"]
         groups = [group for group in job["TaskGroups"] if group["Name"] == allocation["TaskGroup"]]
         passed = allocation["ClientStatus"] == "running"
         services = services_of({**job, "TaskGroups": groups})
         if passed and any(service.get("Checks") for name, service in services if name == self._service):
-            checks = (nomad.get(f"/v1/client/{path}/checks", namespace=space) or {}).values()
-            passed = {check["Status"] for check in checks if check["Service"] == self._service} == {"success"}
+            instance = ServiceInstance.of_nomad(nomad, row)
+            passed = bool(instance.checks) and not instance.failing
         if passed:
             self._passed.add(row["ID"])
         return bool(passed)

@@ -17,10 +17,10 @@ from nomad_testkit.cluster.calls import callers, connect
 
 if TYPE_CHECKING:
     from nomad_testkit.checks.job_state import JobState
+    from nomad_testkit.checks.service_health import ServiceInstance
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.jobs.job import Job
-    from nomad_testkit.operations.project_jobs.health import Instance
 
 
 @dataclass
@@ -40,7 +40,7 @@ def call_job(
     cluster: Cluster,
     job: Job,
     state: JobState,
-    instances: Sequence[Instance],
+    instances: Sequence[ServiceInstance],
     required: Collection[str],
     rules: Callable[[], CloudRules],
 ) -> Calls:
@@ -48,7 +48,7 @@ def call_job(
     calls, homes = Calls(), {client["ID"]: host_of(cluster, client) for client in state.clients}
     for alloc in {(alloc.group, alloc.node_id): alloc for alloc in state.running}.values():
         targets: dict[tuple[str, int], list[str]] = {}
-        for one in (one for one in instances if one.alloc_id == alloc.id and one.port):
+        for one in (one for one in instances if one.allocation == alloc.id and one.port):
             targets.setdefault((one.address, one.port), []).append(f"the service {one.service}")
         services = set(targets)
         for port in ports_of(job.nomad.get(f"/v1/allocation/{alloc.id}")):

@@ -14,8 +14,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Literal
 
 from nomad_testkit.checks.causes import explained_state
-from nomad_testkit.checks.failing_checks import REFUSED
-from nomad_testkit.checks.listeners import host_of, why_refused
+from nomad_testkit.checks.listeners import host_of
 from nomad_testkit.checks.reachability import CloudRules
 from nomad_testkit.checks.scheduling import judge_state, why_no_place
 from nomad_testkit.cluster.answers import FORBIDDEN
@@ -23,7 +22,7 @@ from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.operations.project_jobs.calls import call_job
-from nomad_testkit.operations.project_jobs.health import instances_of, unhealthy
+from nomad_testkit.operations.project_jobs.health import instances_of, why_unhealthy
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -215,9 +214,7 @@ class Proof:
         """Judge a job whose allocations run: its checks, the settling time, and then its ports."""
         instances = instances_of(self.cluster, self.job, state.running)
         for alloc in state.running:
-            if why := unhealthy(self.job.spec, alloc.group, [one for one in instances if one.alloc_id == alloc.id]):
-                if REFUSED.search(why) and (cause := why_refused(self.cluster, self.job.nomad, alloc.id)):
-                    why += f"; {cause}"
+            if why := why_unhealthy(self.cluster, self.job, alloc, instances):
                 # The job's own healthy_deadline says how slowly it may start.
                 status = self.job.nomad.get(f"/v1/allocation/{alloc.id}").get("DeploymentStatus") or {}
                 self._waits(f"{alloc.name} on {alloc.node}: {why}", now, stuck=status.get("Healthy") is False)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from recorded_cluster import recorded
@@ -129,3 +130,16 @@ def test_a_services_own_address_comes_before_its_nodes() -> None:
 def test_only_a_nomad_that_should_register_itself_is_missing(config: dict[str, Any], verdict: object) -> None:
     cluster = recorded("healthy").with_answer("consul", "/v1/health/service/nomad?stale=", [])
     assert Registered("nomad", 3).verdict(cluster.with_answer("nomad", "/v1/agent/self", {"config": config})) == verdict
+
+
+@pytest.mark.parametrize(
+    ("agent", "said"), [(Mock(get=lambda _: {"c1": {"Output": "404"}}), "404"), (None, "no output")]
+)
+def test_the_output_of_a_young_check_comes_from_its_own_agent(agent: Mock | None, said: str) -> None:
+    allocation = "0a1b2c3d-0000-4000-8000-123456789abc"
+    service = {"ID": f"_nomad-task-{allocation}-group-api-api-http", "Address": "", "Port": 80}
+    check = {"Name": "ready", "CheckID": "c1", "Status": "critical", "Output": "", "ServiceID": service["ID"]}
+    of_node = {"Name": "Serf", "Status": "passing", "Output": "", "ServiceID": ""}
+    entry = {"Node": {"Node": "n1", "Address": "10.0.0.1"}, "Service": service, "Checks": [of_node, check]}
+    found = ServiceInstance.parse(entry, lambda: agent)
+    assert (found.allocation, list(map(str, found.checks))) == (allocation, [f"'ready' is critical: {said}"])

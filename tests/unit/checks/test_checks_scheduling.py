@@ -11,7 +11,6 @@ from verdicts import broken, everyone, first, pending
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, Check, Spread
 from nomad_testkit.checks.allocations import Allocation, will_replace
 from nomad_testkit.checks.evaluations import Evaluation, PlacementFailure
-from nomad_testkit.checks.failing_checks import failing_checks
 from nomad_testkit.checks.placement import why_not_placed, why_unplaced
 from nomad_testkit.checks.scheduling import JobState, JobView, judge_state
 from nomad_testkit.jobs.demands import Client, Needs
@@ -427,26 +426,6 @@ def test_the_event_that_tells_most_is_shown(states: object, event: str) -> None:
     alloc = Allocation.parse({**facts, **failed})
     assert alloc.event == event
     assert str(alloc) == f"x[0] on n-1 is failed: {event}"
-
-
-def test_the_checks_that_keep_an_allocation_from_being_healthy_are_told() -> None:
-    cluster = recorded("web-running")
-    nomad, consul = cluster.servers[0].nomad, cluster.servers[0].consul
-    critical = {"Name": "ready", "ServiceID": "_nomad-task-a1-group-api-api-http", "Output": "HTTP GET /x:\n 404 gone "}
-    cluster.answers.setdefault("consul", {})
-    cluster.with_answer("consul", "/v1/health/state/critical", [critical, critical | {"ServiceID": "other"}])
-    own = {"1": {"Check": "port", "Status": "failure", "Output": "refused"}, "2": {"Check": "ok", "Status": "success"}}
-    cluster.with_answer("nomad", "/v1/client/allocation/a2/checks", own)
-    assert failing_checks(nomad, consul, ["a1", "a2", "a3"]) == {
-        "a1": "check 'ready' is critical: HTTP GET /x: 404 gone",
-        "a2": "check 'port' is failing: refused",
-    }
-    # The servers do not know yet what a new check says.
-    young = critical | {"Output": "", "Node": "n1", "CheckID": "c1"}
-    cluster.with_answer("consul", "/v1/health/state/critical", [young])
-    cluster.with_answer("consul", "/v1/agent/checks", {"c1": {"Output": "404 gone"}})
-    for agents, said in (({"n1": consul}, ": 404 gone"), ({}, ": no output")):
-        assert failing_checks(nomad, consul, ["a1"], agents.get)["a1"] == f"check 'ready' is critical{said}"
 
 
 # -- spread

@@ -81,7 +81,7 @@ def test_clients_are_asked_if_acls_hide_a_service_from_the_servers_dns(
 def native(cluster: RecordedCluster, *checks: str) -> str:
     """Let Nomad have registered the service, with an instance for each status of a check."""
     service = service_of(cluster)
-    entry = {"ServiceName": service, "NodeID": "n1", "Address": "172.31.16.21"}
+    entry = {"ServiceName": service, "Namespace": "default", "NodeID": "n1", "Address": "172.31.16.21"}
     entries = [{**entry, "AllocID": f"a{number}", "Port": 24000 + number} for number in range(len(checks))]
     listed = [{"Namespace": "default", "Services": [{"ServiceName": service}]}]
     cluster.with_answer("nomad", IN_NOMAD, listed)
