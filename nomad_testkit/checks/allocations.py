@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import takewhile
 from typing import Any, Self
+
+from nomad_testkit.checks.intended_exits import IntendedExits, intended_exits
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +45,7 @@ class Allocation:
     """When it was created, in nanoseconds since the epoch."""
     hits_embedded_limit: bool = False
     """Whether a task needs something that hosts of the embedded target cannot provide."""
+    intended_exits: IntendedExits = field(default_factory=IntendedExits)
 
     @classmethod
     def parse(cls, alloc: Mapping[str, Any], group: Mapping[str, Any] | None = None, *, finite: bool = False) -> Self:
@@ -72,6 +75,7 @@ class Allocation:
             created=int(alloc.get("CreateIndex") or 0),
             node_id=str(alloc.get("NodeID", "")),
             created_at=int(alloc.get("CreateTime") or 0),
+            intended_exits=intended_exits(states, group or {}),
         )
 
     @property

@@ -60,7 +60,7 @@ def _instances(host: Host, service: str) -> tuple[ServiceInstance, ...]:
     if not entries:
         return ()
     nodes = {str(node["ID"]): str(node["Name"]) for node in host.nomad.nodes(stale=True)}
-    return tuple(_instance(host.nomad, entry, nodes.get(entry["NodeID"], entry["NodeID"])) for entry in entries)
+    return tuple(_instance(host.nomad, entry, nodes.get(entry["NodeID"]) or entry["NodeID"]) for entry in entries)
 
 
 def _instance(nomad: NomadClient, entry: Mapping[str, Any], node: str) -> ServiceInstance:

@@ -111,7 +111,7 @@ def _shared_resources(spec: Mapping[str, Any]) -> Iterator[str]:
         networks = [*(group.get("Networks") or ())]
         for task in group["Tasks"]:
             networks += (task.get("Resources") or {}).get("Networks") or ()
-            yield from (f"a writable mount of {source}" for source in _writable_mounts(task.get("Config") or {}))
+            yield from (f"a writable mount of {source}" for source in writable_mounts(task.get("Config") or {}))
             if task.get("CSIPluginConfig"):
                 yield f"the CSI plugin {task['CSIPluginConfig'].get('ID')}"
         for port in (port for network in networks for port in network.get("ReservedPorts") or ()):
@@ -125,7 +125,7 @@ def _shared_resources(spec: Mapping[str, Any]) -> Iterator[str]:
             yield f"the gateway {name}, whose configuration entry would stay in Consul"
 
 
-def _writable_mounts(config: Mapping[str, Any]) -> Iterator[str]:
+def writable_mounts(config: Mapping[str, Any]) -> Iterator[str]:
     """Yield the host paths and named volumes that a container can write to; relative paths are the task's own."""
     for volume in map(str, _listed(config.get("volumes"))):
         source, _, rest = volume[2:].partition(":")  # the colon of a Windows drive does not count

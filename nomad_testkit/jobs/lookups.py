@@ -1,0 +1,144 @@
+"""What a job looks up while it runs: services, Consul keys, Nomad variables, secrets, and facts of its client."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from nomad_testkit.jobs.services import services_of
+
+Json = Mapping[str, Any]
+Kind = Literal["key", "variable", "secret"]
+
+_ACTION = re.compile(r"\{\{.*?\}\}", re.DOTALL)
+_SERVICE_CALL = re.compile(r"""\b(?:service|nomadService|connect)\s[^"`|}]*["`](?:[\w-]+\.)?([\w-]+)[^"`%]*["`]""")
+_SERVICE_NAME = re.compile(r"([\w-]+)\.(?:service|connect|virtual)\.(?:[\w-]+\.)?consul\b")
+_DATA_CALL = re.compile(r"""(?<![\w.$])(key|nomadVar|secret)\s+(?:["`]([^"`]+)["`](?=\s*[-|)}]))?""")
+_KIND_OF_FUNCTION: Mapping[str, Kind] = {"key": "key", "nomadVar": "variable", "secret": "secret"}
+_DEPENDENCY = re.compile(r"\b(kv\.block|nomad\.var\.block|vault\.read)\(([^()@]+)(?:@[^()]*)?\)")
+"""How Nomad's events name what a template waits for."""
+_KIND_OF_DEPENDENCY: Mapping[str, Kind] = {"kv.block": "key", "nomad.var.block": "variable", "vault.read": "secret"}
+_FIELD = {
+    "variable": re.compile(r"""(?:[\s({-]|\$\w+)\.(\w+)|\bindex\s+\S+\s+"([^"]+)\""""),
+    "secret": re.compile(r"""\.Data\.data\.(\w+)|\bindex\s+\S*\.Data\.data\s+"([^"]+)"|\.Data\.(?!data\b)(\w+)"""),
+}
+_METHODS = ("Keys", "Values", "Tuples", "Metadata", "Parent", "Key", "Value", "Address", "Port")
+_NODE_FACT = re.compile(r"\$\{((?:meta|attr)\.[\w.-]+)\}")
+
+
+def looked_up_services(spec: Json) -> set[str]:
+    """Name the services of other jobs that a job finds by a template, by DNS or as an upstream."""
+    names: set[str] = set()
+    for task in _tasks(spec):
+        names.update(_SERVICE_NAME.findall(json.dumps([task.get(key) for key in ("Config", "Env", "Templates")])))
+        for template in task.get("Templates") or ():
+            names.update(_SERVICE_CALL.findall(_actions(template)))
+    for _, service in services_of(spec):
+        proxy = ((service.get("Connect") or {}).get("SidecarService") or {}).get("Proxy") or {}
+        names.update(upstream["DestinationName"] for upstream in proxy.get("Upstreams") or ())
+    return names - {name for name, _ in services_of(spec)}
+
+
+def restarts_with_services(group: Json) -> bool:
+    """Return whether a task of a group is restarted whenever a service that its template lists moves."""
+    templates = [template for task in group["Tasks"] for template in task.get("Templates") or ()]
+    restarting = [one for one in templates if (one.get("ChangeMode") or "restart") == "restart" and not one.get("Once")]
+    return any(re.search(r"\b(service|nomadService|connect)\s", _actions(one)) for one in restarting)
+
+
+def node_facts(spec: Json, group: Json) -> set[str]:
+    """Name the attributes and meta keys of the client that a group's tasks and services get as values."""
+    owners = (group, *group["Tasks"])
+    values = [owner.get(key) for owner in owners for key in ("Config", "Env", "Meta", "Services")]
+    return set(_NODE_FACT.findall(json.dumps([spec.get("Meta"), *values])))
+
+
+@dataclass(frozen=True, slots=True)
+class Datum:
+    """A Consul key, a Nomad variable or a Vault secret that a template reads."""
+
+    kind: Kind
+    path: str
+    namespace: str = ""
+    """That of a variable."""
+    fields: tuple[str, ...] = field(default=(), compare=False)
+    """The items that the template seems to use."""
+
+    def __str__(self) -> str:
+        return f"the {self.kind} {self.path}"
+
+    @property
+    def remedy(self) -> str:
+        """The line that provides it.
+
+        >>> print(Datum("variable", "nomad/jobs/web", "shop", ("user", "password")).remedy)
+        nomad var put -namespace=shop nomad/jobs/web user=VALUE password=VALUE
+        """
+        fields = self.fields or ("KEY",)
+        if self.kind == "key":
+            return shlex.join(["consul", "kv", "put", self.path, "VALUE"])
+        if self.kind == "variable":
+            items = [f"{name}=VALUE" for name in fields]
+            return shlex.join(["nomad", "var", "put", f"-namespace={self.namespace}", self.path, *items])
+        path, values = json.dumps(self.path), json.dumps(dict.fromkeys(fields, "VALUE"))
+        return f"nomad_vault.allow({path}); nomad_vault.write({path}, **{values})"
+
+
+def data_read_by(spec: Json) -> list[Datum]:
+    """List what a job's templates read under a literal path, and cannot be rendered without."""
+    found = []
+    for actions in _all_actions(spec):
+        if not re.search(r"\b(keyExists|nomadVarExists)\b", actions):  # such a template may do without
+            found += [(_KIND_OF_FUNCTION[name], path) for name, path in _DATA_CALL.findall(actions) if path]
+    return list(dict.fromkeys(_datum(spec, kind, path) for kind, path in found))
+
+
+def data_missed_in(event: str, spec: Json) -> list[Datum]:
+    """List what a task's event names as missing or denied."""
+    found = [(_KIND_OF_DEPENDENCY[name], path) for name, path in _DEPENDENCY.findall(event)]
+    return list(dict.fromkeys(_datum(spec, kind, path) for kind, path in found))
+
+
+def _datum(spec: Json, kind: Kind, written: str) -> Datum:
+    path = written.partition("@")[0].strip("/")
+    if kind == "key":
+        return Datum(kind, path)
+    fields = _fields(spec, kind, path)
+    if kind == "variable":
+        return Datum(kind, path, spec.get("Namespace") or "default", fields)
+    # For a version 2 store, a template may leave out the "data" after the mount.
+    mount, _, rest = path.partition("/")
+    return Datum(kind, f"{mount}/data/{rest.removeprefix('data/')}", fields=fields)
+
+
+def _fields(spec: Json, kind: Kind, path: str) -> tuple[str, ...]:
+    """Name the items that are used between a lookup of this path, or of a computed one, and the next lookup."""
+    names: list[str] = []
+    for actions in _all_actions(spec):
+        calls = [call for call in _DATA_CALL.finditer(actions) if call[1] != "key"]
+        ends = [*(call.start() for call in calls[1:]), len(actions)]
+        for call, end in zip(calls, ends, strict=False):
+            if _KIND_OF_FUNCTION[call[1]] == kind and (not call[2] or call[2].strip("/").startswith(path)):
+                names += ("".join(groups) for groups in _FIELD[kind].findall(actions[call.end() : end]))
+    return tuple(dict.fromkeys(name for name in names if name not in _METHODS))
+
+
+def _tasks(spec: Json) -> Iterator[Json]:
+    return (task for group in spec["TaskGroups"] for task in group["Tasks"])
+
+
+def _all_actions(spec: Json) -> list[str]:
+    return [_actions(template) for task in _tasks(spec) for template in task.get("Templates") or ()]
+
+
+def _actions(template: Json) -> str:
+    """Return a template without its plain text and its comments, with the usual delimiters."""
+    text = template.get("EmbeddedTmpl") or ""
+    if (left := template.get("LeftDelim") or "{{") != "{{":
+        text = text.replace("{{", "").replace("}}", "")
+        text = text.replace(left, "{{").replace(template.get("RightDelim") or "}}", "}}")
+    return " ".join(action for action in _ACTION.findall(text) if not re.match(r"\{\{-?\s*/\*", action))
