@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from contextlib import suppress
 from dataclasses import replace
 from itertools import product
-from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.access import SHELL
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
-from nomad_testkit.errors import TestkitError
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.agent import AgentName
@@ -33,7 +30,7 @@ def env(name: str | None, as_json: bool) -> None:
     another cluster or account are unset. Secrets are read from owner-only files; --json prints the paths of these
     files.
     """
-    from nomad_testkit.cluster.shell_environment import shell_environment
+    from nomad_testkit.cluster.shell_environment import cached_programs, shell_environment
 
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
@@ -54,16 +51,3 @@ def leading_servers(cluster: Cluster) -> dict[str, str]:
             forward = f"nomad-testkit port-forward {shlex.quote(host.name)} {url.port}"
             say(f"{urls[agent]} answers only through SSH; `{forward}` brings it to 127.0.0.1")
     return urls
-
-
-def cached_programs(cluster: Cluster) -> tuple[Path, ...]:
-    """List the cache's folders of the agents in the versions that `cluster` runs."""
-    from nomad_testkit.downloads.agents.sources import cached_agent
-    from nomad_testkit.downloads.cache import Cache
-
-    folders = []
-    for name in cluster.agents:
-        with suppress(TestkitError):  # the agent does not answer, or the cache cannot be read
-            if agent := cached_agent(name, getattr(cluster, name).version(), cache=Cache()):
-                folders.append(agent.path.parent)
-    return tuple(folders)

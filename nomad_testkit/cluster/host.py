@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import shlex
+import socket
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -226,6 +228,10 @@ class Host(OldHost):
     def connect_through_shell(self, agent: AgentName) -> NomadClient | ConsulClient:
         """Create another client of an agent, which connects from the host itself; the caller closes it."""
         return self._access.through_shell(agent)
+
+    def tunnel_to(self, agent: AgentName) -> Callable[[], socket.socket]:
+        """Return a function that connects to an agent's API from the host itself, and raises OSError."""
+        return partial(self._access.tunnel, agent, COMMAND_TIMEOUT)
 
     def connect_consul(self, *, timeout: float) -> ConsulClient:
         """Create another client of this host's Consul agent, with a time-out in seconds; the caller closes it."""

@@ -5,16 +5,21 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.ec2.access_key import SECRET_KEY
 from nomad_testkit.ec2.aws_variables import ENFORCING, bypassing
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.targets.source import CONNECTED
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
 
 _REDIRECTING = (
     *("NOMAD_ADDR", "NOMAD_TOKEN", "NOMAD_REGION", "NOMAD_NAMESPACE", "NOMAD_CACERT", "NOMAD_CAPATH"),
@@ -128,3 +133,16 @@ def _connected(target: Mapping[str, Any]) -> ShellEnvironment:
         if "@" not in os.environ.get(ADDRESS[agent], "") or address_of(agent) != url:
             values[ADDRESS[agent]] = url
     return ShellEnvironment(values, {}, tuple(unset))
+
+
+def cached_programs(cluster: Cluster) -> tuple[Path, ...]:
+    """List the cache's folders of the agents in the versions that `cluster` runs."""
+    from nomad_testkit.downloads.agents.sources import cached_agent
+    from nomad_testkit.downloads.cache import Cache
+
+    folders = []
+    for name in cluster.agents:
+        with suppress(TestkitError):  # the agent does not answer, or the cache cannot be read
+            if agent := cached_agent(name, getattr(cluster, name).version(), cache=Cache()):
+                folders.append(agent.path.parent)
+    return tuple(folders)
