@@ -219,10 +219,8 @@ class Traffic:
             if error.status is not None:  # every caller keeps its old instances, so requests to them are not late
                 self._listed = time.time()
             raise
-        self._results.delisted |= dict.fromkeys(set(self._endpoints) - set(found), self._listed)
-        for endpoint in found:
-            self._results.delisted.pop(endpoint, None)
-            self._served.add(endpoint.allocation)
+        self._results.note_lookup(self._endpoints, self._listed, found)
+        self._served.update(endpoint.allocation for endpoint in found)
         self._endpoints, self._listed = found, began
 
     def _follow_hosts(self) -> None:
@@ -324,13 +322,7 @@ def traffic(
     rate = number("rate", rate, least=0.1, most=100, unit="requests a second")
     timeout, within = number("timeout", timeout, least=0.1, unit="s"), number("within", within, least=0, unit="s")
     with ExitStack() as stack:
-        # A copy has its own connections, and finds new hosts without changing `cluster` under the test's feet.
-        own = Cluster.from_description(cluster.describe(), target=cluster.target)
-        own.names.update(cluster.names)
-        for host in own.hosts:
-            host.rename(own.names[host.instance_id])
-        stack.callback(own.close)
-        flow = Traffic(own, name, request, rate=rate, timeout=timeout)
+        flow = Traffic(stack.enter_context(own_copy(cluster)), name, request, rate=rate, timeout=timeout)
         stack.callback(listen(flow._hear))
         stack.callback(flow._stop, at_once=True)
         flow._start(within)
@@ -343,6 +335,19 @@ def traffic(
             raise
         flow._stop()
         flow._require_proof()
+
+
+@contextmanager
+def own_copy(cluster: Cluster) -> Iterator[Cluster]:
+    """Yield a copy that has its own connections, and finds new hosts without changing `cluster` under a test's feet."""
+    own = Cluster.from_description(cluster.describe(), target=cluster.target)
+    own.names.update(cluster.names)
+    for host in own.hosts:
+        host.rename(own.names[host.instance_id])
+    try:
+        yield own
+    finally:
+        own.close()
 
 
 def parse_target(service: object, path: str, headers: Mapping[str, str]) -> tuple[str, Request]:

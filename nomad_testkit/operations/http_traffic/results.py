@@ -74,6 +74,12 @@ class Results:
             attempts = _without_cut_off(attempts, fault)
         return attempts
 
+    def note_lookup(self, earlier: Iterable[Endpoint], listed: float, found: Sequence[Endpoint]) -> None:
+        """Record what discovery has `found`; the lookup that had the `earlier` instances began at `listed`."""
+        self.delisted |= dict.fromkeys(set(earlier) - set(found), listed)
+        for endpoint in found:
+            self.delisted.pop(endpoint, None)
+
     def _ordered(self) -> list[Attempt]:
         return sorted(self.attempts, key=lambda attempt: attempt.began)
 

@@ -31,9 +31,9 @@ _TRIAL_SECONDS = 5.0
 class Routes:
     """The senders of one traffic; `cluster` is a copy that only the traffic uses."""
 
-    def __init__(self, cluster: Cluster, request: Request, *, timeout: float) -> None:
+    def __init__(self, cluster: Cluster, request: Request, *, timeout: float, route: str = HERE) -> None:
         self._cluster, self._request, self._timeout = cluster, request, timeout
-        self.route = HERE
+        self.route = route
         self._groups: Sequence[str] = ()
         """The groups whose hosts reach the service."""
         self._senders: dict[str, HostSender] = {}
@@ -111,6 +111,16 @@ class Routes:
             return Outcome(UNMEASURED, "no host can send")
         instance_id, sender = senders[next(self._turns[endpoint]) % len(senders)]
         return replace(sender.send(self._to(endpoint), self._timeout), sender=instance_id)
+
+    def send_at_home(self, endpoint: Endpoint, request: Request) -> Outcome:
+        """Send any request to an instance from its own host, unless its address is a stranger's."""
+        host = self.host_of(endpoint)
+        if host is None or host not in self._shells():
+            return Outcome(UNMEASURED, "its host has no SSH, or does not run")
+        if not (endpoint.address in host.addresses or _is_loopback(endpoint.address)):
+            return Outcome(UNMEASURED, "its address is not that of its host")
+        to_instance = replace(request, address=endpoint.address, port=endpoint.port)
+        return self._sender(host, revive=False).send(to_instance, self._timeout)
 
     def host_of(self, endpoint: Endpoint) -> Host | None:
         """Return the running host of an instance."""

@@ -22,6 +22,8 @@ from nomad_testkit.ssh import SshConnection
 
 OK, UNMEASURED = "ok", "unmeasured"
 REFUSED, TIME_OUT, UNREACHABLE, RESET, NO_INSTANCE = "refused", "time-out", "unreachable", "reset", "no instance"
+TCP = "tcp"
+"""The scheme of a request that only opens a connection; only hosts can send one."""
 _SLACK = 60.0
 """Seconds beyond a request's time-out after which a silent sender counts as dead."""
 _STALLED = 1.0
@@ -49,6 +51,8 @@ class Request:
         >>> Request("web", 80).escaped()[:30]
         'GET\\x20/\\x20HTTP/1.1\\x0d\\x0aHo'
         """
+        if self.scheme == TCP:
+            return ""
         given = {name.title(): value for name, value in self.headers.items()}
         headers = {"Host": self.authority, "User-Agent": "nomad-testkit", **given, "Connection": "close"}
         lines = [f"GET {self.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
@@ -111,6 +115,7 @@ def _chain(error: BaseException | None) -> Iterator[BaseException]:
 _ONE_REQUEST = r"""
 exec 3<>"/dev/tcp/$2/$3" || exit 10
 echo "$1 connected" >&4
+[ -n "$REQUEST" ] || { echo 200; exit; }
 trap '' PIPE
 printf %b "$REQUEST" >&3 && read -r _ status _ <&3 || exit 11
 length=
