@@ -111,7 +111,15 @@ class JobEvent:
     failed: bool = False
     """Whether it fails the test."""
     warnings: tuple[str, ...] = ()
-    """What the servers say about its file; after a change, only what is new."""
+    """What the servers say about its file; after a change, what is new, such as a loss of data."""
+    runs_only_once: bool = False
+    statuses: Mapping[str, int] = field(default_factory=dict)
+    """The highest HTTP status of each of its pages, by the name of the request."""
+
+    @property
+    def is_judged(self) -> bool:
+        """Whether the test has shown all that it can about the job. One that fails before a change is not run again."""
+        return self.after != "not judged" or self.before == "fails" or (self.before == "works" and self.runs_only_once)
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from http import HTTPStatus
 
 from nomad_testkit.baseline.record import (
     CONFIG,
@@ -45,6 +46,9 @@ def is_loss(section: str, key: str, old: Value, new: Value) -> bool:
         return new is not None and (old is None or is_clearly_worse(key, old, new))
     if kind == WARNINGS:
         return False
+    if kind == JOBS and isinstance(old, int):
+        # The status of a page. A job's file may have changed since, and with it its paths and who may read them.
+        return old < HTTPStatus.BAD_REQUEST and isinstance(new, int) and new >= HTTPStatus.INTERNAL_SERVER_ERROR
     if kind == JOBS:
         return old == "works"
     if is_set(old) and not is_set(new):

@@ -17,6 +17,7 @@ from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import (
     AgentApiError,
     BrokenError,
+    CheckFailed,
     TestkitError,
     UsageError,
     WaitTimeout,
@@ -111,7 +112,8 @@ def run(
 
     FILE is an HCL file, a JSON file as printed by `nomad job inspect` or `nomad job run -output`, or a bundled
     job. If the job cannot be placed, its deployment fails or needs a promotion, or a task fails, Nomad's reasons are
-    shown and the exit code is 1. The job stays registered, as with `nomad job run`.
+    shown and the exit code is 1. So it is if a check of a service fails, or a host's firewall cuts it off. The job
+    stays registered, as with `nomad job run`.
 
     Variables work as with `nomad job run`: --var overrides --var-file, which overrides NOMAD_VAR_name in the
     environment. The job declares their types.
@@ -130,8 +132,10 @@ def run(
         failure = None
         if not (detach or not registered.get("EvalID")):  # a periodic or parameterized job has none
             try:
-                _await(submitted, timeout, chosen, cluster)
-            except (BrokenError, WaitTimeout) as error:
+                deadline = Deadline.after(timeout)
+                _await(submitted, deadline, chosen, cluster)
+                _prove(submitted, deadline, cluster)
+            except (BrokenError, CheckFailed, WaitTimeout) as error:
                 note_failed_tasks(error, submitted)
                 failure = with_names(full_message(error), cluster.names)
         shown = _allocations(submitted)
@@ -303,7 +307,7 @@ def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_j
     answer(facts, f"{job_id}{where} is stopped", as_json=as_json)
 
 
-def _await(submitted: Job, timeout: float, run: Run, cluster: Cluster) -> None:
+def _await(submitted: Job, deadline: Deadline, run: Run, cluster: Cluster) -> None:
     from nomad_testkit.checks.job_state import Goal
     from nomad_testkit.checks.placement import lacks_room
     from nomad_testkit.checks.scheduling import judge_state
@@ -324,7 +328,23 @@ def _await(submitted: Job, timeout: float, run: Run, cluster: Cluster) -> None:
     def tell(seen: str) -> None:
         say(with_names(seen, cluster.names))
 
-    wait_until(f"{submitted.id} to be {goal}", probe, deadline=Deadline.after(timeout), interval=0.5, on_pending=tell)
+    wait_until(f"{submitted.id} to be {goal}", probe, deadline=deadline, interval=0.5, on_pending=tell)
+
+
+def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
+    """Give a deployed service the proof of the suites, without their settling time. Raises CheckFailed."""
+    from nomad_testkit.operations.project_jobs.outcome import FAILS
+    from nomad_testkit.operations.project_jobs.proof import Proof, prove
+
+    if submitted.spec["Type"] in _FINITE:  # it is complete, which is all that the proof asks
+        return
+    stored = Job(cluster.nomad, submitted.nomad.job(submitted.id))  # with the servers' defaults and sidecars
+    proof = Proof(cluster, stored, settle=0)
+    prove(cluster, [proof], deadline.remaining())
+    outcome = proof.conclusion()
+    if outcome.state == FAILS:
+        raise CheckFailed(f"{submitted.id} does not work: {redact(outcome.seen)}")
+    say(with_names(f"{submitted.id}: {redact(outcome.seen)}", cluster.names))
 
 
 def _still_deploying(cluster: Cluster, submitted: Job, state: JobState) -> Pending | None:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from nomad_testkit.baseline.comparison import Comparison, Difference, compare, lines
-from nomad_testkit.baseline.record import FINDINGS, JOBS, SUITES, Group, Record, read_record
+from nomad_testkit.baseline.record import FINDINGS, JOBS, SUITES, Group, Record, Value, read_record
 from nomad_testkit.baseline.sources.findings import facts_of
 from nomad_testkit.baseline.wording import safe_key
 from nomad_testkit.nightly.build import Built
@@ -64,8 +64,11 @@ def news_of(project: Project, built: Built, report: RunReport) -> News:
 
 
 def _results(report: RunReport) -> Group:
-    """Return the jobs' rows, and the warnings of other tests than the audit's."""
-    jobs = {safe_key(event.job): event.after for event in report.jobs if not event.change}
+    """Return the jobs' rows and HTTP statuses, and the warnings of other tests than the audit's."""
+    jobs: dict[str, Value] = {}
+    for event in (event for event in report.jobs if not event.change):
+        jobs[safe_key(event.job)] = event.after
+        jobs |= {safe_key(f"{event.job}: {page}"): status for page, status in event.statuses.items() if status}
     others = [test for test in report.tests if _AUDIT not in test.nodeid]
     entries = [entry for test in others for entry in test.findings]
     warnings = [(entry["rule"], entry["found"]) for entry in entries if entry["status"] == "warning"]

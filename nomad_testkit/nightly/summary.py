@@ -10,10 +10,12 @@ from typing import Any
 
 from nomad_testkit.baseline.comparison import Comparison
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
+from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
 from nomad_testkit.nightly.night import Night, Step
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import causes
+from nomad_testkit.report.jobs import job_tables, judged_line
 from nomad_testkit.report.model import RunOutcome, RunReport, TestRecord
 from nomad_testkit.report.origin import origin
 from nomad_testkit.runs.substituted import stored_substitutions
@@ -78,8 +80,18 @@ def _as_test(step: Step, night: Night) -> TestRecord:
 
 def notes(night: Night) -> list[str]:
     """List what a reader would otherwise take for tested."""
-    verdict = night.verdict
-    return [f"no rollout: {verdict.no_rollout}"] if verdict and verdict.no_rollout else []
+    lines = []
+    if rows := _jobs(night):
+        lines.append(judged_line(rows))
+    if night.verdict and night.verdict.no_rollout:
+        lines.append(f"no rollout: {night.verdict.no_rollout}")
+    return lines
+
+
+def _jobs(night: Night) -> list[JobEvent]:
+    """Return the rows of the project's jobs on tonight's cluster, or else those of a change."""
+    tables = job_tables(night.tested.report.jobs) if night.tested and night.tested.report else []
+    return tables[0][1] if tables else []
 
 
 def named_amis(night: Night) -> dict[str, str]:
@@ -114,6 +126,7 @@ def facts(night: Night) -> dict[str, Any]:
         "losses": [loss.describe() for loss in comparison.losses],
         "changes": [change.describe() for change in comparison.others],
         "not_compared": list(comparison.not_compared),
+        "jobs": {"judged": sum(row.is_judged for row in _jobs(night)), "total": len(_jobs(night))},
         "notes": list(report.notes),
         "report": str(night.places.report),
         "substitutions": list(report.substitutions),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from nomad_testkit.events import JobEvent
 
@@ -18,6 +18,11 @@ def job_tables(events: Iterable[JobEvent]) -> list[tuple[str, list[JobEvent]]]:
     ]
 
 
+def judged_line(rows: Sequence[JobEvent]) -> str:
+    """Count the jobs of one table."""
+    return f"{sum(row.is_judged for row in rows)} of {len(rows)} jobs judged"
+
+
 def job_lines(events: Iterable[JobEvent]) -> list[str]:
     """Return the tables as lines of text.
 
@@ -25,6 +30,7 @@ def job_lines(events: Iterable[JobEvent]) -> list[str]:
     jobs before and after the rollout of nt-1:
       JOB  BEFORE  AFTER  CAUSE
       api  works   fails  it exits
+      1 of 1 jobs judged
     """
     lines = []
     for title, rows in job_tables(events):
@@ -35,4 +41,5 @@ def job_lines(events: Iterable[JobEvent]) -> list[str]:
             cells += [[*[""] * (2 + changed), f"{'new ' * changed}warning: {text}"] for text in row.warnings]
         widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
         lines += [f"{title}:", *(f"  {'  '.join(map(str.ljust, line, widths))}".rstrip() for line in cells)]
+        lines.append(f"  {judged_line(rows)}")
     return lines

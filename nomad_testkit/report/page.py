@@ -22,7 +22,7 @@ from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.report import causes
 from nomad_testkit.report.changes import brief, changes
-from nomad_testkit.report.jobs import job_tables
+from nomad_testkit.report.jobs import job_tables, judged_line
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.timelines import deployment_timeline, run_timeline
 from nomad_testkit.report.topology import by_group, host_names, titles, topology
@@ -117,6 +117,7 @@ def render(report: RunReport, folder: Path) -> str:
         faults=[(test, fault) for test in report.tests for fault in test.faults],
         findings=findings(report),
         job_tables=job_tables(report.jobs),
+        judged_line=judged_line,
     )
 
 

@@ -359,6 +359,25 @@ class Settings:
     accept_losses: bool = setting_field(
         False, read.switch, None, "list what the cluster has lost since the baseline or in a rollout, and do not fail"
     )
+    job_pre_script: Path | None = setting_field(
+        None, read.file, "FILE", "script that runs once before a cluster's jobs, with the variables of `env`"
+    )
+    job_check: Mapping[str, Path] = setting_field(
+        {},
+        read.job_check,
+        "JOB=FILE",
+        "script that checks a job before and after a change; repeatable",
+        repeatable=True,
+    )
+    job_once: tuple[str, ...] = setting_field(
+        (), str.strip, "JOB", "job that may run only once in a cluster; repeatable", repeatable=True
+    )
+    job_placeholders: bool = setting_field(
+        False, read.switch, None, "fill in the keys, variables and secrets that jobs miss with placeholders"
+    )
+    job_min_judged: float | None = setting_field(
+        None, read.percent, "PERCENT", "fail if a smaller share of the jobs is judged"
+    )
     ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
     """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
 
@@ -493,7 +512,7 @@ class Settings:
             value = getattr(self, setting.name)
             texts = {setting.name: format_value(value)}
             if setting.repeatable and not setting.listed:
-                texts = {f"{setting.name} {key}": self._unless_secret(key, value[key]) for key in value}
+                texts = {f"{setting.name} {key}": self._unless_secret(key, str(value[key])) for key in value}
             rows += [{"name": name, "value": text, "source": self.source(name)} for name, text in texts.items()]
         return rows
 
@@ -521,6 +540,9 @@ def empty_subject(metavar: str | None) -> str:
 
 def _seen_from(folder: Path, setting: Setting, text: str) -> str:
     """Resolve a path setting against a folder; return any other text unchanged."""
+    if setting.parse is read.job_check and "=" in text:
+        job, _, script = text.partition("=")
+        return f"{job}={folder / Path(script.strip()).expanduser()}"
     path = folder / Path(text).expanduser()
     if setting.parse in (read.folder, read.page, read.program, read.file, read.jobs, read.baseline) or (
         setting.parse is read.folder_or_name and path.exists()
@@ -556,11 +578,14 @@ SOURCES = ("source_mirror", "source_stand_in")
 _RARELY_USED = ("audit_strict", "accept_losses", "source_required", *SOURCES)
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)
 """How an example is deployed."""
-JOBS = ("jobs", "job_var_file", "job_settle_time")
+JOBS = (
+    *("jobs", "job_var_file", "job_settle_time"),
+    *("job_pre_script", "job_check", "job_once", "job_placeholders", "job_min_judged"),
+)
 """Which of the project's jobs the suites run, and how."""
 SUBJECTS = (
     *("target", "example", "ami", "from_ami", "attach", "var_file", "setup", "jobs", "job_var_file", *AGENTS),
-    *("workspace", "amis", "from_amis", "from_example", "baseline"),
+    *("workspace", "amis", "from_amis", "from_example", "baseline", "job_pre_script"),
 )
 """The settings that say what is tested."""
 

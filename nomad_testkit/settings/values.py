@@ -202,6 +202,18 @@ def jobs(text: str) -> Path:
     return path
 
 
+def job_check(text: str) -> tuple[str, Path]:
+    """Read a job's id and the path of its script."""
+    job, _, path = matching(r"[^=]*[^=\s]\s*=.+", "JOB=FILE, such as backup=checks/backup.sh")(text).partition("=")
+    return job.strip(), file(path.strip())
+
+
+def percent(text: str) -> float:
+    if not re.fullmatch(r"[0-9]{1,3}(\.[0-9]+)? ?%", text.strip()) or float(text.strip(" %")) > 100:
+        raise Wrong("a share from 0% to 100%, with its sign, such as 80%")
+    return float(text.strip(" %"))
+
+
 def names(text: str) -> tuple[str, ...]:
     """Read names, with commas between them."""
     parts = tuple(part.strip() for part in text.split(","))

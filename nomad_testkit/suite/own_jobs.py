@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pytest
+
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.downloads.agents.versions import is_newer
-from nomad_testkit.operations.project_jobs.proof import NOT_JUDGED, Outcome
-from nomad_testkit.operations.project_jobs.submission import JobFile, read_jobs
+from nomad_testkit.operations.project_jobs.options import JobOptions
+from nomad_testkit.operations.project_jobs.outcome import NOT_JUDGED, Outcome
+from nomad_testkit.operations.project_jobs.sources import JobFile, read_jobs
 from nomad_testkit.plugin.topologies import TOPOLOGIES
 from nomad_testkit.settings.job_files import SUFFIXES
 from nomad_testkit.targets.embedded.registry import job_images
 
 if TYPE_CHECKING:
-    import pytest
+    from nomad_testkit.operations.vault import Vault
 
 _FIRST_WITH_IDENTITIES = "1.7.0"
+_VAULT: pytest.StashKey[Vault] = pytest.StashKey()
 _UNASKED = "a connected cluster runs it only with the option --nomad-jobs, since it gets the real secrets of its id"
 
 
@@ -42,7 +47,7 @@ def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Se
     if not cluster.has("nomad"):
         return []
     jobs = read_jobs(cluster, settings.jobs or example_job_files(cluster), settings.job_var_file)
-    if not cluster.has("dedicated") and not settings.source("jobs").startswith("option"):
+    if not cluster.has("dedicated") and not _is_option(settings, "jobs"):
         return [replace(job, spec=None, obstacle=Outcome(NOT_JUDGED, _UNASKED)) for job in jobs]
     specs = [job.spec for job in jobs if job.spec]
     if specs and cluster.has("embedded"):
@@ -50,8 +55,31 @@ def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Se
             request.getfixturevalue("nomad_registry")
         tasks = [task for spec in specs for group in spec["TaskGroups"] for task in group["Tasks"]]
         if any(task.get("Vault") for task in tasks) and _can_get_vault(cluster):
-            request.getfixturevalue("nomad_vault")
+            request.node.stash[_VAULT] = request.getfixturevalue("nomad_vault")
     return jobs
+
+
+def job_options(request: pytest.FixtureRequest, settings: Settings, jobs: Sequence[JobFile]) -> JobOptions:
+    """Return how the `provided_jobs` of a test are run."""
+    checks, once = dict(settings.job_check), settings.job_once
+    if _is_option(settings, "jobs") or not jobs:
+        # The option selects some of the project's jobs, and the ini file's lines are about all of them.
+        ids = {job.written_id() for job in jobs}
+        checks = {job: checks[job] for job in checks if job in ids or _is_option(settings, f"job_check {job}")}
+        once = tuple(job for job in once if job in ids or _is_option(settings, "job_once"))
+    return JobOptions(
+        paths=settings.jobs,
+        pre_script=settings.job_pre_script,
+        checks=checks,
+        once=once,
+        placeholders=settings.job_placeholders,
+        min_judged=settings.job_min_judged or 0.0,
+        vault=request.node.stash.get(_VAULT, None),
+    )
+
+
+def _is_option(settings: Settings, name: str) -> bool:
+    return settings.source(name).startswith("option")
 
 
 def _can_get_vault(cluster: Cluster) -> bool:

@@ -45,7 +45,7 @@ from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
 from nomad_testkit.operations.project_jobs.verdicts import require_working
 from nomad_testkit.plugin.audit_hooks import record
-from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
+from nomad_testkit.suite.own_jobs import example_job_files, job_options, provided_jobs
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.base import group_of
 
@@ -164,7 +164,8 @@ def test_the_examples_jobs_run(
 ) -> None:
     """The jobs of --nomad-jobs; else the job files at the top of the example's folder; without any, a probe."""
     if nomad_settings.jobs and (own := provided_jobs(request, nomad_cluster, nomad_settings)):
-        require_working(nomad_cluster, own, settle=nomad_settings.job_settle_time)
+        options = job_options(request, nomad_settings, own)
+        require_working(nomad_cluster, own, settle=nomad_settings.job_settle_time, options=options)
         return
     with ExitStack() as stack:
         files = example_job_files(nomad_cluster)

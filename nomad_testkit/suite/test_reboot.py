@@ -17,7 +17,7 @@ from nomad_testkit import Cluster, Settings
 from nomad_testkit.operations.project_jobs.verdicts import surviving
 from nomad_testkit.operations.reboot import hosts as reboots
 from nomad_testkit.operations.reboot.coming_back import not_tried
-from nomad_testkit.suite.own_jobs import provided_jobs
+from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 
 pytestmark = [pytest.mark.reboot, pytest.mark.nomad_needs("disruption", "shell")]
 
@@ -39,7 +39,8 @@ def test_clients_come_back(nomad_cluster: Cluster, nomad_settings: Settings, req
     ]
     leave_out(nomad_cluster, "reboot of", {}, len(clients))
     jobs = provided_jobs(request, nomad_cluster, nomad_settings)
-    with surviving(nomad_cluster, "reboot", jobs, settle=nomad_settings.job_settle_time) as proved:
+    options = job_options(request, nomad_settings, jobs)
+    with surviving(nomad_cluster, "reboot", jobs, settle=nomad_settings.job_settle_time, options=options) as proved:
         reboots.reboot_clients(nomad_cluster, clients, within=nomad_settings.heal_timeout)
         proved.verify()
 

@@ -23,11 +23,12 @@ from nomad_testkit.operations import aged
 from nomad_testkit.operations.rollout.baseline import prepared_rehearsal
 from nomad_testkit.provision.terraform.changes.rollout_change import Change, Impossible, starting_settings
 from nomad_testkit.suite.own_clusters import hasten_votes, need_spare_server, own_cluster
-from nomad_testkit.suite.own_jobs import example_job_files, provided_jobs
+from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 from nomad_testkit.targets import Target, as_target, open_target
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
+    from nomad_testkit.operations.project_jobs.sources import JobFile
 
 log = logging.getLogger(__name__)
 
@@ -80,16 +81,17 @@ def nomad_cluster(change: Change, nomad_target: Target) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def _images_and_vault(request: pytest.FixtureRequest, nomad_cluster: Cluster, nomad_settings: Settings) -> None:
-    """What the project provides for its jobs."""
-    provided_jobs(request, nomad_cluster, nomad_settings)
+def jobs(request: pytest.FixtureRequest, nomad_cluster: Cluster, nomad_settings: Settings) -> list[JobFile]:
+    """The project's jobs, with the images and secrets that it provides for them."""
+    return provided_jobs(request, nomad_cluster, nomad_settings)
 
 
-@pytest.mark.usefixtures("_images_and_vault")
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,
     change: Change,
+    jobs: list[JobFile],
+    request: pytest.FixtureRequest,
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
 ) -> None:
     need_spare_server(nomad_cluster)
@@ -103,8 +105,8 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 ami=change.only_ami,
                 groups=sorted({host.instance.group for host in hosts}),
                 waivers=_nomad_waivers,
-                jobs=nomad_settings.jobs or example_job_files(nomad_cluster),
-                job_var_files=nomad_settings.job_var_file,
+                files=jobs,
+                options=job_options(request, nomad_settings, jobs),
                 settle=nomad_settings.job_settle_time,
                 accepted=Acceptance.of(nomad_settings),
             ) as begin_rehearsal,

@@ -2,6 +2,7 @@
 
 import logging
 import re
+import secrets
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,6 +27,7 @@ from nomad_testkit.checks import (
     UnitsActive,
 )
 from nomad_testkit.deployment.lifecycle import deployed
+from nomad_testkit.events import JobEvent, listen
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target
 
@@ -112,3 +114,25 @@ def variant(tmp_path: Path) -> Variant:
         return Example.load(folder).replace(**{"num_servers": 1, "num_clients": 0, **variables})
 
     return make
+
+
+@pytest.fixture
+def rows() -> Iterator[dict[str, JobEvent]]:
+    """The latest row of each of a project's jobs, by the name of its file."""
+    found: dict[str, JobEvent] = {}
+
+    def hear(event: object) -> None:
+        if isinstance(event, JobEvent):
+            found[Path(event.file).name.partition(".")[0] or event.job] = event
+
+    stop = listen(hear)
+    yield found
+    stop()
+
+
+@pytest.fixture
+def flag(nomad_cluster: Cluster) -> Iterator[str]:
+    """The path of a file that no client has."""
+    yield (path := f"/run/broken-{secrets.token_hex(4)}")
+    for host in nomad_cluster.clients:
+        host.run(f"rm -f {path}", sudo=True)

@@ -1,52 +1,21 @@
 """A project's jobs are proved before and after a change. Here the change is a file that appears on the clients."""
 
-import secrets
-from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
 import team_jobs
 from eventually import SECONDS
-from team_jobs import BATCH, NO_RETRY, NOT_JUDGED, WORKING, job, written
+from team_jobs import BATCH, NO_RETRY, NOT_JUDGED, WORKING, job, states, touch, written
 
 from nomad_testkit import Cluster
 from nomad_testkit.errors import CheckFailed, DeployError
-from nomad_testkit.events import JobEvent, listen
+from nomad_testkit.events import JobEvent
 from nomad_testkit.jobs.job import Job, prepare
 from nomad_testkit.operations import rehearsal
 from nomad_testkit.operations.project_jobs import proof
 from nomad_testkit.operations.project_jobs.ignored import ignored_settings
-from nomad_testkit.operations.project_jobs.submission import read_jobs
+from nomad_testkit.operations.project_jobs.sources import read_jobs
 from nomad_testkit.operations.project_jobs.verdicts import require_working, surviving
-
-
-@pytest.fixture
-def rows() -> Iterator[dict[str, JobEvent]]:
-    found: dict[str, JobEvent] = {}
-
-    def hear(event: object) -> None:
-        if isinstance(event, JobEvent):
-            found[Path(event.file).name.partition(".")[0] or event.job] = event
-
-    stop = listen(hear)
-    yield found
-    stop()
-
-
-@pytest.fixture
-def flag(nomad_cluster: Cluster) -> Iterator[str]:
-    yield (path := f"/run/broken-{secrets.token_hex(4)}")
-    for host in nomad_cluster.clients:
-        host.run(f"rm -f {path}", sudo=True)
-
-
-def touch(cluster: Cluster, flag: str) -> None:
-    for host in cluster.clients:
-        host.run(f"touch {flag}", sudo=True)
-
-
-def states(rows: Mapping[str, JobEvent]) -> dict[str, tuple[str, str]]:
-    return {name: (row.before, row.after) for name, row in rows.items()}
 
 
 def test_a_job_that_no_longer_works_fails_by_name_and_that_of_another_is_left_alone(

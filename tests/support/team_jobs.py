@@ -4,6 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from nomad_testkit import Cluster
+    from nomad_testkit.events import JobEvent
 
 IDLE = "exec sleep 9999"
 SERVE = "exec python3 -m http.server --directory local --bind ${NOMAD_IP_http} ${NOMAD_PORT_http}"
@@ -31,6 +36,30 @@ def job(name: str, script: str = IDLE, *, top: str = "", group: str = "", more: 
 def service(provider: str = "consul", path: str | None = "/", more: str = "") -> str:
     check = f'check {{\n type = "http"\n path = "{path}"\n interval = "1s"\n timeout = "30s"\n{more}\n}}' * bool(path)
     return f'{PORT}service {{\n name = "${{JOB}}"\n port = "http"\n provider = "{provider}"\n{check}\n}}\n'
+
+
+def template(text: str, file: str = "local/rendered") -> str:
+    return f'template {{\n destination = "{file}"\n data = <<EOT\n{text}\nEOT\n}}\n'
+
+
+_APP = """\
+import http.server, itertools, os, time
+calls = itertools.count()
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        status, body = %s
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(str(body).encode())
+address = os.environ["NOMAD_IP_http"], int(os.environ["NOMAD_PORT_http"])
+http.server.ThreadingHTTPServer(address, Handler).serve_forever()"""
+
+
+def app(name: str, answer: str, *, top: str = "", group: str = PORT, more: str = "") -> str:
+    """Return a job whose server answers with the status and body of a Python expression."""
+    return job(
+        name, "exec python3 local/app.py", top=top, group=group, more=more + template(_APP % answer, "local/app.py")
+    )
 
 
 def hook(name: str) -> str:
@@ -90,3 +119,19 @@ def breaking(flag: str) -> dict[str, tuple[str, str]]:
         "report": (job("report", fails, top=BATCH + YEARLY, group=NO_RETRY), "Exit Code: 3"),
         "migrate": (job("migrate", fails, top=BATCH, group=NO_RETRY), "Exit Code: 3"),
     }
+
+
+def touch(cluster: Cluster, flag: str) -> None:
+    """Create a file on all clients."""
+    for host in cluster.clients:
+        host.run(f"touch {flag}", sudo=True)
+
+
+def states(rows: Mapping[str, JobEvent]) -> dict[str, tuple[str, str]]:
+    return {name: (row.before, row.after) for name, row in rows.items()}
+
+
+def unexplained(rows: Mapping[str, JobEvent], causes: Mapping[str, str]) -> dict[str, str]:
+    """Return the cause and the warnings of each row that lacks the expected words."""
+    texts = {name: "; ".join([rows[name].cause, *rows[name].warnings]) for name in causes}
+    return {name: text for name, text in texts.items() if causes[name] not in text}

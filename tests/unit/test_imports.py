@@ -53,8 +53,8 @@ INSIDE = {
         "operations.project_jobs.verdicts suite.own_jobs"
     ),
     "own_jobs": (
-        "downloads.agents.versions operations.project_jobs.proof operations.project_jobs.submission plugin.topologies "
-        "settings.job_files"
+        "downloads.agents.versions operations.project_jobs.options operations.project_jobs.outcome "
+        "operations.project_jobs.sources plugin.topologies settings.job_files"
     ),
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
     "test_compare": "baseline.comparison baseline.observer baseline.record plugin.baseline_hooks",

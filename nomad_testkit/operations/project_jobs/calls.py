@@ -16,6 +16,7 @@ from nomad_testkit.checks.reachability import CloudRules, reach
 from nomad_testkit.cluster.calls import callers, connect
 
 if TYPE_CHECKING:
+    from nomad_testkit.checks.allocations import Allocation
     from nomad_testkit.checks.job_state import JobState
     from nomad_testkit.checks.service_health import ServiceInstance
     from nomad_testkit.cluster.cluster import Cluster
@@ -24,16 +25,47 @@ if TYPE_CHECKING:
 
 
 @dataclass
-class Calls:
-    """The calls of one job. Ports and services are named as in ``the port http of web``."""
+class Listener:
+    """An address and port of one allocation."""
 
+    alloc: Allocation
+    home: Host | None
+    address: str
+    port: int
+    services: list[str] = field(default_factory=list)
+    labels: list[str] = field(default_factory=list)
+    """Its names in the network block."""
+    caller: Host | None = None
+    """A host that has connected to it: another one, or else its own."""
+
+    @property
+    def names(self) -> list[str]:
+        """All that it is called, such as ``the port http of web``."""
+        services = [f"the service {name}" for name in self.services]
+        return services + [f"the port {label} of {self.alloc.group}" for label in self.labels]
+
+
+@dataclass
+class Calls:
+    """The calls of one job."""
+
+    listeners: list[Listener] = field(default_factory=list)
     responding: set[str] = field(default_factory=set)
-    """What responded in every allocation."""
+    """The names of what other hosts reached in every allocation."""
     defects: list[str] = field(default_factory=list)
     silent: dict[str, str] = field(default_factory=dict)
-    """Why the others did not respond."""
+    """Why they did not reach the others."""
     has_cause: bool = False
     """Whether the cause of a defect is known, so that the task does not just start slowly."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Call:
+    caller: Host | None = None
+    why_not: str = ""
+    """Why no other host connects."""
+    is_cut_off: bool = False
+    """Whether a host's firewall is the reason."""
 
 
 def call_job(
@@ -45,48 +77,66 @@ def call_job(
     rules: Callable[[], CloudRules],
 ) -> Calls:
     """Call each port and service once on each host. Raises AgentApiError and HostError."""
-    calls, homes = Calls(), {client["ID"]: host_of(cluster, client) for client in state.clients}
-    for alloc in {(alloc.group, alloc.node_id): alloc for alloc in state.running}.values():
-        targets: dict[tuple[str, int], list[str]] = {}
-        for one in (one for one in instances if one.allocation == alloc.id and one.port):
-            targets.setdefault((one.address, one.port), []).append(f"the service {one.service}")
-        services = set(targets)
-        for port in ports_of(job.nomad.get(f"/v1/allocation/{alloc.id}")):
-            targets.setdefault((port.address, port.number), []).append(f"the port {port.label} of {alloc.group}")
-        for (address, number), names in targets.items():
-            why, cut_off = _call(cluster, homes.get(alloc.node_id), address, number, rules)
-            calls.responding.update(names)
-            if not why:
-                continue
-            cause = why_refused(cluster, job.nomad, alloc.id) if "refused" in why else ""
-            why += f" ({cause})" * bool(cause)
-            calls.silent |= dict.fromkeys(names[:1], why) | dict.fromkeys(names[1:], "")
-            if any(name in required for name in names) or (cut_off and (address, number) in services):
-                calls.defects.append(f"{names[0]} on {alloc.node} does not respond to other hosts: {why}")
-                calls.has_cause |= cut_off or bool(cause)
-    calls.responding -= calls.silent.keys()
+    calls, unreached = Calls(_listeners(cluster, job, state, instances)), set[str]()
+    for listener in calls.listeners:
+        call, names = _call(cluster, listener, rules), listener.names
+        listener.caller = call.caller
+        calls.responding.update(names)
+        if not call.why_not:
+            continue
+        cause = why_refused(cluster, job.nomad, listener.alloc.id) if "refused" in call.why_not else ""
+        why = f"{call.why_not} ({cause})" if cause else call.why_not
+        calls.silent[names[0]] = why
+        unreached.update(names)
+        if any(name in required for name in names) or (call.is_cut_off and listener.services):
+            calls.defects.append(f"{names[0]} on {listener.alloc.node} does not respond to other hosts: {why}")
+            calls.has_cause |= call.is_cut_off or bool(cause)
+    calls.responding -= unreached
     return calls
 
 
-def _call(
-    cluster: Cluster, home: Host | None, address: str, port: int, rules: Callable[[], CloudRules]
-) -> tuple[str, bool]:
-    """Return why no other host can connect, empty if one can, and whether a host's firewall is the reason."""
+def _listeners(cluster: Cluster, job: Job, state: JobState, instances: Sequence[ServiceInstance]) -> list[Listener]:
+    """List those of one allocation of each group on each host."""
+    homes = {client["ID"]: host_of(cluster, client) for client in state.clients}
+    found: dict[tuple[str, str, int], Listener] = {}
+
+    def listener(alloc: Allocation, address: str, port: int) -> Listener:
+        return found.setdefault((alloc.id, address, port), Listener(alloc, homes.get(alloc.node_id), address, port))
+
+    for alloc in {(alloc.group, alloc.node_id): alloc for alloc in state.running}.values():
+        for one in instances:
+            if one.allocation == alloc.id and one.port:
+                listener(alloc, one.address, one.port).services.append(one.service)
+        for port in ports_of(job.nomad.get(f"/v1/allocation/{alloc.id}")):
+            listener(alloc, port.address, port.number).labels.append(port.label)
+    return list(found.values())
+
+
+def _call(cluster: Cluster, listener: Listener, rules: Callable[[], CloudRules]) -> _Call:
+    home, address, port = listener.home, listener.address, listener.port
     if home is None or not cluster.has("shell"):
-        return "a call needs SSH to the hosts", False
+        return _Call(why_not="a call needs SSH to the hosts")
+
+    def at_home() -> Host | None:
+        return None if connect(home, address, port) else home
+
+    if _is_loopback(address):
+        return _Call(at_home(), f"{address} is a loopback address")
     if address not in home.addresses:  # a job may register any address, and only the cluster's own are called
-        return f"{address} is {'a loopback address' if _is_loopback(address) else 'no address of its host'}", False
-    if not (others := [host for host in callers(home, [home], cluster.hosts) if host in cluster.own_hosts]):
-        return "a call needs a second host", False
+        return _Call(why_not=f"{address} is no address of its host")
+    if not (others := [host for host in callers(home, [], cluster.hosts) if host in cluster.own_hosts]):
+        return _Call(at_home(), "a call needs a second host")
     found = reach(home, port, others, rules(), lambda caller: connect(caller, address, port))
-    if found.caller or found.rule:
-        return found.rule, False
+    if found.caller:
+        return _Call(found.caller)
+    if found.rule:
+        return _Call(at_home(), found.rule)
     seen = f"TCP to {address}:{port} {'; '.join(found.errors)}"
-    if connect(home, address, port):
-        return seen, False
-    # Without the cloud's rules, a security group may be closed on purpose.
-    known = rules().known
-    return f"{seen}; its own host connects, so see the hosts' firewalls{' and security groups' * (not known)}", known
+    if not at_home():
+        return _Call(why_not=seen)
+    if not rules().known:  # a security group may be closed on purpose
+        return _Call(home, f"{seen}; its own host connects, so see the hosts' firewalls and security groups")
+    return _Call(home, f"{seen}; its own host connects, so see the hosts' firewalls", is_cut_off=True)
 
 
 def _is_loopback(address: str) -> bool:

@@ -3,40 +3,38 @@
 from __future__ import annotations
 
 import logging
+import math
 import re
 import time
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.causes import explained_state
-from nomad_testkit.checks.listeners import host_of
 from nomad_testkit.checks.reachability import CloudRules
 from nomad_testkit.checks.scheduling import judge_state, why_no_place
 from nomad_testkit.cluster.answers import FORBIDDEN
-from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.task_output import failed_outputs
-from nomad_testkit.operations.project_jobs.calls import call_job
+from nomad_testkit.operations.project_jobs import pages, placement
+from nomad_testkit.operations.project_jobs.busy import why_too_busy
+from nomad_testkit.operations.project_jobs.calls import Calls, call_job
+from nomad_testkit.operations.project_jobs.crashes import CRASHES, Crashes, without_intended_exits
 from nomad_testkit.operations.project_jobs.health import instances_of, why_unhealthy
+from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome, State
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.checks.job_state import JobState
+    from nomad_testkit.checks.service_health import ServiceInstance
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.jobs.job import Job
 
 logger = logging.getLogger(__name__)
-
-State = Literal["works", "fails", "not judged"]
-WORKS: State = "works"
-FAILS: State = "fails"
-NOT_JUDGED: State = "not judged"
 
 SETTLE = 30.0
 """Seconds for which a service has to stay healthy without a restart."""
@@ -46,33 +44,12 @@ LONG_RUN = 60.0
 """Seconds after which a batch job that has never completed counts as one that runs for long."""
 FIRST_GRACE, GRACE = 10.0, 30.0
 """Seconds for which a job has to look beyond repair: in its first proof, and once it has worked."""
-CRASHES = 2
-"""With how many crashes of one allocation a job is given up."""
-_ONE_CRASH = 10.0
-"""Seconds within which crashes count as one: a task may exit a few times while it waits for something."""
 THREADS = 8
 PROGRESS = 15.0
 """Seconds between two lines of progress."""
 _INTERVAL = 1.0
 _NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
 _NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download")
-
-
-@dataclass(frozen=True, slots=True)
-class Outcome:
-    """What a job has shown."""
-
-    state: State
-    seen: str
-    responding: frozenset[str] = frozenset()
-    """The ports and services that other hosts reached."""
-    places: frozenset[tuple[str, str]] = frozenset()
-    """For a system job, each task group with each group of hosts on which it ran."""
-    allocations: frozenset[str] = frozenset()
-    """The ids of those that ran."""
-    crashes: int = 0
-    runs_long: bool = False
-    """Whether a batch job ran without a failure, but did not end."""
 
 
 @dataclass
@@ -83,166 +60,222 @@ class Proof:
     job: Job
     settle: float
     before: Outcome | None = None
-    outcome: Outcome = Outcome(FAILS, "it was not looked at")
+    provide: Callable[[str], bool] = lambda event: False
+    """Gets the event of a task that waits for data, and returns whether it has provided some."""
+    outcome: Outcome = field(default_factory=lambda: Outcome(FAILS, "it was not looked at"))
     """What it has shown so far."""
     done: bool = False
     has_come_up: bool = False
+    _state: JobState | None = None
     _up_since: float | None = None
     _stuck_since: float | None = None
-    _ends: Counter[str] | None = None
-    """How often the tasks of each allocation and its predecessors have ended unasked."""
-    _crashes: dict[str, list[float]] = field(default_factory=dict)
+    _shortest_run: float = math.inf
+    """Of the runs that ended as the job's restart block intends."""
+    _asked: tuple[float, Mapping[str, pages.Answers]] | None = None
+    """When its pages were first requested, and their latest answers."""
 
-    @property
-    def crashes(self) -> int:
-        """How often one allocation has crashed since another job has come up, which it may have waited for."""
-        return max(map(len, self._crashes.values()), default=0)
+    def __post_init__(self) -> None:
+        self._crashes = Crashes(self.before)
 
     def is_over(self, now: float, *, late: bool) -> bool:
         """Return whether nothing more is to be learned. If it is `late`, only a settling time is still finished."""
         grace = GRACE if self.before else FIRST_GRACE
-        stuck = self._stuck_since is not None and now - self._stuck_since >= grace
-        crashing = self.crashes >= CRASHES + (self.before.crashes if self.before else 0)
-        settling = self._up_since is not None and now - self._up_since < self._window + PROGRESS
-        return self.done or stuck or crashing or (late and not settling)
+        is_stuck = self._stuck_since is not None and now - self._stuck_since >= grace
+        is_settling = self._up_since is not None and now - self._up_since < self._window + GRACE + PROGRESS
+        return self.done or is_stuck or self._crashes.are_too_many or (late and not is_settling)
 
     def forgive(self) -> None:
-        """Start anew, since another job has come up."""
-        self._crashes.clear()
+        """Start anew, since another job has come up, which this one may have waited for."""
+        self._crashes.forgive()
         self._stuck_since = None
 
     @property
     def _window(self) -> float:
         # After a crash it takes longer, or a task that crashes at longer intervals would pass between two.
-        return self.settle * (2 if self.crashes else 1)
+        return self.settle * (2 if self._crashes.count else 1)
+
+    @property
+    def _is_batch(self) -> bool:
+        return self.job.spec["Type"] in ("batch", "sysbatch")
 
     def look(self, now: float, rules: Callable[[], CloudRules]) -> None:
         """Look at the job once."""
         try:
-            state = explained_state(self.cluster, self.job.nomad, self.job)
-            self._count_crashes(state, now)
-            if self._up_since and state.everywhere and (state.in_flux or any(e.unfinished for e in state.evaluations)):
-                return  # each change of a client causes an evaluation, which says nothing about the job yet
-            finite = self.job.spec["Type"] in ("batch", "sysbatch")
-            verdict = judge_state(
-                state,
-                "complete" if finite else "running",
-                list(self.job.groups.items()),
-                asked_version=state.version,
-                has_consul=self.cluster.has("consul"),
-            )
-            if not isinstance(verdict, Ok):
-                self._not_yet(state, verdict, now, finite=finite)
-            elif stale := self._on_former_hosts(state):
-                self._waits(stale, now)
-            elif lost := self._lost_places(state):
-                self._waits(lost, now, stuck=True)
-            elif finite:
-                self.has_come_up = self.done = True
-                self.outcome = Outcome(WORKS, "a new run completed", places=self._places(state), crashes=self.crashes)
-            else:
-                self._serves(state, now, rules)
+            self._judge(self._observe(now), now, rules)
         except (AgentApiError, HostError) as error:  # it says nothing about the job, so its times go on
             self.outcome = Outcome(FAILS, str(error))
             if getattr(error, "status", None) == FORBIDDEN and not self.cluster.has("dedicated"):
                 self._waits(f"it needs a token with more rights: {error}", now, stuck=True, state=NOT_JUDGED)
 
+    def _observe(self, now: float) -> JobState:
+        state = explained_state(self.cluster, self.job.nomad, self.job)
+        allocations = tuple(without_intended_exits(alloc, self.before) for alloc in state.allocations)
+        self._state = state = replace(state, allocations=allocations)
+        self._shortest_run = min([self._shortest_run, *(one.intended_exits.shortest_run for one in state.running)])
+        if self._crashes.note(state, now):
+            self._up_since = None
+        return state
+
+    def _judge(self, state: JobState, now: float, rules: Callable[[], CloudRules]) -> None:
+        if self._up_since and state.everywhere and (state.in_flux or any(e.unfinished for e in state.evaluations)):
+            return  # each change of a client causes an evaluation, which says nothing about the job yet
+        verdict = judge_state(
+            state,
+            "complete" if self._is_batch else "running",
+            list(self.job.groups.items()),
+            asked_version=state.version,
+            has_consul=self.cluster.has("consul"),
+        )
+        if not isinstance(verdict, Ok):
+            self._not_yet(state, verdict, now)
+        elif stale := placement.on_former_hosts(self.cluster, state):
+            self._waits(stale, now)
+        elif self.before and (lost := placement.losses(self.cluster, self.job, state, self.before)):
+            self._waits(lost, now, stuck=True)
+        elif self._is_batch:
+            self._works(state, Outcome(WORKS, "a new run completed", crashes=self._crashes.count))
+        else:
+            self._serves(state, now, rules)
+
     def _waits(self, seen: str, now: float, *, stuck: bool = False, state: State = FAILS) -> None:
-        self._up_since, self.outcome = None, Outcome(state, seen)
+        """Note why the job is not up; its settling time will begin anew."""
+        self._up_since = None
+        self._falls_short(seen, now, stuck=stuck, state=state)
+
+    def _falls_short(self, seen: str, now: float, *, stuck: bool = False, state: State = FAILS) -> None:
+        self.outcome = Outcome(state, seen)
         self._stuck_since = (self._stuck_since or now) if stuck else None
 
-    def _count_crashes(self, state: JobState, now: float) -> None:
-        ends, asked, earlier = Counter[str](), set[str](), set[str]()
-        for alloc in state.allocations:
-            slot = f"{alloc.name} {alloc.node_id * state.everywhere}"
-            ends[slot] += alloc.restarts + (alloc.status == "failed") + len(alloc.replaced_at) * state.everywhere
-            if alloc.running and "re-rendered" in alloc.event:
-                asked.add(slot)
-            elif alloc.running and alloc.restarts and self.before and alloc.id not in self.before.allocations:
-                earlier.add(slot)  # it has crashed on its new host, while nobody looked
-        ended = earlier if self._ends is None else set(ends - self._ends)
-        for slot in ended - asked:
-            times = self._crashes.setdefault(slot, [])
-            times += [now] if not times or now - times[-1] >= _ONE_CRASH else []
-        self._ends, self._up_since = ends, None if ended else self._up_since
+    def _works(self, state: JobState, outcome: Outcome, *, is_final: bool = True) -> None:
+        places, facts = placement.places(self.cluster, state), placement.known_node_facts(self.job, state)
+        self.outcome = replace(outcome, places=places, node_facts=facts)
+        self.has_come_up, self.done, self._stuck_since = True, is_final, None
 
-    def _not_yet(self, state: JobState, verdict: Pending | Broken, now: float, *, finite: bool) -> None:
-        seen = verdict.seen if isinstance(verdict, Pending) else verdict.reason
+    def _not_yet(self, state: JobState, verdict: Pending | Broken, now: float) -> None:
+        """Judge a job whose allocations do not all run, or have not all completed."""
+        is_broken = isinstance(verdict, Broken)
+        seen = verdict.reason if isinstance(verdict, Broken) else verdict.seen
         wanted = [alloc for alloc in state.allocations if alloc.desired == "run" and alloc.version == state.version]
-        busy = [alloc for alloc in wanted if not alloc.complete]
-        quiet = bool(busy) and all(alloc.running and not alloc.troubled for alloc in busy)
-        if finite and quiet and isinstance(verdict, Pending) and (not self.before or self.before.runs_long):
-            self._up_since, self._stuck_since = self._up_since or now, None
-            self.outcome = Outcome(NOT_JUDGED, f"its run has not ended after {now - self._up_since:.0f} s")
-            if now - self._up_since >= max(LONG_RUN, self.settle):
-                self.done, self.outcome = True, Outcome(NOT_JUDGED, self.outcome.seen, runs_long=True)
-            return
-        # What the test's cluster lacks is no defect of the job, unless the job has had it.
-        hits_limit = any(alloc.hits_embedded_limit for alloc in state.allocations if alloc.version == state.version)
-        lacks = hits_limit or _NO_DATA.search(seen) or (_NO_DOWNLOAD.search(seen) and self.cluster.has("embedded"))
-        if not self.before and (lacks or why_no_place(state)):
-            self._waits(seen, now, stuck=isinstance(verdict, Broken) or bool(lacks), state=NOT_JUDGED)
+        open_ = [alloc for alloc in wanted if not alloc.complete]
+        is_quiet = bool(open_) and all(alloc.running and not alloc.troubled for alloc in open_)
+        if self._is_batch and is_quiet and not is_broken and (not self.before or self.before.runs_long):
+            self._runs_on(now)
+        elif not self.before and self._is_lacking(state, seen):  # no defect of the job, unless it has had it
+            self._waits(seen, now, stuck=not self.provide(seen), state=NOT_JUDGED)
+        elif not self.before and why_no_place(state):
+            self._waits(seen, now, stuck=is_broken, state=NOT_JUDGED)
         else:
-            final = any(alloc.status == "failed" for alloc in busy) and state.everywhere and not state.why_pending()
-            self._waits(seen, now, stuck=isinstance(verdict, Broken) or final)
-            if isinstance(verdict, Broken) and state.status == "dead" and busy:  # Nomad has given up
+            # Nomad does not replace the failed allocations of a system job.
+            is_final = state.everywhere and any(alloc.status == "failed" for alloc in open_) and not state.why_pending()
+            self._waits(seen, now, stuck=is_broken or is_final)
+            if is_broken and state.status == "dead" and open_:  # Nomad has given up, so no grace can help
                 self._stuck_since = now - GRACE
 
-    def _on_former_hosts(self, state: JobState) -> str:
-        """Name the allocations that Nomad takes for running only because it has not missed their hosts yet."""
-        index = HostIndex.of(self.cluster)
-        hosts = {client["ID"]: index.find(Listed.of(client)) for client in state.clients}
-        former = gone_ids(self.cluster)
-        stale = [alloc for alloc in state.running if (host := hosts.get(alloc.node_id)) and host.instance_id in former]
-        return "; ".join(f"{alloc.name} is on {alloc.node}, which is terminated" for alloc in stale)
+    def _is_lacking(self, state: JobState, seen: str) -> bool:
+        """Return whether the job needs data, a download or a feature that the test's cluster does not have."""
+        if any(alloc.hits_embedded_limit for alloc in state.allocations if alloc.version == state.version):
+            return True
+        return bool(_NO_DATA.search(seen) or (_NO_DOWNLOAD.search(seen) and self.cluster.has("embedded")))
 
-    def _places(self, state: JobState) -> frozenset[tuple[str, str]]:
-        hosts = {client["ID"]: host_of(self.cluster, client) for client in state.clients if state.everywhere}
-        placed = [alloc for alloc in state.allocations if alloc.running or alloc.complete]
-        return frozenset((alloc.group, host.instance.group) for alloc in placed if (host := hosts.get(alloc.node_id)))
-
-    def _lost_places(self, state: JobState) -> str:
-        """Name the hosts that a system job's constraints no longer select, about which Nomad says nothing."""
-        lost = sorted(self.before.places - self._places(state)) if self.before else []
-        return "; ".join(
-            f"its group {group!r} ran on the hosts of {hosts}, and no longer fits them"
-            for group, hosts in lost
-            if self.cluster.in_groups(hosts)
-        )
+    def _runs_on(self, now: float) -> None:
+        """Watch a batch job that runs without trouble."""
+        self._up_since, self._stuck_since = self._up_since or now, None
+        seconds = now - self._up_since
+        self.done = seconds >= max(LONG_RUN, self.settle)
+        self.outcome = Outcome(NOT_JUDGED, f"its run has not ended after {seconds:.0f} s", runs_long=self.done)
 
     def _serves(self, state: JobState, now: float, rules: Callable[[], CloudRules]) -> None:
-        """Judge a job whose allocations run: its checks, the settling time, and then its ports."""
+        """Judge a job whose allocations run: its checks, the settling time, its ports, and then its pages."""
         instances = instances_of(self.cluster, self.job, state.running)
+        if not (self._is_healthy(state, instances, now) and self._has_settled(state, now)):
+            return
+        required = self.before.responding if self.before else ()
+        calls = call_job(self.cluster, self.job, state, instances, required, rules)
+        if calls.defects:
+            self._falls_short("; ".join(calls.defects[:2]), now, stuck=calls.has_cause)
+            return
+        if self.before:
+            answers, is_final = pages.ask(self.before.pages, calls.listeners), True
+            if fallen := list(pages.fallen(self.before.pages, answers)):
+                self._falls_short("; ".join(fallen[:2]), now, stuck=True)
+                return
+        else:
+            answers, is_final = self._first_answers(calls, now)
+        outcome = Outcome(
+            WORKS,
+            self._summary(state, instances, calls, answers),
+            responding=frozenset(calls.responding),
+            allocations=frozenset(alloc.id for alloc in state.running),
+            pages=answers,
+            services=pages.pages_of_services(answers, calls.listeners),
+            shortest_run=self._window if self._shortest_run == math.inf else self._shortest_run,
+        )
+        self._works(state, outcome, is_final=is_final)
+
+    def _is_healthy(self, state: JobState, instances: Sequence[ServiceInstance], now: float) -> bool:
         for alloc in state.running:
             if why := why_unhealthy(self.cluster, self.job, alloc, instances):
                 # The job's own healthy_deadline says how slowly it may start.
                 status = self.job.nomad.get(f"/v1/allocation/{alloc.id}").get("DeploymentStatus") or {}
-                self._waits(f"{alloc.name} on {alloc.node}: {why}", now, stuck=status.get("Healthy") is False)
-                return
+                self._falls_short(f"{alloc.name} on {alloc.node}: {why}", now, stuck=status.get("Healthy") is False)
+                if not alloc.intended_exits.restarts:  # after each of those its checks fail for a moment
+                    self._up_since = None
+                return False
+        return True
+
+    def _has_settled(self, state: JobState, now: float) -> bool:
         self.has_come_up, self._up_since = True, self._up_since or now
-        if now - self._up_since < self._window:
-            troubled = "".join(f"; {alloc}" for alloc in [alloc for alloc in state.running if alloc.troubled][:1])
-            self._stuck_since = None
-            self.outcome = Outcome(FAILS, f"up for {now - self._up_since:.0f} of {self._window:g} s{troubled}")
-            return
-        calls = call_job(self.cluster, self.job, state, instances, self.before.responding if self.before else (), rules)
-        if calls.defects:
-            self._stuck_since = (self._stuck_since or now) if calls.has_cause else None
-            self.outcome = Outcome(FAILS, "; ".join(calls.defects[:2]))
-            return
-        shown = [f"{len(state.running)} running for {self._window:g} s without a restart"]
-        shown += ["checks pass"] * any(one.checks for one in instances)
-        shown += ["responds to other hosts"] * bool(calls.responding)
-        notes = [f"{name} is not reached: {why}" for name, why in calls.silent.items() if why]
-        notes += [f"it crashed once before: {one.event}" for one in state.running if one.troubled][: self.crashes]
-        seen, ids = "; ".join([", ".join(shown), *notes]), frozenset(alloc.id for alloc in state.running)
-        self.done, self.outcome = True, Outcome(WORKS, seen, frozenset(calls.responding), self._places(state), ids)
+        seconds = now - self._up_since
+        if seconds < self._window:
+            troubled = [str(alloc) for alloc in state.running if alloc.troubled]
+            self._falls_short("; ".join([f"up for {seconds:.0f} of {self._window:g} s", *troubled[:1]]), now)
+        return seconds >= self._window
+
+    def _first_answers(self, calls: Calls, now: float) -> tuple[Mapping[str, pages.Answers], bool]:
+        """Request its pages, and return whether the answers are final: only a second look shows the stable bodies."""
+        if self._asked is None:
+            found = pages.find_pages(self.job.spec, calls.listeners)
+            self._asked = now, found
+            return found, not found
+        since, earlier = self._asked
+        answers = pages.ask(earlier, calls.listeners)
+        self._asked = since, answers
+        # A task without a check may still be warming up.
+        may_recover = any(one.has_server_error for one in answers.values()) and now - since < min(self.settle, GRACE)
+        return answers, not may_recover
+
+    def _summary(
+        self, state: JobState, instances: Sequence[ServiceInstance], calls: Calls, answers: Mapping[str, pages.Answers]
+    ) -> str:
+        """Describe what a working service has shown."""
+        notes = [f"{name} is not reached: {why}" for name, why in calls.silent.items()]
+        notes += [f"{name} answers {one.shown()}" for name, one in answers.items() if one.has_server_error]
+        if self.before:
+            notes += pages.changed_bodies(self.before.pages, answers)
+        if self._crashes.count:
+            notes += [f"it crashed once before: {one.event}" for one in state.running if one.troubled][:1]
+        shown = [f"{len(state.running)} running"]
+        if self._window:
+            shown[0] += f" for {self._window:g} s without a {'restart' if self._shortest_run == math.inf else 'crash'}"
+        if self._shortest_run != math.inf:
+            notes.append(f"it exits with 0 after {self._shortest_run:.0f} s, as its restart block intends")
+        if any(one.checks for one in instances):
+            shown.append("checks pass")
+        if calls.responding:
+            shown.append("responds to other hosts")
+        if statuses := sorted({status for one in answers.values() for status in one.statuses if status}):
+            shown.append(f"answers HTTP {' and '.join(map(str, statuses))}")
+        return "; ".join([", ".join(shown), *notes])
 
     def conclusion(self) -> Outcome:
         """Return the outcome; that of a failure has what its task wrote."""
+        seen = self.outcome.seen
         if self.outcome.state != FAILS:
             return self.outcome
-        seen = f"it keeps crashing: {self.outcome.seen}" if self.crashes >= CRASHES else self.outcome.seen
+        if self._state and self.cluster.has("embedded") and (busy := why_too_busy(self._state, seen)):
+            return Outcome(NOT_JUDGED, f"{busy}: {seen}", is_machine_busy=True)
+        if self._crashes.count >= CRASHES:
+            seen = f"it keeps crashing: {seen}"
         with suppress(AgentApiError):
             for output in failed_outputs(self.job.nomad, self.job.allocations())[:1]:
                 seen += f"; its task {output.task} wrote: {output.cause}"
@@ -250,33 +283,40 @@ class Proof:
 
 
 def prove(cluster: Cluster, proofs: Sequence[Proof], within: float, cancelled: Callable[[], bool] = bool) -> None:
-    """Look at jobs until all proofs are over; `within` is the time in seconds that a job may take to come up.
+    """Look at jobs until all proofs are over; `within` is the time in seconds that the next job may take to come up.
 
     No job is given up while another one still starts, since it may need that one. Once `cancelled` returns True,
     the proofs stay unfinished.
     """
-    rules, starts, told = cache(lambda: CloudRules(cluster, cluster.hosts)), Deadline.after(within), time.monotonic()
+    rules = cache(lambda: CloudRules(cluster, cluster.hosts))
+    starts, told = Deadline.after(within), time.monotonic()
+    # Jobs that take turns at settling must not prolong it for ever.
+    overtime = 2 * max([LONG_RUN, *(proof.settle for proof in proofs)]) + GRACE + PROGRESS
 
     def probe() -> Ok[None] | Pending:
-        nonlocal told
-        now, open_ = time.monotonic(), [proof for proof in proofs if not proof.done]
+        nonlocal starts, told
+        open_ = [proof for proof in proofs if not proof.done]
         down = [proof for proof in open_ if not proof.has_come_up]
-        list(pool.map(lambda proof: proof.look(now, rules), open_))
-        risen = [proof for proof in down if proof.has_come_up]
-        for proof in (proof for proof in open_ if any(other is not proof for other in risen)):
-            proof.forgive()
+        list(pool.map(lambda proof: proof.look(time.monotonic(), rules), open_))
+        if risen := [proof for proof in down if proof.has_come_up]:
+            if len(risen) < len(down):  # many jobs on a small machine come up one after another
+                starts = Deadline.after(within)
+            for proof in open_:
+                if any(other is not proof for other in risen):
+                    proof.forgive()
+        now = time.monotonic()
         waiting = [proof for proof in open_ if not proof.is_over(now, late=starts.passed)]
-        if not waiting or end.passed or cancelled():
+        if not waiting or Deadline(starts.at + overtime).passed or cancelled():
             return Ok(None)
-        if time.monotonic() - told >= PROGRESS:
-            told, first = time.monotonic(), waiting[0]
-            logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(proofs), _brief(first))
+        if now - told >= PROGRESS:
+            told = now
+            logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(proofs), _brief(waiting[0]))
         return Pending("")
 
-    # Jobs that take turns at settling must not prolong it for ever.
-    end = Deadline(starts.at + 2 * max([LONG_RUN, *(proof.settle for proof in proofs)]) + PROGRESS)
+    # The probe ends it earlier.
+    longest = Deadline(starts.at + len(proofs) * (within + overtime) + overtime)
     with ThreadPoolExecutor(THREADS, thread_name_prefix="nomad-testkit-jobs") as pool:
-        wait_until("the jobs", probe, deadline=end, interval=_INTERVAL)
+        wait_until("the jobs", probe, deadline=longest, interval=_INTERVAL)
 
 
 def _brief(proof: Proof) -> str:

@@ -1,119 +1,38 @@
-"""Read a project's job files, submit them under their own ids, and start the runs of batch jobs."""
+"""Submit a project's jobs under their own ids, and start the runs of batch jobs."""
 
 from __future__ import annotations
 
 import json
 import logging
 import re
-import tempfile
 from base64 import b64encode
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field, replace
-from pathlib import Path
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.agents.clients.session import in_path
-from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
+from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
-from nomad_testkit.jobs.files import assignments, canonical, is_template, read_source, shared_variables
-from nomad_testkit.jobs.job import ID_TAKEN, Job
-from nomad_testkit.jobs.parsing import IN_HCL1, UNPARSABLE, parse
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.project_jobs.ignored import ignored_settings
-from nomad_testkit.operations.project_jobs.proof import FAILS, NOT_JUDGED, Outcome
-from nomad_testkit.settings import values
-from nomad_testkit.settings.job_files import job_files
+from nomad_testkit.operations.project_jobs.outcome import NOT_JUDGED, Outcome
+from nomad_testkit.operations.project_jobs.placeholders import STAND_IN
+from nomad_testkit.operations.project_jobs.prerequisites import provide_namespace
 from nomad_testkit.targets.embedded.registry import load_job_images
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.operations.project_jobs.sources import JobFile
 
 logger = logging.getLogger(__name__)
 
 Json = dict[str, Any]
-STAND_IN = "1"
-"""The value of a parameterized job's required meta keys and payload: a number, a word and JSON alike."""
-_LACKING = re.compile(
-    r"Vault.*not enabled|nonexistent (node pool|namespace)|[Pp]ermission denied|Enterprise|is disabled"
-)
-"""A refusal that is about the cluster, not about the job."""
 _OWN = re.compile(rf"{JOB_PREFIX}|probe-(batch|service|http)-[0-9a-f]{{6}}$")
 _AGAIN = re.compile(r"No cluster leader|leadership lost|not the leader|connection refused|connection reset|EOF\s*$")
-
-
-@dataclass(frozen=True)
-class JobFile:
-    """A job file, as the servers read it: it has a `spec`, or else an `obstacle`."""
-
-    file: Path
-    variables: str = field(default="", repr=False)
-    spec: Json | None = field(default=None, repr=False)
-    obstacle: Outcome | None = None
-
-    @property
-    def path(self) -> str:
-        """Its path, relative to the current directory if it is below it."""
-        return str(self.file.relative_to(Path.cwd()) if self.file.is_relative_to(Path.cwd()) else self.file)
-
-    def parsed(self, cluster: Cluster) -> Json:
-        """Let the cluster's present version of Nomad parse it. Raises UsageError and AgentApiError."""
-        with tempfile.TemporaryDirectory(prefix="nomad-testkit-") as folder:
-            (own := Path(folder, "variables.hcl")).write_text(self.variables)
-            try:
-                return once_started(lambda: parse(cluster.nomad, self.file, var_files=[own] if self.variables else []))
-            except UsageError as error:
-                if not _has_cause(error, IN_HCL1):
-                    raise
-        # A team that runs it with -hcl1 has a working job until Nomad 1.9, which a rollout has to show.
-        return canonical(self.path, cluster.nomad.parse(read_source(self.file).text, hcl1=True))
-
-
-def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Iterable[str | Path] = ()) -> list[JobFile]:
-    """Parse the jobs of some files, directories and globs. Raises UsageError for a path without any."""
-    for option, given in (("jobs", patterns), ("job_var_files", var_files)):
-        if isinstance(given, str | Path):
-            raise UsageError(f"{option}={given!r}: expected a list, such as [{str(given)!r}]")
-    try:
-        paths = job_files([values.jobs(str(pattern)) for pattern in patterns])
-        shared = [values.file(str(file)) for file in var_files]
-        for file in shared:  # or else every job would be listed as one that has never worked
-            assignments(file)
-    except values.Wrong as expected:
-        raise UsageError(f"expected {expected}") from None
-    except OSError as error:
-        raise UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
-    jobs: list[JobFile] = []
-    for path in paths:
-        job = JobFile(path)
-        try:
-            job = replace(job, variables=shared_variables(path, shared, paths))
-            jobs.append(replace(job, spec=job.parsed(cluster)))
-        except (UsageError, AgentApiError) as error:
-            jobs.append(replace(job, obstacle=_unparsed(path, error)))
-    return jobs
-
-
-def _has_cause(error: Exception, kind: str) -> bool:
-    return any(cause.kind == kind for cause in causes_of(error))
-
-
-def _unparsed(path: Path, error: Exception) -> Outcome:
-    if "Unset variable" in str(error):
-        names = ", ".join(dict.fromkeys(re.findall(r'Unset variable "([^"]+)"', str(error))))
-        return Outcome(NOT_JUDGED, f"its variable {names} has no value; see --nomad-job-var-file")
-    if _has_cause(error, UNPARSABLE) and is_template(read_source(path).text):
-        return Outcome(NOT_JUDGED, "it is a template of Levant or Nomad Pack; render it first")
-    return refusal(error)
-
-
-def refusal(error: Exception) -> Outcome:
-    """Return the outcome of a job that was not accepted."""
-    text = error.message if isinstance(error, AgentApiError) else str(error)
-    lacking = isinstance(error, WriteRefused) or _has_cause(error, ID_TAKEN) or _LACKING.search(text)
-    return Outcome(NOT_JUDGED if lacking else FAILS, f"Nomad rejects it: {text}" if text != str(error) else text)
 
 
 @dataclass
@@ -132,6 +51,8 @@ class Submission:
     """What the test has made up or taken away, so that a failure need not be the job's."""
     redefined: Json | None = field(default=None, repr=False)
     """Its file, if the servers after a change would make another job of it than the one that they have."""
+    is_paused: bool = False
+    """Whether it was stopped for the time of a change, and is submitted again afterwards."""
     _edits: frozenset[str] = frozenset()
     _first: tuple[str, Json] | None = field(default=None, repr=False)
     """The version of the servers that accepted the file first, and the job as they stored it."""
@@ -164,7 +85,7 @@ class Submission:
             if cluster.nomad.in_namespace(place).find_job(spec["ID"]):
                 return Outcome(NOT_JUDGED, f"the namespace {place} has a job with its id, which is left alone")
         if cluster.has("dedicated"):
-            _provide_namespace(cluster, namespace, namespaces)
+            provide_namespace(cluster, namespace, namespaces)
             self._move(spec)
             with suppress(AgentApiError):  # the submission gets the same error, and a hint
                 self._shrink(spec)
@@ -232,7 +153,8 @@ class Submission:
     def submit_again(self, *, run: bool) -> tuple[str, ...]:
         """Give the file to the present servers, and return their new warnings. Raises as `submitted`.
 
-        Only a plain batch job is replaced, for a new `run`: the others have to work as the former servers stored them.
+        Only a plain batch job or a paused one gets a new `run`: the others have to work as the former servers stored
+        them.
         """
         if self.source is None or self.job is None:
             return ()
@@ -241,7 +163,7 @@ class Submission:
             self._plan(spec | self.changes)
         warnings, edits = ((), self._edits) if known is None else self._review(spec)
         warnings += self._ignored(spec)
-        if run and _runs_once(self.job):
+        if run and (self.is_paused or _is_plain_batch(self.job)):
             self.stop_runs()
             self._register(spec)
         elif edits != self._edits:
@@ -267,7 +189,7 @@ class Submission:
         """Return the job to watch, a new child of a periodic or parameterized one; or why there is none."""
         assert self.job is not None
         job = _existing(self.cluster, self.job.namespace, self.job.id)  # with the servers' defaults and sidecars
-        if self.source is None and _runs_once(job):
+        if self.source is None and _is_plain_batch(job):
             return Outcome(NOT_JUDGED, "a batch job is run again only from its file")
         if not job.count:
             return Outcome(NOT_JUDGED, "its count is 0")
@@ -301,7 +223,7 @@ class Submission:
         """Stop the runs that were started: a drain would wait for them. Raises as `Job.stop`."""
         while self._runs:
             self._runs.pop().stop()
-        if self.job and _runs_once(self.job):
+        if self.job and _is_plain_batch(self.job):
             self._submitted.close()
 
     def stop(self) -> None:
@@ -322,7 +244,7 @@ def _tasks(job: Job) -> dict[tuple[str, str], Json]:
     return {(group["Name"], task["Name"]): task for group in job.spec["TaskGroups"] for task in group["Tasks"]}
 
 
-def _runs_once(job: Job) -> bool:
+def _is_plain_batch(job: Job) -> bool:
     return job.spec["Type"] in ("batch", "sysbatch") and not job.launches
 
 
@@ -341,16 +263,3 @@ def _existing(cluster: Cluster, namespace: str, job_id: str) -> Job:
     job = Job(cluster.nomad, spec)
     job.follow(lambda: cluster.nomad)
     return job
-
-
-def _provide_namespace(cluster: Cluster, name: str, stack: ExitStack) -> None:
-    def delete() -> None:
-        try:
-            cluster.nomad.delete(path)
-        except AgentApiError as error:  # such as one in which somebody has put a job meanwhile
-            logger.warning("the namespace %s is left in the cluster: %s", name, error)
-
-    path = f"/v1/namespace/{in_path(name)}"
-    if name != "default" and name not in {one["Name"] for one in cluster.nomad.get("/v1/namespaces")}:
-        cluster.nomad.put(path, {"Name": name})
-        stack.callback(delete)

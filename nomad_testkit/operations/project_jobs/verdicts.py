@@ -7,59 +7,54 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.checks.allocations import Allocation
-from nomad_testkit.cluster.groups import names_alone, with_names
 from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, NothingLookedAt, TestkitError, UsageError
 from nomad_testkit.events import JobEvent, emit
+from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_services
+from nomad_testkit.jobs.services import services_of
 from nomad_testkit.operations.health import once_started
-from nomad_testkit.operations.project_jobs.proof import (
-    CRASHES,
-    FAILS,
-    NOT_JUDGED,
-    PROGRESS,
-    SETTLE,
-    STARTS,
-    THREADS,
-    WORKS,
-    Outcome,
-    Proof,
-    prove,
-)
-from nomad_testkit.operations.project_jobs.submission import JobFile, Submission, refusal
-from nomad_testkit.redaction import redact
+from nomad_testkit.operations.project_jobs import outages, prerequisites, stopped
+from nomad_testkit.operations.project_jobs.excuses import missing_services
+from nomad_testkit.operations.project_jobs.markers import Markers
+from nomad_testkit.operations.project_jobs.options import JobOptions
+from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
+from nomad_testkit.operations.project_jobs.own_checks import OwnChecks
+from nomad_testkit.operations.project_jobs.placeholders import JobData
+from nomad_testkit.operations.project_jobs.proof import PROGRESS, SETTLE, STARTS, THREADS, Proof, prove
+from nomad_testkit.operations.project_jobs.rows import Row, require_none_failed, require_share_judged
+from nomad_testkit.operations.project_jobs.sources import JobFile, refusal
+from nomad_testkit.operations.project_jobs.submission import Submission
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.jobs.job import Job
 
 logger = logging.getLogger(__name__)
 
-_LONGEST = 900
-"""Characters of a cause."""
-
-
-@dataclass
-class Row:
-    """One job and what it has shown."""
-
-    submission: Submission
-    before: Outcome | None = None
-    after: Outcome | None = None
-    warnings: tuple[str, ...] = ()
-
-    @property
-    def has_worked(self) -> bool:
-        """Whether it is expected to work after the change."""
-        return self.before is not None and (self.before.state == WORKS or self.before.runs_long)
+ROLLOUT = "rollout"
+"""The change that drains hosts and replaces them."""
+_DEFAULTS = JobOptions()
 
 
 class ProvedJobs:
-    """Jobs that were proved on a cluster; `verify` proves them again after its change."""
+    """Jobs that were proved on a cluster; `verify` proves them again after its change.
 
-    def __init__(self, cluster: Cluster, change: str, settle: float, within: float) -> None:
+    `stack` removes all that the jobs have needed, once they are stopped.
+    """
+
+    def __init__(
+        self, cluster: Cluster, change: str, settle: float, within: float, options: JobOptions, stack: ExitStack
+    ) -> None:
         self._cluster, self._change, self._settle, self._within = cluster, change, settle, within
+        self._options, self._stack = options, stack
+        self._specifications = prerequisites.Specifications(cluster, (), stack)
+        self._data = JobData(cluster, options.vault, stack)
+        self._checks = OwnChecks(cluster, options.checks, stack)
+        self._markers = Markers(cluster)
+        stack.callback(self._markers.remove)
+        self._traffic = stack.enter_context(ExitStack())
+        self._services: Mapping[str, outages.Service] = {}
         self._nodes: set[str] = set()
         self._cancelled = threading.Event()
         self.rows: list[Row] = []
@@ -70,21 +65,47 @@ class ProvedJobs:
         """The namespace and id of each job."""
         return {key for row in self.rows if (key := row.submission.key)}
 
-    def submit(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]], namespaces: ExitStack) -> None:
-        """Submit the files, and add the jobs that are `present`."""
+    # -- before the change
+
+    def submit(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> None:
+        """Bring what the files need, submit them, and add the jobs that are `present`."""
+        __tracebackhide__ = True
         self.rows += [Row(Submission.present(self._cluster, stub)) for stub in present]
+        if self._options.checks or self._options.once:
+            self._options.require_known({row.id for row in self.rows} | {file.written_id() for file in files})
+        if any(file.spec for file in files):
+            self._specifications = prerequisites.Specifications(self._cluster, files, self._stack)
+            self._specifications.apply(self._options.paths)
+            if self._options.pre_script:
+                prerequisites.run_pre_script(self._cluster, self._options.pre_script)
+        firsts: dict[tuple[str, str] | None, JobFile] = {}
         # Services come first, as they have after a change: a batch job gets the room that they leave.
         for file in sorted(files, key=lambda file: (file.spec or {}).get("Type") in ("batch", "sysbatch")):
             row = Row(Submission(self._cluster, file), before=file.obstacle)
-            twins = [one.submission for one in self.rows if one.submission.key == row.submission.key]
             self.rows.append(row)
-            if file.spec and twins and twins[0].source:
-                row.before = Outcome(NOT_JUDGED, f"{file.path} has the same id as {twins[0].source.path}")
+            if file.spec and (first := firsts.setdefault(row.submission.key, file)) is not file:
+                row.before = Outcome(NOT_JUDGED, f"{file.path} has the same id as {first.path}")
             elif file.spec:
                 try:
-                    row.before = row.submission.submit(file.spec, namespaces)
+                    row.before = self._submit(row, file.spec)
                 except (UsageError, AgentApiError) as error:
                     row.before = refusal(error)
+
+    def _submit(self, row: Row, spec: dict[str, Any]) -> Outcome | None:
+        """Submit one job; return its outcome if it needs no proof."""
+        row.runs_only_once = row.id in self._options.once
+        if row.runs_only_once and not self._cluster.has("dedicated"):
+            return Outcome(NOT_JUDGED, "it runs only once, and a connected cluster may have had that run")
+        if row.runs_only_once and prerequisites.has_happened(self._cluster, _only_run(row)):
+            return Outcome(WORKS, "it runs only once, and has worked on this cluster before")
+        if self._may_fill_in:
+            prerequisites.provide_namespace(self._cluster, spec.get("Namespace") or "default", self._stack)
+            self._data.fill(row.submission.name, data_read_by(spec))
+        return row.submission.submit(spec, self._stack)
+
+    @property
+    def _may_fill_in(self) -> bool:
+        return self._options.placeholders and self._cluster.has("dedicated")
 
     def prove_first(self) -> None:
         """Prove the jobs before the change."""
@@ -93,8 +114,33 @@ class ProvedJobs:
         self._nodes = {node["ID"] for node in once_started(lambda: self._cluster.nomad.nodes())}
         for row, outcome in self._proved([row for row in self.rows if row.before is None]):
             row.before = outcome
-            if outcome.state == FAILS and row.submission.excuse:
-                row.before = Outcome(NOT_JUDGED, f"{row.submission.excuse}, {outcome.seen}")
+        proved = [row for row in self.rows if row.watched and row.before]
+        if self._cancelled.is_set():
+            return
+        for row, why in self._checks.failures([row for row in proved if _state(row.before) == WORKS], "before"):
+            row.before = Outcome(FAILS, why)
+        unjudged = {name for row in self.rows if _state(row.before) == NOT_JUDGED for name in _services_of(row)}
+        for row in proved:
+            self._conclude_first(row, unjudged)
+
+    def _conclude_first(self, row: Row, unjudged_services: set[str]) -> None:
+        """Excuse a failure that may be the test's, and say what a job that is not judged needs."""
+        assert row.before is not None
+        assert row.watched is not None
+        state, seen, spec = row.before.state, row.before.seen, row.watched.spec
+        if state == WORKS and row.runs_only_once:
+            prerequisites.record(self._cluster, _only_run(row))
+        excuses = [row.submission.excuse] if row.submission.excuse else []
+        if placeholders := self._data.placeholders_of(row.submission.name):
+            excuses.append(f"with a placeholder for {placeholders}")
+            if state != FAILS:
+                row.notes.append(f"it has a placeholder for {placeholders}")
+        if state == FAILS and (missing := missing_services(self._cluster, spec, unjudged_services)):
+            excuses.append(f"without the service {', '.join(missing)}, which it looks up")
+        if state == FAILS and excuses:
+            row.before = Outcome(NOT_JUDGED, f"{' and '.join(excuses)}, {seen}")
+        elif state == NOT_JUDGED and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
+            row.notes.insert(0, remedy)
 
     def cancel(self) -> None:
         """End a proof in another thread, without a verdict on the jobs that it is still watching."""
@@ -110,56 +156,120 @@ class ProvedJobs:
             if isinstance(started, Outcome):
                 yield row, started
             else:
-                proofs.append((row, Proof(self._cluster, started, self._settle, row.before)))
+                row.watched = started
+                proofs.append((row, self._proof(row, started)))
         if proofs:
             logger.info("jobs: proving %s", ", ".join(row.submission.name for row, _ in proofs))
             prove(self._cluster, [proof for _, proof in proofs], self._within, self._cancelled.is_set)
         yield from ((row, proof.conclusion()) for row, proof in proofs if proof.done or not self._cancelled.is_set())
 
+    def _proof(self, row: Row, job: Job) -> Proof:
+        def provide(event: str) -> bool:
+            may_fill_in = self._may_fill_in and row.submission.source is not None
+            return may_fill_in and self._data.fill(row.submission.name, data_missed_in(event, job.spec))
+
+        return Proof(self._cluster, job, self._settle, row.before, provide)
+
     def make_room(self) -> None:
-        """Stop what would hold up a drain, or take the room of a working job on a new host."""
-        _at_once([row.submission.stop_runs if row.has_worked else row.submission.stop for row in self.rows])
+        """Mark the jobs' data. Stop what would hold up a drain, or take the room of a working job on a new host."""
+        stops = []
+        for row in self.rows:
+            own = row.submission
+            if row.has_worked and row.watched and own.key:
+                row.notes += self._markers.put(own.key, row.watched)
+                if self._change == ROLLOUT and own.source and self._specifications.binds_to_a_host(row.watched.spec):
+                    own.is_paused = True
+                    row.warnings.append("its dynamic host volume goes with its host; the test stopped it meanwhile")
+            stops.append(own.stop_runs if row.has_worked and not own.is_paused else own.stop)
+        _at_once(stops)
+
+    def send_traffic(self) -> None:
+        """Send requests to the services of the working jobs, until `verify`."""
+        serving = [row.before for row in self.rows if row.before and row.has_worked and not row.submission.is_paused]
+        pages = {name: page for outcome in serving for name, page in outcome.services.items()}
+        self._services = self._traffic.enter_context(outages.watching(self._cluster, pages))
 
     def stop(self) -> None:
         """Stop all that was submitted."""
+        self._traffic.close()
         _at_once([row.submission.stop for row in self.rows])
+
+    # -- after the change
 
     def verify(self) -> None:
         """Prove the jobs again, and report them. Raises CheckFailed with each job that worked and no longer does."""
         __tracebackhide__ = True
+        self._traffic.close()
+        self._specifications.restore_volumes()
         for row in (row for row in self.rows if row.before and row.before.state != FAILS):
+            if row.runs_only_once and _state(row.before) == WORKS:
+                row.after = Outcome(NOT_JUDGED, "it runs only once")
             try:
-                row.warnings = row.submission.submit_again(run=row.has_worked)
+                row.warnings += row.submission.submit_again(run=row.has_worked)
             except (UsageError, AgentApiError) as error:
-                row.after = Outcome(FAILS, f"its file is no longer accepted: {refusal(error).seen}")
+                row.fail(f"its file is no longer accepted: {refusal(error).seen}")
         self._prove_again([row for row in self.rows if row.has_worked and row.after is None])
+        survivors = [row for row in self.rows if row.has_survived]
+        for row in survivors:
+            self._look_for_markers(row)
+            self._judge_outages(row)
+        for row, why in self._checks.failures([row for row in survivors if _state(row.before) == WORKS], "after"):
+            row.fail(why)
         self._prove_files()
-        _raise(self.report(), f"after the {self._change}")
+        events = self.report()
+        require_none_failed(events, f"after the {self._change}")
+        require_share_judged([event for event in events if event.file], self._options.min_judged)
 
     def _prove_again(self, rows: Sequence[Row], when: str = "") -> None:
         for row, outcome in self._proved(rows):
-            works = outcome.state == WORKS or outcome.runs_long
-            row.after = outcome if works else Outcome(FAILS, when + outcome.seen)
+            stands = outcome.state == WORKS or outcome.runs_long or outcome.is_machine_busy
+            row.after = outcome if stands else Outcome(FAILS, when + outcome.seen)
+
+    def _look_for_markers(self, row: Row) -> None:
+        assert row.watched is not None
+        assert row.submission.key is not None
+        were_drained = self._change == ROLLOUT and not row.submission.is_paused
+        found = self._markers.look(row.submission.key, row.watched, were_drained=were_drained)
+        row.notes += found.notes
+        row.warnings += found.warnings
+        for failure in found.failures:
+            row.fail(failure)
+
+    def _judge_outages(self, row: Row) -> None:
+        assert row.before is not None
+        assert row.watched is not None
+        spec = row.watched.spec
+        away = {name for name in looked_up_services(spec) if name in self._services and self._services[name].losses}
+        for name in row.before.services.keys() & self._services.keys():
+            verdict = outages.judge(name, self._services[name], outages.remedies(spec, name, away))
+            if verdict.fails:
+                row.fail(verdict.text)
+            else:
+                row.notes.append(verdict.text)
 
     def _prove_files(self) -> None:
         """Prove the next deployment of each job that has survived, if it will not be the job that has just worked."""
         when = "it survived, but fails when its file is submitted again: "
-        rows = [row for row in self.rows if row.has_worked and row.submission.redefined]
-        rows = [row for row in rows if row.after and row.after.state != FAILS]
+        rows = [row for row in self.rows if row.has_survived and row.submission.redefined]
         _at_once([row.submission.stop for row in rows])
         for row in rows:
             try:
                 row.submission.submit_redefined()
             except (UsageError, AgentApiError) as error:
-                row.after = Outcome(FAILS, when + refusal(error).seen)
-        self._prove_again([row for row in rows if row.after and row.after.state != FAILS], when)
+                row.fail(when + refusal(error).seen)
+        self._prove_again([row for row in rows if row.has_survived], when)
 
     def abandon(self, error: BaseException) -> None:
         """Report the jobs after a change that has stopped, and add them to its error."""
+        blamed = stopped.blamed(error)
         for row in (row for row in self.rows if row.has_worked and row.after is None):
             row.after = Outcome(NOT_JUDGED, f"the {self._change} stopped")
-            with suppress(TestkitError):  # the cluster may be broken
-                row.after = (isinstance(error, Exception) and self._on_new_hosts(row)) or row.after
+            if (key := row.submission.key) and key in blamed:
+                row.fail(f"it stopped the {self._change}: {blamed[key]}")
+            elif isinstance(error, Exception) and row.watched:
+                with suppress(TestkitError):  # the cluster may be broken
+                    if why := stopped.failure_on_new_hosts(self._cluster, row.watched, self._nodes):
+                        row.fail(why)
         events = [event for event in self.report() if event.before == WORKS]
         if events and isinstance(error, CheckFailed | DeployError):
             lines = [f"- the job {event.job} fails: {event.cause}" for event in events if event.failed]
@@ -167,20 +277,10 @@ class ProvedJobs:
                 lines.append(f"- not judged, since the {self._change} stopped: {others}")
             error.args = ("\n".join([str(error), *lines]),)
 
-    def _on_new_hosts(self, row: Row) -> Outcome | None:
-        """Return the failure of a job on a new host, which Nomad still knows after a rollback."""
-        for listed in row.submission.job.allocations() if row.submission.job else ():
-            alloc, healthy = Allocation.parse(listed), (listed.get("DeploymentStatus") or {}).get("Healthy")
-            if alloc.node_id not in self._nodes and (
-                alloc.status == "failed" or alloc.restarts >= CRASHES or healthy is False
-            ):
-                return Outcome(FAILS, f"on a new host, {alloc}{'; it did not become healthy' * (healthy is False)}")
-        return None
-
     def report(self) -> list[JobEvent]:
         """Emit a row for each job, and return them."""
         self.is_reported = True
-        events = [self._event(row) for row in self.rows]
+        events = [row.event(self._cluster, self._change) for row in self.rows]
         for event in events:
             emit(event)
             logger.info(
@@ -188,19 +288,19 @@ class ProvedJobs:
             )
         return events
 
-    def _event(self, row: Row) -> JobEvent:
-        own, first = row.submission, row.before or Outcome(NOT_JUDGED, "its proof was interrupted")
-        last = (row.after or replace(first, state=NOT_JUDGED)) if self._change else first
-        cause = self._line("; ".join([last.seen, *own.notes]))
-        warnings = tuple(map(self._line, row.warnings if self._change else own.warnings or ()))
-        file, before = own.source.path if own.source else "", first.state if self._change else ""
-        facts = (self._cluster.run_id, own.name, file, self._change, before, last.state, cause)
-        return JobEvent(*facts, failed=last.state == FAILS, warnings=warnings)
 
-    def _line(self, text: str) -> str:
-        line = " ".join(names_alone(with_names(redact(text), self._cluster.names)).split())
-        line = "".join(filter(str.isprintable, line))  # a task's output may have what a terminal obeys
-        return line if len(line) <= _LONGEST else f"{line[: _LONGEST // 2]} ... {line[-_LONGEST // 2 :]}"
+def _state(outcome: Outcome | None) -> str:
+    return outcome.state if outcome else ""
+
+
+def _only_run(row: Row) -> str:
+    return f"the job {row.submission.name} has worked"
+
+
+def _services_of(row: Row) -> list[str]:
+    source = row.submission.source
+    # Of a file that has the id of another, that other one provides the services.
+    return [name for name, _ in services_of(source.spec)] if source and source.spec and row.watched else []
 
 
 def _at_once(actions: Sequence[Callable[[], None]]) -> None:
@@ -213,22 +313,22 @@ def _at_once(actions: Sequence[Callable[[], None]]) -> None:
         future.result()
 
 
-def _raise(events: Sequence[JobEvent], when: str) -> None:
-    __tracebackhide__ = True
-    failed = [event for event in events if event.failed]
-    if len(failed) == 1:
-        raise CheckFailed(f"the job {failed[0].job} fails {when}: {failed[0].cause}")
-    if failed:
-        first = f"{len(failed)} jobs fail {when}: {', '.join(event.job for event in failed)}"
-        raise CheckFailed("\n".join([first, *(f"- {event.job}: {event.cause}" for event in failed)]))
-
-
 @contextmanager
-def _running(proved: ProvedJobs, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> Iterator[None]:
-    with ExitStack() as namespaces:
+def _running(
+    cluster: Cluster,
+    change: str,
+    files: Sequence[JobFile],
+    present: Iterable[Mapping[str, Any]],
+    settle: float,
+    within: float,
+    options: JobOptions,
+) -> Iterator[ProvedJobs]:
+    __tracebackhide__ = True
+    with ExitStack() as stack:
+        proved = ProvedJobs(cluster, change, settle, within, options, stack)
         try:
-            proved.submit(files, present, namespaces)
-            yield
+            proved.submit(files, present)
+            yield proved
         except BaseException as error:
             if not proved.is_reported:
                 proved.abandon(error)
@@ -240,13 +340,16 @@ def _running(proved: ProvedJobs, files: Sequence[JobFile], present: Iterable[Map
         proved.stop()
 
 
-def require_working(cluster: Cluster, files: Sequence[JobFile], *, settle: float = SETTLE) -> None:
+def require_working(
+    cluster: Cluster, files: Sequence[JobFile], *, settle: float = SETTLE, options: JobOptions = _DEFAULTS
+) -> None:
     """Run and prove jobs. Raises CheckFailed with each that fails, and NothingLookedAt if none could be judged."""
     __tracebackhide__ = True
-    proved = ProvedJobs(cluster, "", settle, STARTS)
-    with _running(proved, files, ()):
+    with _running(cluster, "", files, (), settle, STARTS, options) as proved:
         proved.prove_first()
-        _raise(events := proved.report(), "on this cluster")
+        events = proved.report()
+        require_none_failed(events, "on this cluster")
+        require_share_judged(events, options.min_judged)
     if not any(event.after == WORKS for event in events):
         raise NothingLookedAt("; ".join(f"{event.job}: {event.cause}" for event in events))
 
@@ -260,14 +363,14 @@ def surviving(
     present: Iterable[Mapping[str, Any]] = (),
     settle: float = SETTLE,
     within: float = STARTS,
+    options: JobOptions = _DEFAULTS,
 ) -> Iterator[ProvedJobs]:
     """Run and prove jobs before a block that changes the cluster, and then calls `verify`.
 
     `change` names it, such as ``reboot``. `present` are jobs of GET /v1/jobs to judge as well. Times are in seconds.
     """
     __tracebackhide__ = True
-    proved = ProvedJobs(cluster, change, settle, within)
-    with _running(proved, files, present):
+    with _running(cluster, change, files, present, settle, within, options) as proved:
         proved.prove_first()
         proved.make_room()
         yield proved
@@ -282,11 +385,14 @@ def proving(
     present: Iterable[Mapping[str, Any]] = (),
     settle: float = SETTLE,
     within: float = STARTS,
+    options: JobOptions = _DEFAULTS,
 ) -> Iterator[Callable[[], ProvedJobs]]:
     """Like `surviving`, but prove the jobs in the background. Call the yielded function before changing the cluster."""
     __tracebackhide__ = True
-    proved = ProvedJobs(cluster, change, settle, within)
-    with _running(proved, files, present), ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread:
+    with (
+        _running(cluster, change, files, present, settle, within, options) as proved,
+        ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread,
+    ):
 
         def await_proof() -> ProvedJobs:
             proof.result()

@@ -33,9 +33,11 @@ from nomad_testkit.jobs.demands import ready_clients
 from nomad_testkit.operations.health import WITHIN, once_started, server_checks
 from nomad_testkit.operations.http_traffic.flow import traffic
 from nomad_testkit.operations.http_traffic.sample import sample_service
+from nomad_testkit.operations.project_jobs.options import JobOptions, given_options
 from nomad_testkit.operations.project_jobs.proof import SETTLE
-from nomad_testkit.operations.project_jobs.submission import present_jobs, read_jobs
-from nomad_testkit.operations.project_jobs.verdicts import proving
+from nomad_testkit.operations.project_jobs.sources import JobFile, read_jobs
+from nomad_testkit.operations.project_jobs.submission import present_jobs
+from nomad_testkit.operations.project_jobs.verdicts import ROLLOUT, proving
 from nomad_testkit.operations.rollout.new_hosts import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -46,7 +48,7 @@ if TYPE_CHECKING:
 
 FINDING_SECONDS = 60.0
 """How long a new finding of the audit has to last."""
-_NO_LOSS = Acceptance()
+_NO_LOSS, _NO_OPTIONS = Acceptance(), JobOptions()
 _CANARY = "nomad-testkit/rehearsal"
 Json = Mapping[str, Any]
 
@@ -378,6 +380,10 @@ def rehearsal(
     job_var_files: Iterable[str | Path] = (),
     settle: float = SETTLE,
     accept_losses: bool = False,
+    job_pre_script: str | Path | None = None,
+    job_checks: Mapping[str, str | Path] | None = None,
+    job_once: Iterable[str] = (),
+    job_placeholders: bool = False,
 ) -> Iterator[None]:
     """Send requests and writes to a cluster while the block replaces its hosts, then judge it.
 
@@ -388,12 +394,14 @@ def rehearsal(
     `jobs` are job files, directories and globs to run meanwhile, with the variables of `job_var_files`. These jobs, and
     those that the cluster has already, are proved before and after the block: a service stays healthy and reachable
     for `settle` seconds, and a batch, periodic or parameterized job completes a new run. CheckFailed names each job
-    that worked and no longer does.
+    that worked and no longer does. The other arguments that begin with ``job_`` are like the settings of their names.
 
     >>> with rehearsal(cluster, ami=new):  # doctest: +SKIP
     ...     roll(cluster, ami=new)
     """
     __tracebackhide__ = True
+    cluster.needs("dedicated")
+    options = given_options(jobs, job_pre_script, job_checks or {}, job_once, placeholders=job_placeholders)
     with prepared_rehearsal(
         cluster,
         ami=ami,
@@ -401,8 +409,8 @@ def rehearsal(
         service=service,
         waivers=waivers,
         within=within,
-        jobs=jobs,
-        job_var_files=job_var_files,
+        files=read_jobs(cluster, options.paths, job_var_files),
+        options=options,
         settle=settle,
         accepted=Acceptance(everything=accept_losses),
     ) as begin:
@@ -419,8 +427,8 @@ def prepared_rehearsal(
     service: str | None = None,
     waivers: Iterable[Waiver] = (),
     within: float = WITHIN,
-    jobs: Iterable[str | Path] = (),
-    job_var_files: Iterable[str | Path] = (),
+    files: Sequence[JobFile] = (),
+    options: JobOptions = _NO_OPTIONS,
     settle: float = SETTLE,
     accepted: Acceptance = _NO_LOSS,
 ) -> Iterator[Callable[[], None]]:
@@ -432,7 +440,6 @@ def prepared_rehearsal(
     __tracebackhide__ = True
     cluster.needs("dedicated")
     settle = number("settle", settle, least=0, unit="s")
-    files = read_jobs(cluster, jobs, job_var_files)
     with ExitStack() as stack:
         present, sample = present_jobs(cluster), None
         if service is None and cluster.nomad_clients:
@@ -440,7 +447,7 @@ def prepared_rehearsal(
         if cluster.has("nomad"):  # the workload's variable is encrypted anew with each write
             once_started(lambda: cluster.nomad.put_variable(_CANARY, {"written": "before the rollout"}))
         await_proof = stack.enter_context(
-            proving(cluster, "rollout", files, present=present, settle=settle, within=within)
+            proving(cluster, ROLLOUT, files, present=present, settle=settle, within=within, options=options)
         )
         observer = _observing(cluster)
         judges: list[Callable[[], object]] = []
@@ -455,6 +462,7 @@ def prepared_rehearsal(
             before = _baseline(cluster, observer, without=proved.ids)
             if service is not None:
                 judges.append(stack.enter_context(traffic(cluster, service, within=within)).require_no_loss)
+            proved.send_traffic()
             judges.append(partial(stack.enter_context(writing(cluster)).verify, within))
             judges.append(proved.verify)  # once the requests have ended: it may stop a job
 

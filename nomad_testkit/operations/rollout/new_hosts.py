@@ -28,6 +28,8 @@ from nomad_testkit.targets.aws.errors import probe_aws
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
+DRIVER_MISSING = "driver-missing"
+"""The kind of cause if a new client is ready, but without a driver that jobs use."""
 _INTERVAL = 0.5
 
 
@@ -76,7 +78,15 @@ class HostsJoined(Check[tuple[Membership, ...]]):
 
     def judge(self, observed: tuple[Membership, ...]) -> Verdict:
         wrong = [f"{one.host} {why}" for one in observed if (why := self._obstacle(one))]
-        return Pending("; ".join(wrong)) if wrong else Ok(f"{len(observed)} hosts have joined")
+        if not wrong:
+            return Ok(f"{len(observed)} hosts have joined")
+        missing = sorted({name for one in observed for name in self._missing_drivers(one)})
+        return Pending("; ".join(wrong), tuple(Cause(DRIVER_MISSING, name) for name in missing))
+
+    def _missing_drivers(self, one: Membership) -> list[str]:
+        if not one.node or one.node.get("Status") != "ready":
+            return []
+        return [name for name in self.drivers if name not in healthy_drivers(one.node)]
 
     def _obstacle(self, one: Membership) -> str:
         if one.absent:
@@ -85,7 +95,7 @@ class HostsJoined(Check[tuple[Membership, ...]]):
             return ""
         if one.node.get("Status") != "ready":
             return f"is {one.node.get('Status', 'not registered')} in Nomad"
-        if missing := [name for name in self.drivers if name not in healthy_drivers(one.node)]:
+        if missing := self._missing_drivers(one):
             return f"has no healthy driver {', '.join(missing)}, which jobs on the old hosts use"
         return ""
 

@@ -15,13 +15,14 @@ from nomad_testkit.checks import AllocationsRunning, Verdict
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.checks.scheduling import JobView
 from nomad_testkit.checks.units import STEADY_SECONDS
+from nomad_testkit.cluster.check import seen_in, verdicts
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, gone_ids
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import step
-from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, HostError, WaitTimeout
 from nomad_testkit.faults.changes import keep_ineligible, make_eligible
 from nomad_testkit.faults.instances import suspend
 from nomad_testkit.faults.repairs import Repairs
@@ -29,11 +30,12 @@ from nomad_testkit.faults.scaling import await_termination, members, restore_siz
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.operations.drain import drain_nodes, node_ids_of, running_on
 from nomad_testkit.operations.health import await_leader, once_started, server_checks
+from nomad_testkit.operations.project_jobs.stopped import blame
 from nomad_testkit.operations.rollout.balancing import Handover
-from nomad_testkit.operations.rollout.new_hosts import await_new_hosts
+from nomad_testkit.operations.rollout.new_hosts import DRIVER_MISSING, await_new_hosts
 from nomad_testkit.operations.rollout.zones import launch_successors
 from nomad_testkit.operations.upgrades import warn_of_skipped_versions
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 UNDO_DRAIN_SECONDS = 30.0
 """The deadline of the drain of new hosts that are given up; someone who has pressed Ctrl-C waits for it."""
@@ -74,7 +76,7 @@ class Replacer:
         self._await_gossip(candidates)
         old = in_order(cluster, candidates)[:count]
         allocations = {host: running_on(cluster, node) for host, node in self._nodes(candidates).items()}
-        drivers = {driver for own in allocations.values() for alloc in own for driver in _drivers(alloc)}
+        of_group = [alloc for own in allocations.values() for alloc in own]
         leaving = [alloc for host in old for alloc in allocations.get(host, ())]
         self._await_deployments(leaving)
         system = running_jobs(cluster, [alloc["Job"] for alloc in leaving if alloc["Job"]["Type"] == "system"])
@@ -85,7 +87,7 @@ class Replacer:
             repairs.plan(f"restore the size of {group}", restore_size, cluster, [], group=group, known=known, **sizes)
             with step(cluster, f"launch {count} of {candidates[0].instance.group}"):
                 launch_successors(cluster, facts, old)
-                new = await_new_hosts(cluster, group, known, count, drivers=drivers, within=self.within)
+                new = self._await_new_hosts(group, known, count, of_group)
             _warn_of_versions(cluster, old[0], new[:1])
 
             def drain_surplus() -> None:
@@ -114,6 +116,23 @@ class Replacer:
         for host in old:
             self.between(host)
         return old
+
+    def _await_new_hosts(
+        self, group: str, known: Sequence[str], count: int, allocations: Sequence[Mapping[str, Any]]
+    ) -> list[Host]:
+        """Wait for new hosts that have the drivers of some allocations."""
+        drivers = {driver for alloc in allocations for driver in _drivers(alloc)}
+        try:
+            return await_new_hosts(self.cluster, group, known, count, drivers=drivers, within=self.within)
+        except DeployError as error:
+            missing = {cause.subject for cause in error.causes if cause.kind == DRIVER_MISSING}
+            reasons = {
+                (alloc["Namespace"], alloc["JobID"]): f"a new host has no healthy driver {driver}"
+                for alloc in allocations
+                for driver in missing.intersection(_drivers(alloc))
+            }
+            blame(error, reasons)
+            raise
 
     def settle(self) -> None:
         """Wait until the servers that run, and no others, are healthy peers. Raises CheckFailed and WaitTimeout."""
@@ -179,9 +198,22 @@ class Replacer:
         self._require(f"wait for the services of {', '.join(map(str, old))}", jobs)
 
     def _require(self, what: str, jobs: Sequence[AllocationsRunning]) -> None:
-        if jobs:
-            with step(self.cluster, what):
+        if not jobs:
+            return
+        with step(self.cluster, what):
+            try:
                 self.cluster.require(*jobs, within=self.within)
+            except CheckFailed as error:
+                blame(error, _holding_up(self.cluster, jobs))
+                raise
+
+
+def _holding_up(cluster: Cluster, jobs: Sequence[AllocationsRunning]) -> dict[tuple[str, str], str]:
+    """Describe the jobs that do not run. If one is beyond repair, the others may only not have had their time."""
+    found = dict(zip(jobs, verdicts(cluster, jobs), strict=True))
+    broken = [check for check in jobs if isinstance(found[check], Broken)]
+    waiting = [check for check in jobs if isinstance(found[check], Pending)]
+    return {(check.job.namespace, check.job.id): seen_in(found[check]) for check in broken or waiting}
 
 
 @dataclass(frozen=True)

@@ -13,8 +13,9 @@ from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.jobs.job import submitted
 from nomad_testkit.operations.project_jobs import proof
-from nomad_testkit.operations.project_jobs.proof import FAILS, NOT_JUDGED, Proof
-from nomad_testkit.operations.project_jobs.submission import JobFile, read_jobs, refusal
+from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED
+from nomad_testkit.operations.project_jobs.proof import Proof
+from nomad_testkit.operations.project_jobs.sources import JobFile, read_jobs, refusal
 
 SPEC = {"ID": "web", "TaskGroups": [{"Name": "web", "Tasks": [{"Name": "web"}]}]}
 

@@ -13,7 +13,8 @@ import pytest
 from nomad_testkit.errors import CheckFailed, TerraformError
 from nomad_testkit.events import JobEvent, listen
 from nomad_testkit.operations.project_jobs import verdicts
-from nomad_testkit.operations.project_jobs.proof import WORKS, Outcome, Proof
+from nomad_testkit.operations.project_jobs.outcome import WORKS, Outcome
+from nomad_testkit.operations.project_jobs.proof import Proof
 from nomad_testkit.operations.project_jobs.submission import Submission
 from nomad_testkit.operations.rollout import baseline
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

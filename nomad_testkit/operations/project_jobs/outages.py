@@ -1,0 +1,185 @@
+"""Send requests to the services of a project's jobs during a rollout, and measure how long each was away.
+
+All services share one budget of requests, so that hundreds of jobs cost no more than twenty. Each request leaves from
+the instance's own host, which every security group admits.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
+from itertools import cycle
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.errors import TestkitError
+from nomad_testkit.jobs.lookups import restarts_with_services
+from nomad_testkit.jobs.services import group_services
+from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
+from nomad_testkit.operations.http_traffic.flow import REFRESH_SECONDS, own_copy
+from nomad_testkit.operations.http_traffic.results import STALE_SECONDS, Attempt, Results
+from nomad_testkit.operations.http_traffic.routes import OWN_HOST, Routes
+from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, OK, TCP, UNMEASURED, Outcome, Request
+from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.wait import Deadline
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.calls import Page
+    from nomad_testkit.cluster.cluster import Cluster
+
+Json = Mapping[str, Any]
+
+_INTERVAL, _MOST_A_SECOND = 0.5, 10
+"""Seconds between two requests to one service, unless all together would then get more requests than that."""
+_TIMEOUT = 30.0
+_THREADS = 16
+_OUTAGE = 2
+"""So many lost requests are an outage. A single one may be a slip of the application."""
+_LEAST_DELAY = STALE_SECONDS + 1
+"""Seconds of shutdown_delay in which callers learn that an instance leaves."""
+_PASSING = (TestkitError, *AWS_ERRORS)
+"""Errors of the cluster's APIs, which are to be expected while it changes."""
+
+
+@dataclass
+class Service:
+    """The requests to one service."""
+
+    request: Request
+    discovery: Discovery
+    results: Results = field(default_factory=Results)
+    endpoints: Sequence[Endpoint] = ()
+    listed: float = 0.0
+    """When the last lookup began that succeeded."""
+    in_flight: Future[None] | None = None
+
+    @property
+    def losses(self) -> int:
+        """How many requests were lost."""
+        return len(self.results.losses)
+
+    @property
+    def longest_outage(self) -> float:
+        """The most seconds from a lost request to the next one that succeeded."""
+        longest, since = 0.0, None
+        for attempt in self.results.measured:
+            if attempt.outcome.cause != OK:
+                since = since or attempt.began
+                longest = max(longest, attempt.ended - since)
+            elif since:
+                longest, since = max(longest, attempt.began - since), None
+        return longest
+
+
+@contextmanager
+def watching(cluster: Cluster, pages: Mapping[str, Page | None]) -> Iterator[Mapping[str, Service]]:
+    """Request a page of each of some services during a block; those without one only get a connection."""
+    if not pages:
+        yield {}
+        return
+    with ExitStack() as stack:
+        own = stack.enter_context(own_copy(cluster))
+        routes = Routes(own, Request("", 0), timeout=_TIMEOUT, route=OWN_HOST)
+        services = {name: Service(_request(page), Discovery(own, name)) for name, page in pages.items()}
+        pool = stack.enter_context(ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit traffic"))
+        stack.callback(routes.close)  # before the pool is awaited: it ends the requests in flight
+        stopped, turns = threading.Event(), cycle(services.values())
+
+        def launch() -> None:
+            service = next(turns)
+            if service.in_flight is None or service.in_flight.done():
+                service.in_flight = pool.submit(_send, routes, service)
+
+        def follow_hosts() -> None:
+            own.refresh()
+            routes.maintain([endpoint for service in services.values() for endpoint in service.endpoints])
+
+        pause = max(_INTERVAL / len(services), 1 / _MOST_A_SECOND)
+        for work, seconds in ((launch, pause), (follow_hosts, REFRESH_SECONDS)):
+            stack.callback(_repeat(work, seconds, stopped).join)
+        stack.callback(stopped.set)
+        yield services
+
+
+def _request(page: Page | None) -> Request:
+    return Request("", 0, page.path, page.headers) if page else Request("", 0, scheme=TCP)
+
+
+def _repeat(work: Callable[[], None], seconds: float, stopped: threading.Event) -> threading.Thread:
+    def run() -> None:
+        while not stopped.is_set():
+            pause = Deadline.after(seconds)
+            with suppress(*_PASSING):
+                work()
+            stopped.wait(pause.remaining())
+
+    thread = threading.Thread(target=run, name="nomad-testkit traffic", daemon=True)
+    thread.start()
+    return thread
+
+
+def _send(routes: Routes, service: Service) -> None:
+    """Look a service up, and send one request to the instance whose turn it is."""
+    began, results = time.time(), service.results
+    try:
+        found = service.discovery.passing()
+    except _PASSING as error:  # whether it has an instance is unknown
+        results.attempts.append(Attempt(began, time.time(), None, Outcome(UNMEASURED, str(error))))
+        return
+    results.note_lookup(service.endpoints, service.listed, found)
+    service.endpoints, service.listed = found, began
+    endpoint = found[len(results.attempts) % len(found)] if found else None
+    outcome = routes.send_at_home(endpoint, service.request) if endpoint else Outcome(NO_INSTANCE)
+    results.attempts.append(Attempt(began, time.time(), endpoint, outcome))
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """What a job's row says about one of its services."""
+
+    text: str
+    fails: bool = False
+
+
+def judge(name: str, service: Service, lacking: Sequence[str]) -> Verdict:
+    """Judge the requests to a service; `lacking` is what it would need to survive a drain."""
+    sent = len(service.results.measured)
+    if not sent:
+        return Verdict(f"the outage of {name} is not measured: no request could be sent")
+    if not service.losses:
+        return Verdict(f"{name} had no outage in {sent} requests")
+    seen = f"{name} lost {service.losses} of {sent} requests, with a longest outage of {service.longest_outage:.1f} s"
+    if lacking:
+        return Verdict(f"{seen}; to survive a drain it needs {', '.join(lacking)}")
+    if service.losses < _OUTAGE:
+        return Verdict(seen)
+    causes = "; ".join(service.results.explain(discovered=True)[:2])
+    return Verdict(f"{seen}, although it is built to survive a drain: {causes}", fails=True)
+
+
+def remedies(spec: Json, service: str, fragile: Collection[str]) -> list[str]:
+    """List what a service lacks to survive a drain; `fragile` are those that its job needs, and that were away."""
+    if spec["Type"] != "service":
+        return ["to be a service job: a drain does not move a system job"]
+    lacking = [f"{name} to survive it too" for name in sorted(fragile)]
+    for group in spec["TaskGroups"]:
+        for block in (block for name, block in group_services(spec, group) if name == service or "${" in name):
+            lacking += _lacks_of_group(group, block)
+    return list(dict.fromkeys(lacking))
+
+
+def _lacks_of_group(group: Json, service: Json) -> Iterator[str]:
+    migrate = group.get("Migrate") or {}
+    if group["Count"] <= (at_once := migrate.get("MaxParallel") or 1):
+        yield f"a count above {at_once}"
+    if not service.get("Checks") or migrate.get("HealthCheck") == "task_states":
+        yield "a check that its migrate block waits for"
+    # A group's delay is for the group's services, and a task's for those of the task.
+    owner = next((task for task in group["Tasks"] if any(one is service for one in task.get("Services") or ())), group)
+    if (owner.get("ShutdownDelay") or 0) < _LEAST_DELAY * 1e9:
+        yield f"a shutdown_delay of {_LEAST_DELAY:g}s or more in {owner['Name']}"
+    if restarts_with_services(group):
+        yield "a change_mode other than restart for the template that lists services"
