@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import shlex
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -43,7 +45,23 @@ def environment_of(cluster: Cluster) -> Iterator[dict[str, str]]:
         inherited = {name: value for name, value in os.environ.items() if name not in shell.unset}
         secrets = {name: file.read_text().strip() for name, file in shell.files.items()}
         path = os.pathsep.join([*map(str, cached_programs(cluster)), os.environ.get("PATH", os.defpath)])
+        if "nomad" in urls and (nomad := shutil.which("nomad", path=path)):
+            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="nomad-testkit-"))
+            _write_wrapper(Path(directory, "nomad"), nomad, urls["nomad"])
+            path = os.pathsep.join([directory, path])
         yield {**inherited, **server_names, **shell.values, **secrets, "PATH": path}
+
+
+def _write_wrapper(wrapper: Path, nomad: str, server: str) -> None:
+    """Write a `nomad` that reaches nothing but one server.
+
+    Commands such as `nomad alloc logs` first try a client's private address, which on this machine's network is a
+    stranger's, and send it the token. With a proxy that refuses them, they go through the server.
+    """
+    closed, host = "http://127.0.0.1:1", urlsplit(server).hostname
+    command = ["env", f"HTTP_PROXY={closed}", f"HTTPS_PROXY={closed}", f"NO_PROXY={host}", nomad]
+    wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+    wrapper.chmod(0o700)
 
 
 def script_command(script: Path) -> list[str]:

@@ -67,9 +67,8 @@ def test_a_job_fails_if_its_answers_are_worse_than_before(
         "backup": job("backup", f"[ -e {flag} ] || echo 9 rows", top=BATCH),
         "schema": job("schema", f"! [ -e {flag} ]", top=BATCH, group=NO_RETRY),
     }
-    (check := tmp_path / "backup.sh").write_text(
-        'set -e\nnomad alloc logs -stdout "$NOMAD_ALLOC_ID" t > "$2/$1"\n[ "$1" = before ] || diff "$2/before" "$2/after"\n'
-    )
+    check = tmp_path / "backup.sh"
+    check.write_text('set -e; nomad alloc logs -stdout "$NOMAD_ALLOC_ID" t > "$2/$1"; diff "$2/before" "$2/$1"')
     files = read_jobs(nomad_cluster, [written(tmp_path, jobs)])
     options = JobOptions(checks={"backup": check}, once=["schema"])
     with surviving(nomad_cluster, "change", files, settle=4, within=SECONDS, options=options) as proved:
