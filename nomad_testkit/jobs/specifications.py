@@ -28,7 +28,8 @@ _HINT = re.compile(r"""(?mi)^[\s{]*"?(items|node_pool|namespace|host_volume|plug
 _OF_NAMESPACE = {"name", "description", "quota", "meta", "capabilities", "node_pool_config", "vault", "consul"}
 _OF_POLICY = {"namespace", "node", "node_pool", "agent", "operator", "quota", "host_volume", "plugin", "sentinel"}
 _OF_VARIABLE = {"path", "namespace", "items", "createindex", "modifyindex", "createtime", "modifytime", "lock"}
-_POLICY_WORDS = re.compile(r"(?i)^((nomad|acl|policy)[._-]?)+|([._-](nomad|acl|policy|hcl|json))+$")
+_POLICY_WORDS = re.compile(r"(?i)^policy[._-](?!hcl$|json$)|((^|[._-])(nomad|acl|policy|hcl|json))+$")
+"""What the name of a policy's file has besides the name of its job."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,8 +28,11 @@ class Stage:
         self.settled = threading.Event()
         self.cluster = MagicMock(run_id="run", nomad_clients=["client"], names={})
         self.cluster.nomad.deregister = lambda job: self.done.append(f"deregister {job}")
-        job = Mock(notes=[], source=None, warnings=(), excuse="", stop=lambda: self.done.append("stop job"))
-        job.name = "web"
+        job = Mock(
+            notes=[], source=None, warnings=(), excuse="", is_paused=False, stop=lambda: self.done.append("stop job")
+        )
+        job.name, job.key = "web", ("default", "web")
+        job.started.return_value.spec = {"TaskGroups": []}
         monkeypatch.setattr(Submission, "present", lambda *_: job)
         monkeypatch.setattr(verdicts, "prove", self._prove)
         monkeypatch.setattr(Proof, "conclusion", lambda proof: proof.outcome)

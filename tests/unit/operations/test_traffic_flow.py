@@ -106,7 +106,11 @@ def test_traffic_that_measured_nothing_fails(
 
 
 def test_a_failed_lookup_is_no_loss_and_an_empty_one_is(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    row = {"Node": {"Node": "one", "Address": "192.0.2.1"}, "Service": {"ID": "web", "Address": "", "Port": 80}}
+    row = {
+        "Checks": [],
+        "Node": {"Node": "one", "Address": "192.0.2.1"},
+        "Service": {"ID": "web", "Address": "", "Port": 80},
+    }
     answers: list[Any] = [[row]]
     errors: list[AgentApiError] = []
 
