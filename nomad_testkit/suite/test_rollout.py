@@ -28,6 +28,7 @@ from nomad_testkit.targets import Target, as_target, open_target
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
+    from nomad_testkit.operations.project_jobs.options import JobOptions
     from nomad_testkit.operations.project_jobs.sources import JobFile
 
 log = logging.getLogger(__name__)
@@ -86,12 +87,18 @@ def jobs(request: pytest.FixtureRequest, nomad_cluster: Cluster, nomad_settings:
     return provided_jobs(request, nomad_cluster, nomad_settings)
 
 
+@pytest.fixture
+def options(request: pytest.FixtureRequest, nomad_settings: Settings, jobs: list[JobFile]) -> JobOptions:
+    """How the jobs are run."""
+    return job_options(request, nomad_settings, jobs)
+
+
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,
     change: Change,
     jobs: list[JobFile],
-    request: pytest.FixtureRequest,
+    options: JobOptions,
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
 ) -> None:
     need_spare_server(nomad_cluster)
@@ -106,7 +113,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 groups=sorted({host.instance.group for host in hosts}),
                 waivers=_nomad_waivers,
                 files=jobs,
-                options=job_options(request, nomad_settings, jobs),
+                options=options,
                 settle=nomad_settings.job_settle_time,
                 accepted=Acceptance.of(nomad_settings),
             ) as begin_rehearsal,

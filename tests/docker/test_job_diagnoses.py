@@ -1,18 +1,21 @@
 """Common mistakes in a project's Docker and Vault jobs are named, and its fixtures provide images and secrets."""
 
+import re
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from container_images import busybox_archive
+from team_jobs import BATCH, job, template, written
 
 from nomad_testkit import Cluster, Settings
-from nomad_testkit.errors import CheckFailed
+from nomad_testkit.errors import CheckFailed, NothingLookedAt
 from nomad_testkit.events import JobEvent, listen
 from nomad_testkit.operations.project_jobs.verdicts import require_working, surviving
 from nomad_testkit.operations.reboot.hosts import reboot_clients
 from nomad_testkit.operations.vault import Vault
-from nomad_testkit.suite.own_jobs import provided_jobs
+from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 from nomad_testkit.targets.embedded.registry import Registry
 
 pytestmark = pytest.mark.extensive
@@ -96,6 +99,18 @@ def test_each_mistake_is_named(nomad_cluster: Cluster, tmp_path: Path, request: 
         for name, (_, state, why) in CASES.items()
         if state != rows[name].after or why not in rows[name].cause
     ]
+
+
+def test_a_missing_secret_has_its_line_or_gets_a_placeholder(
+    nomad_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    reads = template('{{ with secret "kv/team/db" }}{{ .Data.data.word }}{{ end }}')
+    written(tmp_path, {"reader": job("reader", "grep -qx 1 local/rendered", top=BATCH, more=f"vault {{}}\n{reads}")})
+    settings = Settings(jobs=(tmp_path,))
+    jobs = provided_jobs(request, nomad_cluster, settings)
+    with pytest.raises(NothingLookedAt, match=re.escape('nomad_vault.write("kv/data/team/db", **{"word": "VALUE"})')):
+        require_working(nomad_cluster, jobs, options=job_options(request, settings, jobs))
+    require_working(nomad_cluster, jobs, options=job_options(request, replace(settings, job_placeholders=True), jobs))
 
 
 @pytest.mark.parametrize("cleans_up", [True, False], ids=["as installed", "without the cleanup"])

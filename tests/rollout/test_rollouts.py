@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from rollout_images import changed, image_with
+from team_jobs import job, written
 
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.checks import RunsVersion, ServiceHealthy
@@ -20,6 +21,7 @@ from nomad_testkit.faults.scaling import scale_in
 from nomad_testkit.jobs.job import prepare
 from nomad_testkit.operations import rehearsal, require_healthy, roll
 from nomad_testkit.operations.health import WITHIN
+from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.provision.terraform.changes.rollout_change import Change
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.suite.own_clusters import own_cluster
@@ -97,6 +99,16 @@ def test_an_ami_whose_nomad_does_not_start_is_rolled_back(
     require_healthy(nomad_cluster)
 
 
+def test_the_job_that_stops_a_rollout_fails_in_its_row(nomad_cluster: Cluster, new: str, tmp_path: Path) -> None:
+    only_old = f'type = "system"\nconstraint {{\n attribute = "${{attr.nomad.version}}"\n value = "{OLD}"\n}}'
+    folder = written(
+        tmp_path, {"edge": job("edge", top=only_old), "bystander": job("bystander", top='type = "system"')}
+    )
+    rows = r"- the job edge fails: it stopped the rollout: .*attr.nomad.version.*\n- not judged, since .*: bystander"
+    with pytest.raises(DeployError, match=rows), rehearsal(nomad_cluster, jobs=[folder], settle=2):
+        roll(nomad_cluster, ami=new, groups=["clients"], batch=2)
+
+
 def test_nomad_is_upgraded_without_a_lost_request(
     nomad_cluster: Cluster, nomad_settings: Settings, old: str, new: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -115,7 +127,9 @@ def test_nomad_is_upgraded_without_a_lost_request(
     monkeypatch.setattr("nomad_testkit.operations.rollout.replacement.scale_in", watched)
     assert nomad_cluster.example is not None
     change = Change(Settings(ami=old), nomad_cluster.example, Settings(ami=new), nomad_cluster.example)
-    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(nomad_cluster, nomad_settings, change, ())
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
+        nomad_cluster, nomad_settings, change, [], JobOptions(), ()
+    )
     assert seen == [("servers", 4, 2)] * 3 + [("clients", 3, 3)] * 2, "each successor was there first"
     nomad_cluster.require(RunsVersion("nomad", NEW))
     for group in scaling_groups(as_target(nomad_cluster.target).client("autoscaling"), nomad_cluster.run_id):

@@ -396,7 +396,13 @@ def test_the_verdict_states_a_rollout_that_a_lost_cache_has_skipped(nights: Nigh
     assert lost in result.stdout
     assert "::warning title=no rollout::" in result.stderr
     assert all(lost in Path(file).read_text() for file in ("summary.md", "nomad-artifacts/report.html"))
-    assert nights.night(True, "--expect-last-good")["notes"] == []
+    assert nights.night(True, "--expect-last-good")["notes"] == ["1 of 1 jobs judged"]
+
+
+def test_the_verdict_counts_the_jobs_that_are_judged(nights: Nights) -> None:
+    nights.jobs = {"api": "works", "mail": "not judged"}
+    assert nights.night(True)["jobs"] == {"judged": 1, "total": 2}
+    assert "1 of 2 jobs judged" in call("nightly", "--target", "aws").output
 
 
 def test_a_promoted_ami_is_the_last_good_one_and_is_never_deleted(nights: Nights) -> None:

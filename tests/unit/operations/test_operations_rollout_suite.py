@@ -11,6 +11,7 @@ import pytest
 
 from nomad_testkit import Example, Settings
 from nomad_testkit.errors import DeployError, HostError
+from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.provision.terraform.changes import rollout_change
 from nomad_testkit.provision.terraform.changes.rollout_change import Change
 from nomad_testkit.suite import test_rollout as bundled
@@ -65,7 +66,9 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
         hosts=[host], example=None, agents=(), has=lambda _: False, target=Mock(), ssh_user="admin"
     )
     with pytest.raises(DeployError, match="stopped") as caught:
-        bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), CHANGE, ())
+        bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
+            cluster, Settings(), CHANGE, [], JobOptions(), ()
+        )
     (added,) = caught.value.__notes__
     assert ("nomad-testkit ami diff ami-1 ami-2" in added, added.endswith(note)) == (True, True)
 
@@ -94,5 +97,5 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
     monkeypatch.setattr(bundled, "aged", lambda _: nullcontext(Mock(take_snapshots=lambda: done.append("snapshots"))))
     host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
     cluster: Any = SimpleNamespace(hosts=[host], example=None, agents=(), has=lambda _: has_terraform)
-    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), CHANGE, ())
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), CHANGE, [], JobOptions(), ())
     assert done == steps
