@@ -196,13 +196,13 @@ def template_parts(text: str) -> Iterator[tuple[str, bool]]:
         if opening.start() >= done and not is_escaped:
             if opening.start() > done:
                 yield text[done : opening.start()], False
-            done = _closing(text, opening.end())
+            done = closing_brace(text, opening.end())
             yield text[opening.start() : done], True
     if done < len(text):
         yield text[done:], False
 
 
-def _closing(text: str, start: int) -> int:
+def closing_brace(text: str, start: int) -> int:
     """Return the position after the brace that closes an interpolation; the end if none does."""
     opened = ["{"]
     for match in _IN_BRACES.finditer(text, start):
