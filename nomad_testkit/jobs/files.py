@@ -28,6 +28,8 @@ LARGEST = 4 << 20
 """The largest job that is read, in characters; parsers need some 200 times as much memory."""
 _TEMPLATED = re.compile(r"\[\[-?\s*(\.|\$\w+ :=|(var|template|range|if|or|meta|env|consulKey|define) )")
 """The actions of Levant and Nomad Pack, which a shell's ``[[`` is not followed by."""
+_JSON = re.compile(r"\s*\{(?![{%#])")
+"""A template of Jinja or Go may begin with a brace too."""
 _SERVER_FIELDS = (
     *("CreateIndex", "Dispatched", "JobModifyIndex", "ModifyIndex", "NomadTokenID", "ParentID", "Payload", "Stable"),
     *("Status", "StatusDescription", "Stop", "SubmitTime", "Version"),
@@ -51,7 +53,7 @@ class JobSource:
 
         `nomad job inspect` and `nomad job run -output` print the outer "Job".
         """
-        if not self.text.lstrip().startswith("{"):
+        if not _JSON.match(self.text):
             return None
         try:
             document = json.loads(self.text)
