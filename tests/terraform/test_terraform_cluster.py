@@ -4,6 +4,7 @@ import json
 import logging
 import os
 import re
+import shutil
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -33,6 +34,7 @@ ROLLOUT = """
 import pytest
 from nomad_testkit import reapply
 from nomad_testkit.errors import QuorumAtRisk
+from nomad_testkit.provision.terraform.jobs import rendered_jobs
 
 @pytest.mark.colocated
 def test_the_instance_refresh_replaces_the_client(nomad_cluster):
@@ -42,6 +44,9 @@ def test_the_instance_refresh_replaces_the_client(nomad_cluster):
     names = [[host.name for host in hosts] for hosts in (result.replaced, result.launched, result.kept)]
     assert names == [["clients-0"], ["clients-1"], ["servers-0"]]
     assert [node["NodeClass"] for node in nomad_cluster.nomad.nodes() if node["Status"] == "ready"] == ["second"]
+    (job,) = rendered_jobs(nomad_cluster)
+    spec = nomad_cluster.nomad.parse(job.text)
+    assert (spec["Constraints"][0]["RTarget"], spec["Meta"]["group"][:3]) == ("second", "sg-")
 """
 IN_A_PROCESS = """
 import json, logging, sys
@@ -68,11 +73,13 @@ def _example() -> Example:
 def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool: Tool) -> None:
     (project.folder / "conftest.py").unlink()  # its nomad_example would take the place of the setting's
     (project.folder / "test_rollout.py").write_text(ROLLOUT)
+    folder = shutil.copytree(CONFIGURATION, project.folder / "colocated")
+    shutil.copytree(CONFIGURATION.with_name("with_job"), folder, dirs_exist_ok=True)
     run = project.start(
         # The policy for what Terraform made is in force in the other tests of this folder.
         *("-p", "no:least_policy", "-rP"),
         *("--pyargs", "nomad_testkit.suite.test_cluster", "test_rollout.py", "nomad_testkit.suite.test_terraform"),
-        *("-m", "colocated", "--nomad-example", str(CONFIGURATION)),
+        *("-m", "colocated", "--nomad-example", str(folder)),
         *("--nomad-servers", "1", "--nomad-clients", "1", "--nomad-terraform", str(tool.path)),
         *("--nomad-var", "license=hidden-all-the-way"),
     )
@@ -84,13 +91,14 @@ def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool
     assert int(found[1]) >= 8
     assert "2 skipped" in found[2]
     assert re.search(r"clients-0 .* is gone", text)
-    assert f"applying {CONFIGURATION} with {tool}" in text
+    assert f"applying {folder} with {tool}" in text
     (run_id,) = run.deployed
     assert f"destroyed {run_id} in" in text
     assert project.remembered == []
     assert "var license=(hidden) (option --nomad-var)" in text
     assert "hidden-all-the-way" not in text
     assert SECRET not in text
+    assert "terraform_data stands in for nomad_job.idle" in text
 
 
 def test_what_fails_half_way_is_destroyed_and_the_programs_log_is_evidence(

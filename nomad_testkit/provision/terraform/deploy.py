@@ -39,6 +39,7 @@ from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
+from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs, stand_in_line
 from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
@@ -184,9 +185,11 @@ def guarded_copy(
     progress: Progress,
     stand_in: str = "",
     before_init: Callable[[Workspace], None] = lambda workspace: None,
+    submits_jobs: bool = False,
 ) -> tuple[Workspace, bool]:
     """Return a copy that is ready to apply, with all guards, and whether it needs the run's key pair.
 
+    Its `nomad_job` resources are only rendered, unless it `submits_jobs`.
     Raise ExampleError or SettingsError for what the user has to set, and DeployError for an unknown AMI.
     """
     run_id, target = context.run.run_id, context.target
@@ -194,7 +197,10 @@ def guarded_copy(
     def init(workspace: Workspace) -> None:
         before_init(workspace)
         # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
-        workspace.prepare(_runner(workspace, tool, run_id, target, context.tags), deadline=deadline, progress=progress)
+        runner = _runner(workspace, tool, run_id, target, context.tags)
+        if not submits_jobs and (jobs := stand_in_for_jobs(workspace, runner, deadline)):
+            substitutions.state(stand_in_line(jobs), context.progress)
+        workspace.prepare(runner, deadline=deadline, progress=progress)
 
     workspace, needs_key_pair = prepare(example, tool, context, init)
     choose_stand_in(workspace, example, target, run_id, stand_in)

@@ -18,6 +18,7 @@ from nomad_testkit.provision.terraform.environment import environment
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import refused_providers
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
+from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs
 from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import original_names
@@ -107,6 +108,7 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
 
 def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Validation:
     deadline, program = Deadline.after(SECONDS), runner.tool.path.name
+    stand_in_for_jobs(workspace, runner, deadline)
     status, said = workspace.init(runner, "-backend=false", deadline=deadline, progress=lambda line: None)
     if status:
         errors = _errors(said, workspace)

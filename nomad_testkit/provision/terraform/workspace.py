@@ -20,6 +20,7 @@ from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.hcl.var_files import in_file, is_json, read_text
 from nomad_testkit.provision.terraform.config.configuration import Configuration, reach, root
+from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
 from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, SELECTION, SUFFIXES
 from nomad_testkit.provision.terraform.environment import variable_text
 from nomad_testkit.provision.terraform.messages import Output, plain
@@ -227,6 +228,13 @@ class Workspace:
             return status, said
         finally:
             lock.release()
+
+    def get_modules(self, runner: Runner, deadline: Deadline) -> bool:
+        """Download the modules, and no provider; return whether that has worked. Raise TerraformError."""
+        Path(runner.environment["TF_PLUGIN_CACHE_DIR"]).mkdir(parents=True, exist_ok=True)  # or every command complains
+        arguments = ["get", "-no-color", *_early_variables(self, runner)]
+        status, _ = runner.work(arguments, deadline=deadline, progress=logger.debug)
+        return status == 0
 
     def validate(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> tuple[int, Output]:
         """Run `validate`, which starts the providers without configuring them. Raise TerraformError."""
@@ -454,7 +462,8 @@ def saved_plan(
     Raise ExampleError if a configuration that was never applied is invalid, and TerraformError for other failures.
     """
     arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options()]
-    arguments += [f"-target={address}" for address in targets]
+    # Terraform ignores a target that selects nothing, so a job is named both as it is written and as its stand-in.
+    arguments += [f"-target={address}" for address in dict.fromkeys([*targets, *map(stand_in_address, targets)])]
     status, said = runner.work(arguments, deadline=deadline, progress=lambda line: None)
     if status == 0:
         return None
@@ -463,6 +472,17 @@ def saved_plan(
         raise _failed("plan", workspace, runner, said.own_words(), again=bool(workspace.in_state(runner)))
     shown = runner.ask("show", "-json", *_early_variables(workspace, runner), str(file), deadline=deadline)
     return dict(json.loads(shown))
+
+
+def partial_plan(workspace: Workspace, runner: Runner, deadline: Deadline) -> tuple[dict[str, Any], str]:
+    """Return as JSON, with secrets, what could be planned, and the errors in one line. Raise TerraformError."""
+    file = workspace.folder / PLAN
+    status, said = runner.work(["plan", f"-out={file}", *workspace.options()], deadline=deadline, progress=logger.debug)
+    errors = " ".join(said.own_words().split()) if status else ""
+    if not file.exists():
+        return {}, errors
+    shown = runner.ask("show", "-json", *_early_variables(workspace, runner), str(file), deadline=deadline)
+    return dict(json.loads(shown)), errors
 
 
 def _early_variables(workspace: Workspace, runner: Runner) -> list[str]:

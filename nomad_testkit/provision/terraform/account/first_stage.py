@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from nomad_testkit.errors import SettingsError, did_you_mean
+from nomad_testkit.provision.terraform.config.job_resources import job_address
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.planned import without_indices
 from nomad_testkit.settings import Settings
@@ -39,7 +40,8 @@ def may_declare(root: Module, target: str) -> bool:
 
 def _declared(root: Module) -> list[str]:
     kinds = ("resource", "data", "module")
-    return [module.prefix + block.address for module in root.walk() for block in module.blocks if block.kind in kinds]
+    found = (module.prefix + block.address for module in root.walk() for block in module.blocks if block.kind in kinds)
+    return list(map(job_address, found))
 
 
 def refuse_undeclared(root: Module, settings: Settings) -> None:
@@ -56,7 +58,7 @@ def refuse_undeclared(root: Module, settings: Settings) -> None:
 
 def refuse_unplanned(plan: Mapping[str, Any], settings: Settings) -> None:
     """Raise SettingsError for an address that selects nothing in the first plan of a run, such as a wrong index."""
-    planned = [one["address"] for one in plan.get("resource_changes", ())]
+    planned = [job_address(one["address"]) for one in plan.get("resource_changes", ())]
     for target in settings.apply_first:
         is_lookup = without_indices(target).split(".")[-3:-2] == ["data"]  # it selects what the lookup depends on
         if not is_lookup and not any(covers(target, address) for address in planned):

@@ -49,7 +49,7 @@ def aws_providers(directory: Path) -> Iterator[tuple[Path, set[str], list[Provid
     if not any(directory.glob(".terraform/providers/*/*/aws")):
         return
     index = directory / ".terraform/modules/modules.json"
-    modules = _copied_modules(index) if index.exists() else []
+    modules = copied_modules(index) if index.exists() else []
     for folder in dict.fromkeys([directory, *(directory / module["Dir"] for module in modules)]):
         yield_to_overrides(folder)
         module = Module.alone(folder)
@@ -74,7 +74,7 @@ def configured_providers(directory: Path) -> Iterator[tuple[Path, list[Provider]
             yield folder, sorted(every, key=lambda one: (one.name, one.alias))
 
 
-def _copied_modules(index: Path) -> list[dict[str, str]]:
+def copied_modules(index: Path) -> list[dict[str, str]]:
     """List the installed modules, after replacing links to the user's folders by copies: callers write into them."""
     document = json.loads(index.read_text())
     modules: list[dict[str, str]] = document["Modules"]

@@ -19,6 +19,7 @@ from nomad_testkit.provision.terraform.account.first_stage import refuse_undecla
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.ami_sets.matching import match
 from nomad_testkit.provision.terraform.config.configuration import Declared
+from nomad_testkit.provision.terraform.config.job_resources import can_stand_in, job_resources
 from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.regions import unmet, wishes
@@ -186,11 +187,15 @@ def outside(root: Module, values: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return the name of each thing that acts outside the target, such as ``vault``, with the places that use it.
 
     `values` are those of the root variables. A block counts even if its `count` is 0: only a plan could tell.
+    A `nomad_job` counts only if a run cannot replace it, or if it is still in an installed copy.
     """
     found: dict[str, list[str]] = {}
+    jobs = [] if root.installed else job_resources(root)
+    replaced = jobs if jobs and can_stand_in(root) else []
     for module in root.walk():
         for name, place in dict.fromkeys([*_in_blocks(module, values), *_in_texts(module)]):
-            found.setdefault(name, []).append(module.prefix + place)
+            if module.prefix + place not in replaced:
+                found.setdefault(name, []).append(module.prefix + place)
     if root.installed and any(module.unread for module in root.walk()):
         for path in root.folder.glob(".terraform/providers/*/*/*"):
             if f"{path.parent.name.replace('opentofu', 'hashicorp')}/{path.name}" not in _CONTAINED:

@@ -18,7 +18,7 @@ EXEC = 'resource "terraform_data" "a" {\n  provisioner "%s" {}\n}\n'
     ("text", "expected"),
     [
         ('resource "aws_vpc" "a" {}\nresource "random_id" "a" {}\ndata "cloudinit_config" "a" {}\n', []),
-        ('resource "cloudflare_record" "a" {}\nresource "nomad_job" "a" {}\n', ["cloudflare", "nomad"]),
+        ('resource "cloudflare_record" "a" {}\nresource "nomad_namespace" "a" {}\n', ["cloudflare", "nomad"]),
         ('data "external" "a" {}\ndata "http" "a" {}\nephemeral "vault_kv" "a" {}\n', ["external", "http", "vault"]),
         ('check "a" {\n  data "http" "a" {}\n}\n', ["http"]),
         (EXEC % "local-exec" + EXEC % "remote-exec", ["local-exec", "remote-exec"]),
@@ -58,6 +58,23 @@ def test_providers_and_provisioners_are_found(text: str, expected: list[str], mi
 )
 def test_arguments_decide_for_some(text: str, expected: list[str], tmp_path: Path) -> None:
     assert list(outside(Module.read(write(tmp_path, main=f"{text}\n")), VALUES)) == expected
+
+
+@pytest.mark.parametrize(
+    ("files", "installed", "expected"),
+    [
+        ({}, False, []),
+        ({}, True, ["local-exec", "nomad"]),
+        ({"a.tf.json": '{"output": {"a": {"value": "${nomad_job.a.id}"}}}'}, False, ["local-exec", "nomad"]),
+        ({"more": 'data "nomad_job" "a" {}\n'}, False, ["nomad"]),
+    ],
+    ids=["will be replaced", "was not replaced", "cannot be replaced", "a lookup"],
+)
+def test_a_job_counts_unless_a_run_replaces_it(
+    files: dict[str, str], installed: bool, expected: list[str], tmp_path: Path
+) -> None:
+    write(tmp_path, main='resource "nomad_job" "a" {\n  provisioner "local-exec" {}\n}\n', **files)
+    assert list(outside(Module.read(tmp_path, installed=installed), {})) == expected
 
 
 def test_places_are_named_in_installed_modules_and_json(tmp_path: Path) -> None:

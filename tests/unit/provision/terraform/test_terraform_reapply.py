@@ -188,6 +188,16 @@ def test_a_new_host_that_aws_does_not_know_at_first_gets_its_group(
     assert deployed.recorded_groups()[deployed.servers[0]] == "server"
 
 
+@pytest.mark.parametrize("was_submitted", [False, True])
+def test_jobs_that_the_provider_has_submitted_get_no_stand_in(deployed: Deployed, was_submitted: bool) -> None:
+    job = 'resource "nomad_job" "a" {}\n'
+    write(deployed.folder / "mine", jobs=job)
+    if was_submitted:  # by an earlier release
+        write(deployed.workspace.directory, jobs=job)
+    deployed.again(allow_outside=["nomad"])
+    assert ((deployed.workspace.directory / "jobs.tf").read_text() == job) is was_submitted
+
+
 def test_inputs_stay_unless_they_are_changed(deployed: Deployed) -> None:
     first = {"golden": AMI, "team": "from-file", "zone": "from-environment", "license": SECRET}
     assert deployed.again({"size": 2}).note == "the apply replaced no host: its plan was empty"

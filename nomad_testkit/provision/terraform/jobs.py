@@ -1,0 +1,145 @@
+"""The jobspecs of `nomad_job` resources, as Terraform or OpenTofu has rendered them."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit import substitutions
+from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.redaction import redact
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.provision.terraform.state import State
+    from nomad_testkit.provision.terraform.workspace import Workspace
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class RenderedJob:
+    """One instance of a `nomad_job`. Its text and its variables may contain secrets."""
+
+    address: str
+    """Such as ``module.api.nomad_job.api["a"]``."""
+    text: str = field(repr=False)
+    """The jobspec, in HCL or JSON; empty if there is an obstacle."""
+    variables: Mapping[str, str] = field(repr=False)
+    """Its ``hcl2.vars``, each as the text of ``nomad job run -var``."""
+    template: Path | None
+    """The user's own file that it was rendered from, if that is known."""
+    obstacle: str
+    """Why it could not be rendered, with the remedy; else empty."""
+
+
+def rendered_jobs(cluster: Cluster, paths: Sequence[Path] = ()) -> list[RenderedJob]:
+    """List the jobs of a cluster's own configuration, and then those of the root configurations in `paths`.
+
+    The first come from the state of the last apply, in any process. The others are only planned, without providers.
+    Raise TerraformError if the cluster's state cannot be read, and OSError for a path that cannot.
+    """
+    from nomad_testkit.provision.terraform.config.job_resources import PREFIX, STAND_IN, job_address
+    from nomad_testkit.provision.terraform.workspace import Workspace
+    from nomad_testkit.runs.run import Run
+
+    run = Run.by_id(cluster.run_id)
+    own = Workspace.load(run.folder) if run else None
+    jobs = []
+    if own:
+        for resource in _state(own, cluster).of_type(STAND_IN):
+            if resource.name.startswith(PREFIX):
+                # A state has the type beside each value that may have any.
+                values = {name: one["value"] for name, one in resource.values.items() if isinstance(one, dict)}
+                jobs.append(_rendered(job_address(resource.address), values, own))
+    for folder in _other_roots(paths, own):
+        with tempfile.TemporaryDirectory(prefix="jobs-", dir=run.folder if run else None) as scratch:
+            jobs += _planned(folder, own, Path(scratch))
+    return jobs
+
+
+def _state(workspace: Workspace, cluster: Cluster) -> State:
+    from nomad_testkit.provision.terraform.deploy import running_again
+    from nomad_testkit.provision.terraform.state import State
+    from nomad_testkit.provision.terraform.workspace import STATE
+    from nomad_testkit.targets.base import as_target
+
+    try:
+        return State.parse((workspace.directory / STATE).read_text())
+    except (OSError, ValueError, KeyError):  # encrypted: only the program can read it
+        with running_again(workspace, cluster.run_id, as_target(cluster.target), {}) as runner:
+            return workspace.state(runner)
+
+
+def _other_roots(paths: Sequence[Path], own: Workspace | None) -> list[Path]:
+    """List the configurations with jobs that are neither the cluster's, nor a module of it or of each other."""
+    from nomad_testkit.provision.terraform.config.module_tree import Module
+    from nomad_testkit.settings.job_files import job_configurations
+
+    found = [folder.resolve() for path in paths for folder in job_configurations(Path(path).expanduser().absolute())]
+    if not found:
+        return []
+    called = {module.folder for folder in found for module in Module.read(folder).walk() if module.parent}
+    if own and own.origin.is_dir():
+        called |= {module.folder for module in Module.read(own.origin.resolve()).walk()}
+    return [folder for folder in dict.fromkeys(found) if folder not in called]
+
+
+def _planned(folder: Path, own: Workspace | None, scratch: Path) -> list[RenderedJob]:
+    from nomad_testkit.provision.terraform.config.job_resources import job_resources
+    from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
+    from nomad_testkit.provision.terraform.job_plan import plan_jobs
+    from nomad_testkit.provision.terraform.tool import find_tool
+
+    try:
+        tool = find_tool(own.tool if own else None, folder)
+        workspace, planned = plan_jobs(folder, tool, own.selected if own else DEFAULT_WORKSPACE, scratch)
+    except TestkitError as error:
+        obstacle = redact(f"it cannot be rendered: {' '.join(str(error).split())}")
+        addresses = job_resources(Module.read(folder)) or [f"the jobs of {folder.name}"]
+        return [RenderedJob(address, "", {}, None, obstacle) for address in addresses]
+    line = f"a plan without providers stands in for the apply of {folder}: it renders the jobs, and creates nothing"
+    substitutions.state(line, logger.info)
+    return [_rendered(job.address, job.values, workspace, job.obstacle) for job in planned]
+
+
+def _rendered(address: str, values: Mapping[str, Any], workspace: Workspace, obstacle: str = "") -> RenderedJob:
+    """Return the job of a stand-in with these arguments."""
+    from nomad_testkit.jobs.files import JobSource, inline_files
+
+    given, variables = values.get("input") or {}, values.get("triggers_replace") or {}
+    text, template = given.get("jobspec"), _users_file(given.get("file"), workspace)
+    if not obstacle and not (isinstance(text, str) and text.strip()):
+        obstacle = f"its jobspec in {workspace.origin} is empty or no string; expected the text of a job"
+    if not obstacle and not isinstance(variables, dict):
+        obstacle = f"its hcl2.vars in {workspace.origin} is no map; expected a map of strings"
+    if obstacle:
+        return RenderedJob(address, "", {}, template, obstacle)
+    try:
+        # The provider reads a job's files from where Terraform runs, which the caller does not know.
+        text = inline_files(JobSource(address, str(text), workspace.directory))
+    except UsageError as error:
+        return RenderedJob(address, "", {}, template, redact(str(error)))
+    texts = {name: _as_text(value) for name, value in variables.items() if value is not None}
+    return RenderedJob(address, text, texts, template, "")
+
+
+def _as_text(value: Any) -> str:
+    return value if isinstance(value, str) else json.dumps(value)
+
+
+def _users_file(path: object, workspace: Workspace) -> Path | None:
+    """Return the original of a file in a copy; None for one that a module's download or the apply has brought."""
+    if not isinstance(path, str):
+        return None
+    directory = workspace.directory.resolve()
+    file = (directory / path).resolve()
+    if file.is_relative_to(workspace.folder.resolve()):
+        file = (workspace.origin.resolve() / os.path.relpath(file, directory)).resolve()
+    return file if file.is_file() and ".terraform" not in file.parts else None
