@@ -48,6 +48,13 @@ def find_clusters(root: Path) -> list[Path]:
     return sorted((folder for folder in likely if folder.resolve() not in called), key=lambda one: (rank(one), one))
 
 
+def is_without_hosts(configuration: Module, root: Path) -> bool:
+    """Return whether a configuration is meant to be applied by itself, and starts no machines."""
+    text = "\n".join(text_of(file) for module in configuration.walk() for file in source_files(module.folder))
+    is_module = bool(_NO_ROOTS & set(configuration.folder.relative_to(root).parts))
+    return not (is_module or any(hosts.search(text) for hosts in (_HOSTS, _HOST_MODULES, _OTHER_CLOUDS)))
+
+
 def environment_of_cluster(folder: Path, root: Path) -> Environment:
     """Judge a configuration by its path, or else by a variable such as ``environment`` in its tfvars files."""
     names: list[str] = []

@@ -17,6 +17,7 @@ from nomad_testkit.cli.repository.jobs import FoundJobs
 from nomad_testkit.cli.repository.roles import RoleBuild, find_roles
 from nomad_testkit.cli.repository.templates import FoundTemplate, find_templates
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.jobs.templates import TERRAFORM
 from nomad_testkit.provision.terraform.ami_sets.words import named_in
 from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.settings.ini_files import IniFiles, read_keys
@@ -78,15 +79,19 @@ class RepositorySettings:
 
     def add_jobs(self) -> None:
         """Add the repository's job files. Their var files may be for production, so none is chosen."""
-        found = FoundJobs.find(self.root)
+        found = FoundJobs.find(self.root, self.root / self.example if self.example else None)
         self.jobs = [self._path(path) for path in found.paths]
         if self.jobs:
             self.lines += ["# The jobs that the suites run.", "nomad_jobs =", *(f"    {path}" for path in self.jobs)]
             self._suggest("nomad_job_var_file", found.var_files)
             self.notes.append("the suites run every job of nomad_jobs; remove those that a test must not run")
-        if found.templates:
-            names = ", ".join(map(self._path, found.templates[:_OTHERS]))
-            self.notes.append(f"left out of nomad_jobs, since they have to be rendered first: {names}")
+        if found.in_cluster:
+            names = _some(found.in_cluster)
+            self.notes.append(f"Terraform renders the jobs of {self.example}, and the suites run them: {names}")
+        for kind in dict.fromkeys(found.templates.values()):
+            names = _some([self._path(path) for path, one in found.templates.items() if one == kind])
+            unless = ", as by a nomad_job" if kind == TERRAFORM else ""
+            self.notes.append(f"passed over templates of {kind}, which have to be rendered first{unless}: {names}")
 
     def _add_cluster(self, clusters: Sequence[Path]) -> None:
         folder = clusters[0]
@@ -154,3 +159,8 @@ class RepositorySettings:
 
     def _path(self, path: Path) -> str:
         return ini_path(path, self.root)
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _OTHERS} more" if len(names) > _OTHERS else ""
+    return ", ".join(names[:_OTHERS]) + more

@@ -1,5 +1,6 @@
 """Which files are a project's jobs, how the settings and `init` find them, and which variables each job gets."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.settings.job_files import is_job_file, job_files
 
 JOB = 'job "web" {\n}\n'
+TASK = 'job "web" {\n  group "g" {\n  }\n}\n'
+IN_TERRAFORM = 'resource "nomad_job" "a" {\n  jobspec = templatefile("${path.module}/a.hcl", {})\n}\n'
 HOSTS = 'resource "aws_instance" "nomad" {}\n'
 
 
@@ -45,6 +48,77 @@ def test_a_job_is_told_from_other_files(tmp_path: Path, name: str, data: bytes, 
 
 
 @pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("nomad.job", TASK),
+        ("db.backup.job", TASK),
+        ("web", f'#!/usr/bin/env -S nomad job run\nvariable "a" {{\n  default = "}}"\n}}\nlocals {{}}\n{TASK}// end'),
+        ("licensed.job", "# a long header\n" * 1000 + TASK),
+        ("cut-off.job", TASK[:-4]),
+        ("extra-brace.job", TASK + "}\n"),
+        ("web.nomad.tpl", '[[- $a := 1 -]]\njob [[ template "name" . ]] {\n  group "g" {}\n}'),
+        ("pack.hcl", 'job [[ template "name" . ]] {\n  group "g" {}\n}'),
+        ("web.hcl.tftpl", f"%{{ if on }}\n{TASK}%{{ endif }}\n"),
+        ("web.hcl.j2", f"{{# it's #}}\n{{% macro disk() %}}\nsize = 1\n{{% endmacro %}}\n{TASK}"),
+        ("web.json.tpl", '{"Job": {"Meta": {"a": "}"}, "Priority": ${priority}, "TaskGroups": []}}'),
+        ("web.spec", '{"job": {"web": {"group": {}}}}'),
+    ],
+    ids=lambda value: value[:16],
+)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_job_is_found_by_its_top_level(tmp_path: Path, name: str, text: str, encoding: str) -> None:
+    (tmp_path / name).write_text(text, encoding=encoding)
+    assert is_job_file(tmp_path / name)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        *((name, TASK) for name in ("a.nomad~", "a.nomad.bak", "a.job.orig", "a.bak.2", "#a.job#", ".a.job", "a.md")),
+        ("USAGE", f"# Usage\n\n```hcl\n{TASK}```\n"),
+        ("NOTES", f"# Notes\n\n{TASK}\nRun it like this.\n"),
+        ("run.sh", f"#!/bin/sh\nnomad run - <<EOF\n{TASK}EOF\n"),
+        ("a.go", f"// a\npackage a\nconst a = `\n{TASK}`\n"),
+        ("a.py", f'job = """\n{TASK}"""\n'),
+        ("a.tf", f'variable "a" {{\n  default = <<EOF\n{TASK}EOF\n}}\n'),
+        ("tasks.variant", 'job "build" {\n  exec {\n  }\n}\n'),
+        ("answers.txt", '{"Allocation": {"Job": {"TaskGroups": []}}}'),
+        ("archive", f"{TASK}\0\0"),
+        ("huge.job", TASK + "\n" * 5_000_000),
+    ],
+    ids=lambda value: value[:16],
+)
+def test_a_file_that_only_contains_a_job_is_none(tmp_path: Path, name: str, text: str) -> None:
+    (tmp_path / name).write_text(text)
+    assert not is_job_file(tmp_path / name)
+
+
+def test_only_regular_files_are_read(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    (tmp_path / "loop").symlink_to("loop")
+    assert job_files([tmp_path]) == []
+
+
+def test_files_with_the_usual_suffixes_come_first(tmp_path: Path) -> None:
+    copy, named, usual = write(tmp_path, dict.fromkeys(["a/web.nomad.2023", "b/named.job", "c/web.nomad"], JOB))
+    assert job_files([copy.parent, named, usual.parent]) == [named, usual, copy]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"jobs/prod/main.tf": IN_TERRAFORM},
+        {"jobs/main.tf": 'module "a" {\n  source = "../a"\n}\n', "a/main.tf": IN_TERRAFORM},
+        {"jobs/main.tf": 'provider "nomad" {}\nmodule "a" {\n  source = "team/a/nomad"\n}\n'},
+    ],
+    ids=["below", "local module", "remote module"],
+)
+def test_a_directory_may_have_only_terraforms_jobs(tmp_path: Path, files: dict[str, str]) -> None:
+    write(tmp_path, files)
+    assert Settings.load(options={"nomad_jobs": [str(tmp_path / "jobs")]}).jobs == (tmp_path / "jobs",)
+
+
+@pytest.mark.parametrize(
     ("patterns", "expected"),
     [
         (["jobs"], "a b"),
@@ -61,7 +135,7 @@ def test_directories_and_globs_are_searched(tmp_path: Path, patterns: list[str],
 
 @pytest.mark.parametrize(("given", "message"), [("empty", "has no job file"), ("jbos/*", "matches no job file")])
 def test_a_path_without_jobs_is_refused(tmp_path: Path, given: str, message: str) -> None:
-    write(tmp_path, {"empty/agent.hcl": "client {}"})
+    write(tmp_path, {"empty/agent.hcl": "client {}", "empty/main.tf": HOSTS + 'module "a" { source = "./" }'})
     with pytest.raises(SettingsError, match=f"nomad_jobs in pytest.ini: .*{message}"):
         Settings.load(ini={"nomad_jobs": [given]}, ini_file=tmp_path / "pytest.ini")
 
@@ -108,3 +182,21 @@ def test_init_finds_the_jobs(tmp_path: Path, cluster: dict[str, str]) -> None:
     assert any("rendered first: ./packs/f.nomad" in note for note in answer["notes"])
     settings = IniFiles.find(tmp_path).settings({}, {})
     assert (job_files(settings.jobs), settings.job_var_file) == (plain, ())
+
+
+def test_init_passes_over_templates_and_names_terraforms_jobs(tmp_path: Path) -> None:
+    files = {
+        "cluster/main.tf": HOSTS + 'module "a" { source = "../api" }\n',
+        "other-cluster/main.tf": HOSTS.replace("aws_", "google_compute_") + IN_TERRAFORM,
+        **dict.fromkeys(["api/main.tf", "apps/main.tf", "modules/unused/main.tf"], IN_TERRAFORM),
+        **dict.fromkeys(["api/a.hcl", "plain/a.hcl", "web/nomad.job"], JOB),
+        **{f"jinja/{name}.nomad": "{% import 'lib' as lib %}\n" + JOB for name in "abcdef"},
+    }
+    write(tmp_path, files)
+    answer = json_answer("init", str(tmp_path), "--json")
+    assert answer["jobs"] == ["./plain", "./web", "./apps"]
+    notes = "\n".join(answer["notes"])
+    assert "the jobs of ./cluster, and the suites run them: module.a.nomad_job.a\n" in notes
+    assert "templates of Terraform, which have to be rendered first, as by a nomad_job: ./api/a.hcl\n" in notes
+    assert "templates of Jinja, which have to be rendered first: ./jinja/a.nomad, " in notes
+    assert "./jinja/e.nomad and 1 more" in notes
