@@ -17,7 +17,6 @@ from nomad_testkit.errors import UsageError
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError
 from nomad_testkit.jobs.files import read_text
-from nomad_testkit.settings.job_files import matching
 
 Kind = Literal["namespace", "node pool", "ACL policy", "variable", "host volume", "CSI volume"]
 KINDS: tuple[Kind, ...] = ("namespace", "node pool", "ACL policy", "variable", "host volume", "CSI volume")
@@ -43,17 +42,6 @@ class Specification:
     namespace: str = "default"
     items: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
     """Those of a variable."""
-
-
-def files_among(patterns: Iterable[Path]) -> list[Path]:
-    """List all files below some directories, and those beside the jobs of other paths and globs."""
-    found: list[Path] = []
-    for pattern in patterns:
-        if pattern.is_dir():
-            found += (file for file in pattern.rglob("*") if "/." not in str(file)[len(str(pattern)) :])
-        else:
-            found += (file for folder in {job.parent for job in matching(pattern)} for file in folder.iterdir())
-    return sorted(set(found))
 
 
 def specifications(files: Iterable[Path]) -> list[Specification]:

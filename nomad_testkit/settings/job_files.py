@@ -78,6 +78,17 @@ def matching(pattern: Path) -> Iterator[Path]:
             yield path
 
 
+def files_among(patterns: Iterable[Path]) -> list[Path]:
+    """List all files below some directories, and those beside the jobs of other paths and globs. Raises OSError."""
+    found: set[Path] = set()
+    for pattern in patterns:
+        if pattern.is_dir():
+            found.update(folder / name for folder, names in _below(pattern) for name in names)
+        else:
+            found.update(file for folder in {job.parent for job in matching(pattern)} for file in folder.iterdir())
+    return sorted(found)
+
+
 def job_configurations(pattern: Path) -> Iterator[Path]:
     """Yield the directories of an absolute path or glob whose Terraform has `nomad_job` resources. Raises OSError."""
     for path in filter(Path.is_dir, _expanded(pattern)):

@@ -13,9 +13,10 @@ from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.operations.project_jobs.outcome import NOT_JUDGED, Outcome
-from nomad_testkit.operations.project_jobs.sources import JobFile, read_jobs
+from nomad_testkit.operations.project_jobs.sources import JobFile, read_jobs, with_spec
 from nomad_testkit.plugin.topologies import TOPOLOGIES
-from nomad_testkit.settings.job_files import SUFFIXES
+from nomad_testkit.provision.terraform.jobs import rendered_jobs
+from nomad_testkit.settings.job_files import SUFFIXES, is_job_file
 from nomad_testkit.targets.embedded.registry import job_images
 
 if TYPE_CHECKING:
@@ -27,26 +28,46 @@ _UNASKED = "a connected cluster runs it only with the option --nomad-jobs, since
 
 
 def example_job_files(cluster: Cluster) -> list[Path]:
-    """List the jobs at the top of a cluster's example, but not copies of the bundled ones, which need python3."""
+    """List the jobs at the top of a cluster's example that are named as such."""
+    return [file for file in _jobs_of_example(cluster) if file.name.endswith(SUFFIXES)]
+
+
+def _jobs_of_example(cluster: Cluster) -> list[Path]:
+    """List all jobs at the top of a cluster's example, but not copies of the bundled ones, which need python3."""
 
     def files(folder: Path) -> list[Path]:
-        return sorted(file for suffix in SUFFIXES for file in folder.glob(f"*{suffix}"))
+        return [file for file in sorted(folder.iterdir()) if not file.name.startswith(".") and is_job_file(file)]
 
     if cluster.example is None:
         return []
     folders = [Example.load(name).folder for name in TOPOLOGIES.values()]
     bundled = {file.read_bytes() for folder in folders for file in files(folder)}
-    return [file for file in files(cluster.example.folder) if file.read_bytes() not in bundled]
+    own = [file for file in files(cluster.example.folder) if file.is_file() and file.read_bytes() not in bundled]
+    return sorted(own, key=lambda file: not file.name.endswith(SUFFIXES))  # of two with one id, the first is judged
+
+
+def _all_jobs(cluster: Cluster, settings: Settings) -> list[JobFile]:
+    """Read what Terraform has rendered, and then the files that are not its templates."""
+    rendered = rendered_jobs(cluster, settings.jobs)
+    jobs = []
+    for one in rendered:
+        job = JobFile(Path(one.address), rendered=one.text, rendered_variables=one.variables)
+        jobs.append(
+            replace(job, obstacle=Outcome(NOT_JUDGED, one.obstacle)) if one.obstacle else with_spec(cluster, job)
+        )
+    templates = {one.template for one in rendered}
+    files = read_jobs(cluster, settings.jobs or _jobs_of_example(cluster), settings.job_var_file)
+    return jobs + [job for job in files if job.file.resolve() not in templates]
 
 
 def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Settings) -> list[JobFile]:
-    """Read the jobs of the settings, or else the example's, and set up the fixtures that they need.
+    """Read Terraform's jobs and those of the settings, or else the example's, and set up their fixtures.
 
     A project provides images and secrets by overriding `nomad_registry` and `nomad_vault`.
     """
     if not cluster.has("nomad"):
         return []
-    jobs = read_jobs(cluster, settings.jobs or example_job_files(cluster), settings.job_var_file)
+    jobs = _all_jobs(cluster, settings)
     if not cluster.has("dedicated") and not _is_option(settings, "jobs"):
         return [replace(job, spec=None, obstacle=Outcome(NOT_JUDGED, _UNASKED)) for job in jobs]
     specs = [job.spec for job in jobs if job.spec]

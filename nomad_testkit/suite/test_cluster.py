@@ -162,13 +162,15 @@ def test_a_task_runs_as_nobody(nomad_cluster: Cluster, request: pytest.FixtureRe
 def test_the_examples_jobs_run(
     nomad_cluster: Cluster, nomad_settings: Settings, request: pytest.FixtureRequest
 ) -> None:
-    """The jobs of --nomad-jobs; else the job files at the top of the example's folder; without any, a probe."""
-    if nomad_settings.jobs and (own := provided_jobs(request, nomad_cluster, nomad_settings)):
+    """The jobs of --nomad-jobs and of Terraform; else those at the top of the example; without any, a probe."""
+    own, files = provided_jobs(request, nomad_cluster, nomad_settings), example_job_files(nomad_cluster)
+    # An example's own job files only have to run, but none of them may go unjudged.
+    is_asked_for = nomad_settings.jobs or nomad_settings.job_pre_script or nomad_settings.job_check
+    if own and (is_asked_for or len(own) > len(files) or any(job.rendered for job in own)):
         options = job_options(request, nomad_settings, own)
         require_working(nomad_cluster, own, settle=nomad_settings.job_settle_time, options=options)
         return
     with ExitStack() as stack:
-        files = example_job_files(nomad_cluster)
         submissions = [nomad_cluster.submitted(file) for file in files] or [probe_job(nomad_cluster, "service")]
         jobs = [stack.enter_context(submission) for submission in submissions]
         # A periodic or parameterized job has no allocations: it is enough that Nomad has accepted it.

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
-from nomad_testkit.jobs.files import Text, assignments, canonical, is_template, read_source, shared_variables
+from nomad_testkit.jobs.files import Text, assignments, canonical, read_source, shared_variables
 from nomad_testkit.jobs.job import ID_TAKEN
-from nomad_testkit.jobs.parsing import IN_HCL1, UNPARSABLE, parse
+from nomad_testkit.jobs.parsing import IN_HCL1, parse
+from nomad_testkit.jobs.templates import TERRAFORM, template_kind, unrendered
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED, Outcome
 from nomad_testkit.settings import values
@@ -117,9 +118,13 @@ def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Itera
 def with_spec(cluster: Cluster, job: JobFile) -> JobFile:
     """Return a job with its spec, or with the reason why it has none."""
     try:
-        return replace(job, spec=job.parsed(cluster))
+        parsed = replace(job, spec=job.parsed(cluster))
     except (UsageError, AgentApiError) as error:
         return replace(job, obstacle=_unparsed(job, error))
+    # Nomad accepts a template whose tags are all within strings.
+    if not job.rendered and (kind := unrendered(read_source(job.file).text, job.file)):
+        return replace(job, obstacle=_template(kind))
+    return parsed
 
 
 def _has_cause(error: Exception, kind: str) -> bool:
@@ -127,12 +132,19 @@ def _has_cause(error: Exception, kind: str) -> bool:
 
 
 def _unparsed(job: JobFile, error: Exception) -> Outcome:
+    if isinstance(error, UsageError) and not job.rendered:
+        with suppress(UsageError):  # a file that cannot even be read
+            if kind := template_kind(read_source(job.file).text, job.file):
+                return _template(kind)
     if "Unset variable" in str(error):
         names = ", ".join(dict.fromkeys(re.findall(r'Unset variable "([^"]+)"', str(error))))
         return Outcome(NOT_JUDGED, f"its variable {names} has no value; see --nomad-job-var-file")
-    if _has_cause(error, UNPARSABLE) and is_template(read_source(job.source).text):
-        return Outcome(NOT_JUDGED, "it is a template of Levant or Nomad Pack; render it first")
     return refusal(error)
+
+
+def _template(kind: str) -> Outcome:
+    remedy = "name the configuration with its nomad_job in --nomad-jobs" if kind == TERRAFORM else "render it first"
+    return Outcome(NOT_JUDGED, f"it is a template of {kind}; {remedy}")
 
 
 def refusal(error: Exception) -> Outcome:

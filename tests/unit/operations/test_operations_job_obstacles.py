@@ -40,7 +40,12 @@ def test_a_job_in_hcl1_is_read_as_such(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "state"), [('job "web" {', FAILS), ('job "web" { count = [[ .count ]] }', NOT_JUDGED)]
+    ("text", "state"),
+    [
+        ('job "web" {', FAILS),
+        ('job "web" { count = [[ .count ]] }', NOT_JUDGED),
+        ('job "web" {\n{% if a %}\n{% endif %}\n}', NOT_JUDGED),
+    ],
 )
 def test_a_file_that_nomad_cannot_parse_fails_unless_it_is_a_template(tmp_path: Path, text: str, state: str) -> None:
     obstacle = read(tmp_path, text, parses_hcl1=False).obstacle
