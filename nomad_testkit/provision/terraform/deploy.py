@@ -185,16 +185,15 @@ def guarded_copy(
     progress: Progress,
     stand_in: str = "",
     before_init: Callable[[Workspace], None] = lambda workspace: None,
-    submits_jobs: bool = False,
 ) -> tuple[Workspace, bool]:
     """Return a copy that is ready to apply, with all guards, and whether it needs the run's key pair.
 
-    Its `nomad_job` resources are only rendered, unless it `submits_jobs` or the settings allow Nomad's provider.
+    Its `nomad_job` resources are only rendered, unless the settings allow Nomad's provider.
     Raise ExampleError or SettingsError for what the user has to set, and DeployError for an unknown AMI.
     """
     run_id, target = context.run.run_id, context.target
     # Tests that were written with this consent expect the jobs to run.
-    submits_jobs = submits_jobs or "nomad" in (context.settings.allow_outside or ())
+    submits_jobs = "nomad" in (context.settings.allow_outside or ())
 
     def init(workspace: Workspace) -> None:
         before_init(workspace)

@@ -29,7 +29,6 @@ from nomad_testkit.provision.terraform.config.job_resources import (
     PREFIX,
     STAND_IN,
     can_stand_in,
-    job_resources,
     stand_in_address,
 )
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
@@ -90,12 +89,6 @@ def stand_in_for_jobs(workspace: Workspace, runner: Runner, deadline: Deadline) 
         for module in (one for one in root.walk() if one.folder.resolve() in own):
             rewrite_files(module.folder, partial(_without_provider, module))
     return addresses
-
-
-def has_real_jobs(workspace: Workspace) -> bool:
-    """Return whether a copy has kept its `nomad_job` resources, so that the provider submits them."""
-    root = Module.read(workspace.directory, installed=True)
-    return bool(job_resources(root)) or any(_jobs_in(module.folder) for module in root.walk())
 
 
 def stand_in_line(addresses: Sequence[str]) -> str:

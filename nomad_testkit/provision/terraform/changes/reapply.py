@@ -68,7 +68,6 @@ from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, 
 from nomad_testkit.provision.terraform.hosts.groups import Group, holders
 from nomad_testkit.provision.terraform.hosts.login import with_login
 from nomad_testkit.provision.terraform.hosts.role_discovery import RoleDiscovery, is_bastion
-from nomad_testkit.provision.terraform.job_stand_ins import has_real_jobs
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
@@ -193,8 +192,6 @@ def reapply(
                 progress=logger.debug,
                 stand_in=ami or stand_in_of(earlier),
                 before_init=lambda copy: _inherit(copy, earlier, lock=directory is None and not provider_version),
-                # An earlier release has let the provider submit them; a stand-in would make it stop them.
-                submits_jobs=has_real_jobs(earlier),
             )
             workspace = replace(workspace, secrets=[*workspace.secrets, *earlier.secrets])
             with running_again(workspace, run.run_id, target, context.tags) as runner:

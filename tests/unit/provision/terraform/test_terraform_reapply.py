@@ -188,14 +188,12 @@ def test_a_new_host_that_aws_does_not_know_at_first_gets_its_group(
     assert deployed.recorded_groups()[deployed.servers[0]] == "server"
 
 
-@pytest.mark.parametrize("was_submitted", [False, True])
-def test_jobs_that_the_provider_has_submitted_get_no_stand_in(deployed: Deployed, was_submitted: bool) -> None:
+@pytest.mark.parametrize("consent", [[], ["nomad"]])
+def test_jobs_get_no_stand_in_if_the_provider_is_allowed(deployed: Deployed, consent: list[str]) -> None:
     job = 'resource "nomad_job" "a" {}\n'
     write(deployed.folder / "mine", jobs=job)
-    if was_submitted:  # by an earlier release
-        write(deployed.workspace.directory, jobs=job)
-    deployed.again(allow_outside=["nomad"])
-    assert ((deployed.workspace.directory / "jobs.tf").read_text() == job) is was_submitted
+    deployed.again(allow_outside=consent)
+    assert ((deployed.workspace.directory / "jobs.tf").read_text() == job) == bool(consent)
 
 
 def test_inputs_stay_unless_they_are_changed(deployed: Deployed) -> None:
