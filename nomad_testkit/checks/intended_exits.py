@@ -23,6 +23,8 @@ class IntendedExits:
     """Seconds."""
     is_resting: bool = False
     """Whether a task waits for such a restart, and nothing else is missing."""
+    for_templates: int = 0
+    """How many further restarts a changed template has asked for."""
 
 
 def intended_exits(states: Mapping[str, Json], group: Json) -> IntendedExits:
@@ -40,7 +42,21 @@ def intended_exits(states: Mapping[str, Json], group: Json) -> IntendedExits:
             if state.get("State") == "pending" and causes[-1] is not None:
                 resting.add(task)
     held_up = {task for task, state in states.items() if state.get("State") == "pending" or state.get("Failed")}
-    return IntendedExits(restarts, min(runs, default=math.inf), is_resting=bool(resting) and resting == held_up)
+    return IntendedExits(
+        restarts,
+        shortest_run=min(runs, default=math.inf),
+        is_resting=bool(resting) and resting == held_up,
+        for_templates=sum(map(_restarts_for_templates, states.values())),
+    )
+
+
+def _restarts_for_templates(state: Json) -> int:
+    events = state.get("Events") or []
+    asked = sum(
+        one.get("Type") == "Restart Signaled" and "re-rendered" in str(one.get("DisplayMessage")) for one in events
+    )
+    others = sum(one.get("Type") == "Restarting" for one in events) - asked
+    return max(0, int(state.get("Restarts") or 0) - max(0, others)) if asked else 0
 
 
 def _runs_before_restarts(events: list[Json], policy: Json) -> Iterator[float | None]:

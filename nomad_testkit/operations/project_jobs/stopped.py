@@ -41,7 +41,8 @@ def failure_on_new_hosts(cluster: Cluster, job: Job, old_nodes: Collection[str])
             continue
         if (listed.get("DeploymentStatus") or {}).get("Healthy") is False:
             return f"on a new host, {alloc}; it did not become healthy"
-        if alloc.status == "failed" or alloc.restarts - alloc.intended_exits.restarts >= CRASHES:
+        crashes = alloc.restarts - alloc.intended_exits.restarts - alloc.intended_exits.for_templates
+        if alloc.status == "failed" or crashes >= CRASHES:
             return f"on a new host, {alloc}"
     if job.spec["Type"] == "service" and (why := why_no_place(explained_state(cluster, job.nomad, job))):
         return f"it cannot be placed: {why}"

@@ -175,6 +175,8 @@ class ProvedJobs:
         stops = []
         for row in self.rows:
             own = row.submission
+            if row.runs_only_once and _state(row.before) == WORKS:
+                row.after = Outcome(NOT_JUDGED, "it runs only once")
             if row.has_worked and row.watched and own.key:
                 row.notes += self._markers.put(own.key, row.watched)
                 if self._change == ROLLOUT and own.source and self._specifications.binds_to_a_host(row.watched.spec):
@@ -202,8 +204,6 @@ class ProvedJobs:
         self._traffic.close()
         self._specifications.restore_volumes()
         for row in (row for row in self.rows if row.before and row.before.state != FAILS):
-            if row.runs_only_once and _state(row.before) == WORKS:
-                row.after = Outcome(NOT_JUDGED, "it runs only once")
             try:
                 row.warnings += row.submission.submit_again(run=row.has_worked)
             except (UsageError, AgentApiError) as error:

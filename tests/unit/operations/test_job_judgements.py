@@ -24,7 +24,7 @@ from nomad_testkit.operations.project_jobs.calls import Listener
 from nomad_testkit.operations.project_jobs.crashes import without_intended_exits
 from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.operations.project_jobs.outcome import WORKS, Outcome
-from nomad_testkit.operations.project_jobs.stopped import blame, blamed
+from nomad_testkit.operations.project_jobs.stopped import blame, blamed, failure_on_new_hosts
 from nomad_testkit.ssh import CommandResult
 
 LISTED = {"ID": "a1", "Name": "w.g[0]", "TaskGroup": "g", "NodeID": "n1", "DesiredStatus": "run"}
@@ -33,20 +33,24 @@ RUNNING = Allocation.parse({**LISTED, "ClientStatus": "running"})
 # -- exits
 
 
-def restarted(mode: str, *ends: str, seconds: int = 20, state: str = "running") -> Allocation:
-    """Return an allocation whose task was restarted after each of some exit codes, or after a signal of Nomad."""
+def as_listed(mode: str, *ends: str, seconds: int = 20, state: str = "running") -> tuple[Any, Any]:
+    """Return an allocation and its group; its task was restarted after each exit code, or for each reason of Nomad."""
     events: list[dict[str, Any]] = []
     for number, end in enumerate(ends):
         began = (100 * number + 1) * 10**9
         events.append({"Type": "Started", "Time": began})
-        if end == "signaled":
-            events.append({"Type": "Restart Signaled"})
-        details = {"exit_code": "0" if end == "signaled" else end, "signal": "0"}
+        if not end.isdigit():
+            events.append({"Type": "Restart Signaled", "DisplayMessage": end})
+        details = {"exit_code": end if end.isdigit() else "0", "signal": "0"}
         events += [{"Type": "Terminated", "Time": began + seconds * 10**9, "Details": details}, {"Type": "Restarting"}]
     states = {"t": {"State": state, "Restarts": len(ends), "Events": events[-10:]}}
     policy = {"Attempts": 2, "Interval": 1800e9, "Delay": 15e9, "Mode": mode}
-    group = {"Tasks": [{"Name": "t", "RestartPolicy": policy}]}
-    return Allocation.parse({**LISTED, "ClientStatus": state, "TaskStates": states}, group)
+    group = {"Name": "g", "Tasks": [{"Name": "t", "RestartPolicy": policy}]}
+    return {**LISTED, "ClientStatus": state, "TaskStates": states}, group
+
+
+def restarted(mode: str, *ends: str, **how: Any) -> Allocation:
+    return Allocation.parse(*as_listed(mode, *ends, **how))
 
 
 @pytest.mark.parametrize(
@@ -68,6 +72,14 @@ def test_only_an_intended_exit_is_no_crash(alloc: Allocation, ran_before: float 
 @pytest.mark.parametrize(("last", "runs"), [("0", True), ("1", False)])
 def test_a_task_that_waits_for_its_intended_restart_counts_as_running(last: str, runs: bool) -> None:
     assert without_intended_exits(restarted("delay", "0", last, state="pending"), None).running == runs
+
+
+@pytest.mark.parametrize(("end", "fails"), [("1", True), ("unhealthy", True), ("0", False), ("re-rendered", False)])
+def test_a_stopped_rollout_blames_no_restart_that_the_job_asks_for(end: str, fails: bool) -> None:
+    alloc, group = as_listed("delay", *[end] * 4)
+    job = Mock(allocations=lambda: [alloc])
+    job.spec = {"Type": "system", "TaskGroups": [group]}
+    assert bool(failure_on_new_hosts(Mock(), job, old_nodes=[])) == fails
 
 
 # -- a busy machine
