@@ -12,6 +12,7 @@ from team_jobs import (
     IDLE,
     NO_RETRY,
     app,
+    hook,
     job,
     service,
     states,
@@ -173,6 +174,8 @@ def test_jobs_get_what_their_specifications_and_the_pre_script_provide(
         "trains": job("trains", top='node_pool = "gpu"'),
         "keyless": reading("keyless", '{{ key "shop/a b" }}{{ with nomadVar "nomad/jobs" }}{{ .dsn }}{{ end }}', "x"),
         "front": job("front", "exit 1", group=NO_RETRY, more=template('{{ range service "absent" }}{{ end }}')),
+        "slow": app("slow", "200, ''", group=service("nomad") + hook("prestart").replace("true", "sleep 3")),
+        "caller": reading("caller", '{{ range nomadService "slow" }}up{{ end }}', "up"),
         "daemon": job("daemon", "true", group=GIVES_UP),
     }
     folder = written(tmp_path / "jobs", jobs)
@@ -183,7 +186,13 @@ def test_jobs_get_what_their_specifications_and_the_pre_script_provide(
     files, options = read_jobs(nomad_cluster, [folder]), JobOptions([folder], script)
     with substitutions.collected() as stated, pytest.raises(CheckFailed, match=r"^the job daemon fails"):
         require_working(nomad_cluster, files, settle=10, options=options)
-    assert {name for name, row in rows.items() if row.after == "works"} == {"login", "seeded", "stores"}
+    assert {name for name, row in rows.items() if row.after == "works"} == {
+        "login",
+        "seeded",
+        "stores",
+        "slow",
+        "caller",
+    }
     assert not unexplained(
         rows,
         {

@@ -47,7 +47,8 @@ FIRST_GRACE, GRACE = 10.0, 30.0
 THREADS = 8
 PROGRESS = 15.0
 """Seconds between two lines of progress."""
-_INTERVAL = 1.0
+_INTERVAL, _LOOKS_A_SECOND = 1.0, 20
+"""Many jobs are looked at less often: the looks take the processors that the jobs need to start."""
 _NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
 _NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download")
 
@@ -293,30 +294,34 @@ def prove(cluster: Cluster, proofs: Sequence[Proof], within: float, cancelled: C
     # Jobs that take turns at settling must not prolong it for ever.
     overtime = 2 * max([LONG_RUN, *(proof.settle for proof in proofs)]) + GRACE + PROGRESS
 
-    def probe() -> Ok[None] | Pending:
+    def probe() -> Ok[bool] | Pending:
+        """Return whether all proofs are over, or else that the deadline has moved."""
         nonlocal starts, told
         open_ = [proof for proof in proofs if not proof.done]
         down = [proof for proof in open_ if not proof.has_come_up]
         list(pool.map(lambda proof: proof.look(time.monotonic(), rules), open_))
-        if risen := [proof for proof in down if proof.has_come_up]:
-            if len(risen) < len(down):  # many jobs on a small machine come up one after another
-                starts = Deadline.after(within)
-            for proof in open_:
-                if any(other is not proof for other in risen):
-                    proof.forgive()
+        risen = [proof for proof in down if proof.has_come_up]
+        for proof in open_:
+            if any(other is not proof for other in risen):
+                proof.forgive()
+        if 0 < len(risen) < len(down):  # many jobs on a small machine come up one after another
+            starts = Deadline.after(within)
+            return Ok(cancelled())
         now = time.monotonic()
         waiting = [proof for proof in open_ if not proof.is_over(now, late=starts.passed)]
-        if not waiting or Deadline(starts.at + overtime).passed or cancelled():
-            return Ok(None)
+        if not waiting or end.passed or cancelled():
+            return Ok(True)
         if now - told >= PROGRESS:
             told = now
             logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(proofs), _brief(waiting[0]))
         return Pending("")
 
-    # The probe ends it earlier.
-    longest = Deadline(starts.at + len(proofs) * (within + overtime) + overtime)
+    interval = max(_INTERVAL, len(proofs) / _LOOKS_A_SECOND)
     with ThreadPoolExecutor(THREADS, thread_name_prefix="nomad-testkit-jobs") as pool:
-        wait_until("the jobs", probe, deadline=longest, interval=_INTERVAL)
+        is_over = False
+        while not is_over:
+            end = Deadline(starts.at + overtime)
+            is_over = wait_until("the jobs", probe, deadline=end, interval=interval)
 
 
 def _brief(proof: Proof) -> str:

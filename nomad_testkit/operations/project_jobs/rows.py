@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from nomad_testkit.cluster.groups import names_alone, with_names
 from nomad_testkit.errors import Cause, CheckFailed
 from nomad_testkit.events import JobEvent
+from nomad_testkit.jobs.lookups import looked_up_services
 from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.redaction import redact
 
@@ -39,6 +40,13 @@ class Row:
     def id(self) -> str:
         """The job's id; empty for a file that cannot be parsed."""
         return self.submission.key[1] if self.submission.key else ""
+
+    @property
+    def waits_for_services(self) -> bool:
+        """Whether it is a batch job that looks up services. Its one run has to wait until they are up."""
+        own = self.submission
+        spec = own.job.spec if own.job else own.source and own.source.spec
+        return bool(spec and spec["Type"] in ("batch", "sysbatch") and looked_up_services(spec))
 
     @property
     def has_worked(self) -> bool:
@@ -81,6 +89,11 @@ class Row:
             runs_only_once=self.runs_only_once,
             statuses={name: max(answers.statuses) for name, answers in last.pages.items() if answers.statuses},
         )
+
+
+def in_waves(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
+    """Return the jobs that start at once, and those that start when these have been proved."""
+    return [row for row in rows if not row.waits_for_services], [row for row in rows if row.waits_for_services]
 
 
 def require_none_failed(events: Sequence[JobEvent], when: str) -> None:

@@ -22,7 +22,7 @@ from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED, WOR
 from nomad_testkit.operations.project_jobs.own_checks import OwnChecks
 from nomad_testkit.operations.project_jobs.placeholders import JobData
 from nomad_testkit.operations.project_jobs.proof import PROGRESS, SETTLE, STARTS, THREADS, Proof, prove
-from nomad_testkit.operations.project_jobs.rows import Row, require_none_failed, require_share_judged
+from nomad_testkit.operations.project_jobs.rows import Row, in_waves, require_none_failed, require_share_judged
 from nomad_testkit.operations.project_jobs.sources import JobFile, refusal
 from nomad_testkit.operations.project_jobs.submission import Submission
 
@@ -85,9 +85,13 @@ class ProvedJobs:
             self.rows.append(row)
             if file.spec and (first := firsts.setdefault(row.submission.key, file)) is not file:
                 row.before = Outcome(NOT_JUDGED, f"{file.path} has the same id as {first.path}")
-            elif file.spec:
+        self._submit_all(in_waves(self.rows)[0])
+
+    def _submit_all(self, rows: Sequence[Row]) -> None:
+        for row in rows:
+            if row.before is None and (source := row.submission.source) and source.spec:
                 try:
-                    row.before = self._submit(row, file.spec)
+                    row.before = self._submit(row, source.spec)
                 except (UsageError, AgentApiError) as error:
                     row.before = refusal(error)
 
@@ -112,16 +116,23 @@ class ProvedJobs:
         if not self.rows:
             return
         self._nodes = {node["ID"] for node in once_started(lambda: self._cluster.nomad.nodes())}
-        for row, outcome in self._proved([row for row in self.rows if row.before is None]):
-            row.before = outcome
-        proved = [row for row in self.rows if row.watched and row.before]
+        first, second = in_waves(self.rows)
+        self._prove_before(first)
+        if not self._cancelled.is_set():
+            self._submit_all(second)
+            self._prove_before(second)
         if self._cancelled.is_set():
             return
+        proved = [row for row in self.rows if row.watched and row.before]
         for row, why in self._checks.failures([row for row in proved if _state(row.before) == WORKS], "before"):
             row.before = Outcome(FAILS, why)
         unjudged = {name for row in self.rows if _state(row.before) == NOT_JUDGED for name in _services_of(row)}
         for row in proved:
             self._conclude_first(row, unjudged)
+
+    def _prove_before(self, rows: Sequence[Row]) -> None:
+        for row, outcome in self._proved([row for row in rows if row.before is None]):
+            row.before = outcome
 
     def _conclude_first(self, row: Row, unjudged_services: set[str]) -> None:
         """Excuse a failure that may be the test's, and say what a job that is not judged needs."""
@@ -203,12 +214,13 @@ class ProvedJobs:
         __tracebackhide__ = True
         self._traffic.close()
         self._specifications.restore_volumes()
-        for row in (row for row in self.rows if row.before and row.before.state != FAILS):
-            try:
-                row.warnings += row.submission.submit_again(run=row.has_worked)
-            except (UsageError, AgentApiError) as error:
-                row.fail(f"its file is no longer accepted: {refusal(error).seen}")
-        self._prove_again([row for row in self.rows if row.has_worked and row.after is None])
+        for wave in in_waves([row for row in self.rows if row.before and row.before.state != FAILS]):
+            for row in wave:
+                try:
+                    row.warnings += row.submission.submit_again(run=row.has_worked)
+                except (UsageError, AgentApiError) as error:
+                    row.fail(f"its file is no longer accepted: {refusal(error).seen}")
+            self._prove_again([row for row in wave if row.has_worked and row.after is None])
         survivors = [row for row in self.rows if row.has_survived]
         for row in survivors:
             self._look_for_markers(row)

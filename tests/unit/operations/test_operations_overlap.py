@@ -32,7 +32,7 @@ class Stage:
             notes=[], source=None, warnings=(), excuse="", is_paused=False, stop=lambda: self.done.append("stop job")
         )
         job.name, job.key = "web", ("default", "web")
-        job.started.return_value.spec = {"TaskGroups": []}
+        job.job.spec = job.started.return_value.spec = {"Type": "service", "TaskGroups": []}
         monkeypatch.setattr(Submission, "present", lambda *_: job)
         monkeypatch.setattr(verdicts, "prove", self._prove)
         monkeypatch.setattr(Proof, "conclusion", lambda proof: proof.outcome)
