@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from nomad_testkit.agents.access import SHELL
 from nomad_testkit.cluster.shell_environment import cached_programs, shell_environment
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh.forwarding import forwarded
 
@@ -46,9 +47,9 @@ def environment_of(cluster: Cluster) -> Iterator[dict[str, str]]:
         secrets = {name: file.read_text().strip() for name, file in shell.files.items()}
         path = os.pathsep.join([*map(str, cached_programs(cluster)), os.environ.get("PATH", os.defpath)])
         if "nomad" in urls and (nomad := shutil.which("nomad", path=path)):
-            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="nomad-testkit-"))
-            _write_wrapper(Path(directory, "nomad"), nomad, urls["nomad"])
-            path = os.pathsep.join([directory, path])
+            directory = stack.enter_context(scratch_folder())
+            _write_wrapper(directory / "nomad", nomad, urls["nomad"])
+            path = os.pathsep.join([str(directory), path])
         yield {**inherited, **server_names, **shell.values, **secrets, "PATH": path}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -27,6 +27,7 @@ _FIELD = {
     "secret": re.compile(r"""\.Data\.data\.(\w+)|\bindex\s+\S*\.Data\.data\s+"([^"]+)"|\.Data\.(?!data\b)(\w+)"""),
 }
 _METHODS = ("Keys", "Values", "Tuples", "Metadata", "Parent", "Key", "Value", "Address", "Port")
+_NOMAD_COMMAND = re.compile(r'nomad (job|alloc)\b|"args": \["(job|alloc)"')
 _NODE_FACT = re.compile(r"\$\{((?:meta|attr)\.[\w.-]+)\}")
 
 
@@ -41,6 +42,13 @@ def looked_up_services(spec: Json) -> set[str]:
         proxy = ((service.get("Connect") or {}).get("SidecarService") or {}).get("Proxy") or {}
         names.update(upstream["DestinationName"] for upstream in proxy.get("Upstreams") or ())
     return names - {name for name, _ in services_of(spec)}
+
+
+def commanded_jobs(spec: Json, ids: Iterable[str]) -> list[str]:
+    """Return those of some other jobs that a task names while it uses Nomad's command line."""
+    texts = [json.dumps([task.get(key) for key in ("Config", "Env", "Templates")]) for task in _tasks(spec)]
+    words = {word for text in texts if _NOMAD_COMMAND.search(text) for word in re.findall(r"[\w-]+", text)}
+    return sorted(words.intersection(ids))
 
 
 def restarts_with_services(group: Json) -> bool:

@@ -38,11 +38,13 @@ def _jobs_of_example(cluster: Cluster) -> list[Path]:
     def files(folder: Path) -> list[Path]:
         return [file for file in sorted(folder.iterdir()) if not file.name.startswith(".") and is_job_file(file)]
 
-    if cluster.example is None:
+    if cluster.example is None or not cluster.example.folder.is_dir():
         return []
     folders = [Example.load(name).folder for name in TOPOLOGIES.values()]
     bundled = {file.read_bytes() for folder in folders for file in files(folder)}
-    own = [file for file in files(cluster.example.folder) if file.is_file() and file.read_bytes() not in bundled]
+    own = [
+        file for file in files(cluster.example.folder.absolute()) if file.is_file() and file.read_bytes() not in bundled
+    ]
     return sorted(own, key=lambda file: not file.name.endswith(SUFFIXES))  # of two with one id, the first is judged
 
 
@@ -78,6 +80,12 @@ def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Se
         if any(task.get("Vault") for task in tasks) and _can_get_vault(cluster):
             request.node.stash[_VAULT] = request.getfixturevalue("nomad_vault")
     return jobs
+
+
+def has_job_settings(settings: Settings) -> bool:
+    """Return whether a project says which jobs it has, or what they need."""
+    needs = (settings.job_pre_script, settings.job_placeholders, settings.job_check, settings.job_once)
+    return bool(settings.jobs) or any(needs)
 
 
 def job_options(request: pytest.FixtureRequest, settings: Settings, jobs: Sequence[JobFile]) -> JobOptions:

@@ -45,7 +45,7 @@ from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
 from nomad_testkit.operations.project_jobs.verdicts import require_working
 from nomad_testkit.plugin.audit_hooks import record
-from nomad_testkit.suite.own_jobs import example_job_files, job_options, provided_jobs
+from nomad_testkit.suite.own_jobs import example_job_files, has_job_settings, job_options, provided_jobs
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.base import group_of
 
@@ -164,9 +164,8 @@ def test_the_examples_jobs_run(
 ) -> None:
     """The jobs of --nomad-jobs and of Terraform; else those at the top of the example; without any, a probe."""
     own, files = provided_jobs(request, nomad_cluster, nomad_settings), example_job_files(nomad_cluster)
-    # An example's own job files only have to run, but none of them may go unjudged.
-    is_asked_for = nomad_settings.jobs or nomad_settings.job_pre_script or nomad_settings.job_check
-    if own and (is_asked_for or len(own) > len(files) or any(job.rendered for job in own)):
+    # Without any setting, the example's own job files only have to run.
+    if own and (has_job_settings(nomad_settings) or [job.file for job in own] != files):
         options = job_options(request, nomad_settings, own)
         require_working(nomad_cluster, own, settle=nomad_settings.job_settle_time, options=options)
         return

@@ -176,6 +176,8 @@ def test_jobs_get_what_their_specifications_and_the_pre_script_provide(
         "front": job("front", "exit 1", group=NO_RETRY, more=template('{{ range service "absent" }}{{ end }}')),
         "slow": app("slow", "200, ''", group=service("nomad") + hook("prestart").replace("true", "sleep 3")),
         "caller": reading("caller", '{{ range nomadService "slow" }}up{{ end }}', "up"),
+        "site": job("site"),
+        "update": job("update", "/opt/nomad/bin/nomad job stop -detach site; exit 1", top=BATCH, group=NO_RETRY),
         "daemon": job("daemon", "true", group=GIVES_UP),
     }
     folder = written(tmp_path / "jobs", jobs)
@@ -198,6 +200,8 @@ def test_jobs_get_what_their_specifications_and_the_pre_script_provide(
         {
             "trains": "node pool 'gpu'",
             "keyless": "`consul kv put 'shop/a b' VALUE` and `nomad var put -namespace=default nomad/jobs dsn=VALUE`",
+            "site": "something other than the test has stopped it",
+            "update": "without the job site, which its commands name",
             "front": "without the service absent, which it looks up",
         },
     )

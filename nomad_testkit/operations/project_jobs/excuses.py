@@ -2,23 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs.lookups import looked_up_services
+from nomad_testkit.jobs.lookups import commanded_jobs, looked_up_services
+from nomad_testkit.jobs.services import services_of
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
 
+Json = Mapping[str, Any]
 
-def missing_services(cluster: Cluster, spec: Mapping[str, Any], of_unjudged_jobs: Collection[str]) -> list[str]:
-    """Name the services that a job looks up, and that no job provides here."""
-    wanted = looked_up_services(spec)
-    with suppress(AgentApiError):  # then its failure stands
-        registered = cluster.nomad.services() if wanted else set()
-        if wanted and cluster.has("consul"):
+
+def missing_dependencies(cluster: Cluster, spec: Json, unjudged: Sequence[Json]) -> list[str]:
+    """Describe what a job needs of other jobs, and does not get here. `unjudged` are those that did not come up."""
+    excuses = []
+    if services := _missing_services(cluster, spec, unjudged):
+        excuses.append(f"without the service {', '.join(services)}, which it looks up")
+    if jobs := commanded_jobs(spec, [one["ID"] for one in unjudged]):
+        excuses.append(f"without the job {', '.join(jobs)}, which its commands name")
+    return excuses
+
+
+def _missing_services(cluster: Cluster, spec: Json, unjudged: Sequence[Json]) -> list[str]:
+    if not (wanted := looked_up_services(spec)):
+        return []
+    try:
+        registered = cluster.nomad.services()
+        if cluster.has("consul"):
             registered |= cluster.consul.services().keys()
-        return sorted(name for name in wanted if name not in registered or name in of_unjudged_jobs)
-    return []
+    except AgentApiError:  # then its failure stands
+        return []
+    unreliable = {name for one in unjudged for name, _ in services_of(one)}
+    return sorted(wanted - (registered - unreliable))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING, Literal
 
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.project_jobs.proof import THREADS
 
@@ -38,7 +38,7 @@ class OwnChecks:
                 row.notes.append("its own check does not run on a connected cluster")
             return
         for name in {row.submission.name for row in rows} - self._directories.keys():
-            self._directories[name] = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="nomad-testkit-"))
+            self._directories[name] = str(self._stack.enter_context(scratch_folder()))
         with environment_of(self._cluster) as environment, ThreadPoolExecutor(THREADS) as pool:
             reasons = list(pool.map(lambda row: self._run(row, moment, environment), rows))
         for row, why in zip(rows, reasons, strict=True):

@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, NothingLookedAt, TestkitError, UsageError
 from nomad_testkit.events import JobEvent, emit
 from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_services
-from nomad_testkit.jobs.services import services_of
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.project_jobs import outages, prerequisites, stopped
-from nomad_testkit.operations.project_jobs.excuses import missing_services
+from nomad_testkit.operations.project_jobs.excuses import missing_dependencies
 from nomad_testkit.operations.project_jobs.markers import Markers
 from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
@@ -126,15 +125,16 @@ class ProvedJobs:
         proved = [row for row in self.rows if row.watched and row.before]
         for row, why in self._checks.failures([row for row in proved if _state(row.before) == WORKS], "before"):
             row.before = Outcome(FAILS, why)
-        unjudged = {name for row in self.rows if _state(row.before) == NOT_JUDGED for name in _services_of(row)}
+        unjudged = [row for row in proved if _state(row.before) == NOT_JUDGED]
+        specs = [row.submission.job.spec for row in unjudged if row.submission.job]
         for row in proved:
-            self._conclude_first(row, unjudged)
+            self._conclude_first(row, specs)
 
     def _prove_before(self, rows: Sequence[Row]) -> None:
         for row, outcome in self._proved([row for row in rows if row.before is None]):
             row.before = outcome
 
-    def _conclude_first(self, row: Row, unjudged_services: set[str]) -> None:
+    def _conclude_first(self, row: Row, unjudged: Sequence[Mapping[str, Any]]) -> None:
         """Excuse a failure that may be the test's, and say what a job that is not judged needs."""
         assert row.before is not None
         assert row.watched is not None
@@ -146,8 +146,8 @@ class ProvedJobs:
             excuses.append(f"with a placeholder for {placeholders}")
             if state != FAILS:
                 row.notes.append(f"it has a placeholder for {placeholders}")
-        if state == FAILS and (missing := missing_services(self._cluster, spec, unjudged_services)):
-            excuses.append(f"without the service {', '.join(missing)}, which it looks up")
+        if state == FAILS:
+            excuses += missing_dependencies(self._cluster, spec, unjudged)
         if state == FAILS and excuses:
             row.before = Outcome(NOT_JUDGED, f"{' and '.join(excuses)}, {seen}")
         elif state == NOT_JUDGED and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
@@ -307,12 +307,6 @@ def _state(outcome: Outcome | None) -> str:
 
 def _only_run(row: Row) -> str:
     return f"the job {row.submission.name} has worked"
-
-
-def _services_of(row: Row) -> list[str]:
-    source = row.submission.source
-    # Of a file that has the id of another, that other one provides the services.
-    return [name for name, _ in services_of(source.spec)] if source and source.spec and row.watched else []
 
 
 def _at_once(actions: Sequence[Callable[[], None]]) -> None:
