@@ -18,6 +18,7 @@ from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import HostError
 from nomad_testkit.jobs.demands import Client, driver_fault
 from nomad_testkit.redaction import redact
+from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -42,11 +43,30 @@ _DENIED = re.compile(r"[Cc]ode: 403")
 _LOGS_READ = 3
 _SLOW_START = 15.0
 """Seconds after which the log is read for a pending allocation whose events tell nothing."""
+_LOG_SECONDS = 8.0
+"""How long an excerpt is current: less than a job's proof waits before it gives up."""
 _LOG_LINES, _ERROR_LENGTH = 2000, 300
 
 
-def explained_state(cluster: ClusterView, nomad: NomadClient, job: Job, *, stale: bool = False) -> JobState:
+class RecentLogs:
+    """What clients have logged about allocations. A caller that polls many jobs keeps one: reading a log is slow."""
+
+    def __init__(self) -> None:
+        self._read: dict[tuple[str, str], tuple[Deadline, str | None]] = {}
+
+    def errors(self, host: Host, alloc: Allocation) -> str | None:
+        """Return why an allocation does not start; None if the log cannot be read."""
+        key = (alloc.id, alloc.event)
+        if key not in self._read or self._read[key][0].passed:
+            self._read[key] = Deadline.after(_LOG_SECONDS), _logged_errors(host, alloc)
+        return self._read[key][1]
+
+
+def explained_state(
+    cluster: ClusterView, nomad: NomadClient, job: Job, *, stale: bool = False, logs: RecentLogs | None = None
+) -> JobState:
     """Query one server as `job_state` does, and add what only the cluster knows. Raises AgentApiError."""
+    logs = logs or RecentLogs()
     index = cache(lambda: (HostIndex(cluster.hosts), {host.instance_id: host for host in cluster.hosts}))
 
     def host_of(client: Client | None) -> Host | None:
@@ -61,7 +81,7 @@ def explained_state(cluster: ClusterView, nomad: NomadClient, job: Job, *, stale
     clients = {client["ID"]: client for client in state.clients}
     waiting = [alloc for alloc in state.allocations if _is_held_up(alloc, state.asked_at)]
     errors = {
-        alloc.id: _logged_errors(host, alloc)
+        alloc.id: logs.errors(host, alloc)
         for alloc in waiting[:_LOGS_READ]
         if (host := host_of(clients.get(alloc.node_id))) and host.has_ssh and host in own_hosts(cluster)
     }
@@ -81,13 +101,13 @@ def _logged_errors(host: Host, alloc: Allocation) -> str | None:
     with suppress(HostError):
         unit = shlex.quote(host.unit_of("nomad"))
         command = f"journalctl -u {unit} --no-pager -o cat -n {_LOG_LINES} --since @{alloc.created_at // 10**9}"
-        log = redact(host.run(command, sudo=True).stdout)
+        log = host.run(command, sudo=True).stdout  # only its excerpts are redacted, which is much faster
         errors = []
         for dependency in map(re.escape, _DEPENDENCY.findall(alloc.event)):
             found = re.findall(rf"\(view\) (?:{dependency}: )+(.*?)\((?:retry attempt|exceeded max)", log, re.DOTALL)
-            errors += [" ".join(error.replace("|", " ").split())[:_ERROR_LENGTH] for error in found[-1:]]
+            errors += [" ".join(redact(error).replace("|", " ").split())[:_ERROR_LENGTH] for error in found[-1:]]
         own = re.findall(rf"\[ERROR\] \S+ ([^\n]*?): alloc_id={alloc.id}\b[^\n]*? error=([^\n]*)", log)
-        errors += [] if errors else [": ".join(parts)[:_ERROR_LENGTH] for parts in own[-1:]]
+        errors += [] if errors else [redact(": ".join(parts))[:_ERROR_LENGTH] for parts in own[-1:]]
         return "; ".join(errors) if log.strip() else None
     return None
 

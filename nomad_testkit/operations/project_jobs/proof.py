@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import TYPE_CHECKING
 
-from nomad_testkit.checks.causes import explained_state
+from nomad_testkit.checks.causes import RecentLogs, explained_state
 from nomad_testkit.checks.reachability import CloudRules
 from nomad_testkit.checks.scheduling import judge_state, why_no_place
 from nomad_testkit.cluster.answers import FORBIDDEN
@@ -67,6 +67,7 @@ class Proof:
     """What it has shown so far."""
     done: bool = False
     has_come_up: bool = False
+    _logs: RecentLogs = field(default_factory=RecentLogs)
     _state: JobState | None = None
     _up_since: float | None = None
     _stuck_since: float | None = None
@@ -109,7 +110,7 @@ class Proof:
                 self._waits(f"it needs a token with more rights: {error}", now, stuck=True, state=NOT_JUDGED)
 
     def _observe(self, now: float) -> JobState:
-        state = explained_state(self.cluster, self.job.nomad, self.job)
+        state = explained_state(self.cluster, self.job.nomad, self.job, logs=self._logs)
         allocations = tuple(without_intended_exits(alloc, self.before) for alloc in state.allocations)
         self._state = state = replace(state, allocations=allocations)
         self._shortest_run = min([self._shortest_run, *(one.intended_exits.shortest_run for one in state.running)])

@@ -71,7 +71,7 @@ def test_a_limit_of_the_embedded_target_is_no_defect(monkeypatch: pytest.MonkeyP
             for task in alloc["TaskStates"].values():
                 task["Events"] = [{"Type": "Driver Failure", "DisplayMessage": "unable to apply caps"}]
     found = explained_state(cluster, cluster.job.nomad, cluster.job, stale=True)
-    monkeypatch.setattr(proof, "explained_state", lambda *_: found)
+    monkeypatch.setattr(proof, "explained_state", lambda *_, **__: found)
     tried = Proof(Mock(), cluster.job, settle=0)
     tried.look(1.0, Mock())
     assert (tried.outcome.state, "unable to apply caps" in tried.outcome.seen) == (state, True)
