@@ -274,7 +274,8 @@ def _job(kind: Kind, clients: Sequence[Json], count: int, driver: str | None) ->
 
 
 def _task(kind: Kind, driver: str, message: str) -> Json:
-    task = {"Name": "probe", "Driver": driver, "KillTimeout": 2 * _SECOND, "Resources": {"CPU": 50, "MemoryMB": 32}}
+    # With cgroups v2, the process that sets up an exec task counts against its limit, and takes over 30 MB.
+    task = {"Name": "probe", "Driver": driver, "KillTimeout": 2 * _SECOND, "Resources": {"CPU": 50, "MemoryMB": 64}}
     return task | (_container(kind, message) if driver == "docker" else _script(kind, message))
 
 
