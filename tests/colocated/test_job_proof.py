@@ -165,6 +165,7 @@ def reading(name: str, text: str, expected: str, top: str = "") -> str:
 def test_jobs_get_what_their_specifications_and_the_pre_script_provide(
     nomad_cluster: Cluster, tmp_path: Path, rows: Rows, flag: str
 ) -> None:
+    stops = "/opt/nomad/bin/nomad job stop -detach %s; exit 1"
     jobs = {
         "login": reading(
             "login", '{{ with nomadVar "nomad/jobs/login" }}{{ .user }}{{ end }}', "ada", 'namespace = "shop"'
@@ -177,7 +178,10 @@ def test_jobs_get_what_their_specifications_and_the_pre_script_provide(
         "slow": app("slow", "200, ''", group=service("nomad") + hook("prestart").replace("true", "sleep 3")),
         "caller": reading("caller", '{{ range nomadService "slow" }}up{{ end }}', "up"),
         "site": job("site"),
-        "update": job("update", "/opt/nomad/bin/nomad job stop -detach site; exit 1", top=BATCH, group=NO_RETRY),
+        "update": job("update", stops % "site", top=BATCH, group=NO_RETRY),
+        # Its lookup lets it start only after that job's proof.
+        "blog": job("blog"),
+        "later": job("later", stops % "blog", top=BATCH, group=NO_RETRY, more=template('{{ nomadService "slow" }}')),
         "daemon": job("daemon", "true", group=GIVES_UP),
     }
     folder = written(tmp_path / "jobs", jobs)
@@ -202,6 +206,8 @@ def test_jobs_get_what_their_specifications_and_the_pre_script_provide(
             "keyless": "`consul kv put 'shop/a b' VALUE` and `nomad var put -namespace=default nomad/jobs dsn=VALUE`",
             "site": "something other than the test has stopped it",
             "update": "without the job site, which its commands name",
+            "blog": "something other than the test has stopped it",
+            "later": "without the job blog",
             "front": "without the service absent, which it looks up",
         },
     )

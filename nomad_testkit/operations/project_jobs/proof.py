@@ -44,6 +44,7 @@ LONG_RUN = 60.0
 """Seconds after which a batch job that has never completed counts as one that runs for long."""
 FIRST_GRACE, GRACE = 10.0, 30.0
 """Seconds for which a job has to look beyond repair: in its first proof, and once it has worked."""
+STOPPED = "something other than the test has stopped it"
 THREADS = 8
 PROGRESS = 15.0
 """Seconds between two lines of progress."""
@@ -165,7 +166,7 @@ class Proof:
         elif not self.before and self._is_lacking(state, seen):  # no defect of the job, unless it has had it
             self._waits(seen, now, stuck=not self.provide(seen), state=NOT_JUDGED)
         elif not self.before and state.status == "dead" and self.job.nomad.job(self.job.id)["Stop"]:
-            self._waits("something other than the test has stopped it", now, stuck=True, state=NOT_JUDGED)
+            self._waits(STOPPED, now, stuck=True, state=NOT_JUDGED)
         elif not self.before and why_no_place(state):
             self._waits(seen, now, stuck=is_broken, state=NOT_JUDGED)
         else:

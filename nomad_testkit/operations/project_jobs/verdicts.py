@@ -20,7 +20,7 @@ from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.operations.project_jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.operations.project_jobs.own_checks import OwnChecks
 from nomad_testkit.operations.project_jobs.placeholders import JobData
-from nomad_testkit.operations.project_jobs.proof import PROGRESS, SETTLE, STARTS, THREADS, Proof, prove
+from nomad_testkit.operations.project_jobs.proof import PROGRESS, SETTLE, STARTS, STOPPED, THREADS, Proof, prove
 from nomad_testkit.operations.project_jobs.rows import Row, in_waves, require_none_failed, require_share_judged
 from nomad_testkit.operations.project_jobs.sources import JobFile, refusal
 from nomad_testkit.operations.project_jobs.submission import Submission
@@ -123,6 +123,7 @@ class ProvedJobs:
         if self._cancelled.is_set():
             return
         proved = [row for row in self.rows if row.watched and row.before]
+        self._set_aside_stopped(proved)
         for row, why in self._checks.failures([row for row in proved if _state(row.before) == WORKS], "before"):
             row.before = Outcome(FAILS, why)
         unjudged = [row for row in proved if _state(row.before) == NOT_JUDGED]
@@ -133,6 +134,15 @@ class ProvedJobs:
     def _prove_before(self, rows: Sequence[Row]) -> None:
         for row, outcome in self._proved([row for row in rows if row.before is None]):
             row.before = outcome
+
+    def _set_aside_stopped(self, rows: Sequence[Row]) -> None:
+        """Take back the verdict on each job that was stopped after its proof, as by a batch job that updates it."""
+        with suppress(AgentApiError):  # the token of a connected cluster may not list jobs
+            listed = self._cluster.nomad.get("/v1/jobs", namespace="*")
+            keys = {(job["Namespace"], job["ID"]) for job in listed if job["Stop"]}
+            for row in rows:
+                if row.submission.key in keys and _state(row.before) == WORKS:
+                    row.before = Outcome(NOT_JUDGED, STOPPED)
 
     def _conclude_first(self, row: Row, unjudged: Sequence[Mapping[str, Any]]) -> None:
         """Excuse a failure that may be the test's, and say what a job that is not judged needs."""
