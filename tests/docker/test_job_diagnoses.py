@@ -113,6 +113,22 @@ def test_a_missing_secret_has_its_line_or_gets_a_placeholder(
     require_working(nomad_cluster, jobs, options=job_options(request, replace(settings, job_placeholders=True), jobs))
 
 
+def test_the_loss_of_a_containers_mount_is_a_warning(
+    nomad_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    config = 'volumes = ["/srv/kept:/a", "/srv/lost:/b", "/var/log:/c"]\nmount {\n source = "named"\n target = "/d"\n}'
+    (tmp_path / "web.nomad").write_text(JOB % {**SOUND, "name": "web", "config": config, "deadline": "5m"})
+    jobs = provided_jobs(request, nomad_cluster, Settings(jobs=(tmp_path,)))
+    with surviving(nomad_cluster, "change", jobs, settle=1) as proved:
+        for host in nomad_cluster.clients:
+            host.run("rm -f /srv/lost/.nomad-testkit-* && ! ls /var/log/.nomad-testkit-*", sudo=True)
+        proved.verify()
+    (row,) = proved.rows
+    assert row.notes == ["it kept the data in the mount of /srv/kept and the mount of named"]
+    assert ["has lost the data in the mount of /srv/lost" in warning for warning in row.warnings] == [True]
+    assert not any(host.run("ls -A /srv/kept", check=False).stdout for host in nomad_cluster.clients)
+
+
 @pytest.mark.parametrize("cleans_up", [True, False], ids=["as installed", "without the cleanup"])
 def test_a_bridge_network_survives_a_reboot_or_is_missed(
     nomad_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest, cleans_up: bool
