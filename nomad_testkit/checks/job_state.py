@@ -94,6 +94,7 @@ class JobState:
     """The states of the host volumes that it waits for."""
     remedy: str = ""
     """What would let it be placed on this kind of cluster."""
+    is_stopped: bool = False
 
     @property
     def decisive(self) -> Sequence[Evaluation]:
@@ -205,6 +206,7 @@ def job_state(
         scaled=_scaled(nomad, job, asked or {}, stale=stale),
         left_out=absent,
         in_flux=in_flux,
+        is_stopped=bool(facts["Stop"]),
         volumes=_awaited_volumes(nomad, facts, last_word(current) if job.everywhere else current),
     )
 

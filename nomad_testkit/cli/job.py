@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -323,7 +324,9 @@ def _await(submitted: Job, deadline: Deadline, run: Run, cluster: Cluster) -> No
         groups = [*submitted.groups.items()]
         verdict = judge_state(state, goal, groups, asked_version=version[0], growth=growth, has_consul=has_consul)
         # Tasks that fail soon after their start run for a moment, too.
-        return (_still_deploying(cluster, submitted, state) if isinstance(verdict, Ok) else None) or verdict
+        return (
+            _still_deploying(state, partial(_faults, cluster, submitted)) if isinstance(verdict, Ok) else None
+        ) or verdict
 
     def tell(seen: str) -> None:
         say(with_names(seen, cluster.names))
@@ -347,20 +350,24 @@ def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
     say(with_names(f"{submitted.id}: {redact(outcome.seen)}", cluster.names))
 
 
-def _still_deploying(cluster: Cluster, submitted: Job, state: JobState) -> Pending | None:
-    """Name the allocations that a deployment waits for; None if Nomad has finished it."""
+def _faults(cluster: Cluster, submitted: Job, allocations: Sequence[Allocation]) -> dict[str, str]:
+    """Describe what is wrong with the services of some allocations, by id."""
     from nomad_testkit.operations.project_jobs.health import instances_of, why_unhealthy
 
+    with suppress(AgentApiError):  # they only explain a wait
+        instances = instances_of(cluster, submitted, allocations)
+        return {alloc.id: why_unhealthy(cluster, submitted, alloc, instances) for alloc in allocations}
+    return {}
+
+
+def _still_deploying(state: JobState, faults_of: Callable[[Sequence[Allocation]], Mapping[str, str]]) -> Pending | None:
+    """Name the allocations that a deployment waits for; None if Nomad has finished it."""
     deployment = next((one for one in state.deployments if one.version == state.version and one.goes_on), None)
     if deployment is None:
         return None
     current = [alloc for alloc in state.running if alloc.version == state.version]
     waiting = [alloc for alloc in current if not alloc.healthy]
-    faults: dict[str, str] = {}
-    with suppress(AgentApiError):  # they only explain the wait
-        instances = instances_of(cluster, submitted, waiting)
-        faults = {alloc.id: why_unhealthy(cluster, submitted, alloc, instances) for alloc in waiting}
-    waits = []
+    faults, waits = faults_of(waiting), []
     for alloc in waiting:
         why = f" ({faults[alloc.id]})" if faults.get(alloc.id) else ""
         waits.append(f"{alloc.name} on {alloc.node} to be healthy{why}")

@@ -165,7 +165,7 @@ class Proof:
             self._runs_on(now)
         elif not self.before and self._is_lacking(state, seen):  # no defect of the job, unless it has had it
             self._waits(seen, now, stuck=not self.provide(seen), state=NOT_JUDGED)
-        elif not self.before and state.status == "dead" and self.job.nomad.job(self.job.id)["Stop"]:
+        elif not self.before and state.is_stopped:
             self._waits(STOPPED, now, stuck=True, state=NOT_JUDGED)
         elif not self.before and why_no_place(state):
             self._waits(seen, now, stuck=is_broken, state=NOT_JUDGED)

@@ -202,7 +202,7 @@ def test_a_running_deployment_names_the_allocations_that_it_waits_for() -> None:
 
     def waits(status: str, *allocations: Allocation) -> Pending | None:
         state = JobState("running", allocations, deployments=(Deployment("d-12", status, ""),))
-        return job._still_deploying(state, lambda ids: {one: "check 'x' is critical" for one in ids if one == "a-2"})
+        return job._still_deploying(state, lambda _: {"a-2": "check 'x' is critical"})
 
     slow, healthy = parsed(0, DeploymentStatus={"Healthy": None}), parsed(1, DeploymentStatus={"Healthy": True})
     head = "deployment d-12 of version 0 waits for"

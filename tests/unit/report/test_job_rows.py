@@ -21,13 +21,16 @@ def test_every_job_has_a_row(tmp_path: Path) -> None:
         "jobs on nt-2:",
         "  JOB  RESULT  CAUSE",
         "  api  works   1 running",
+        "  1 of 1 jobs judged",
         "jobs before and after the rollout of nt-1:",
         "  JOB  BEFORE      AFTER       CAUSE",
         "  web  works       fails       it wrote <b>",
         "  off  not judged  not judged  its count is 0",
         "  api  works       works       1 running",
         "                               new warning: cron is deprecated",
+        "  2 of 3 jobs judged",
     ]
     page = render(collector.report(outcome="failed"), tmp_path)
     assert [page.count(f'data-label="{label}"') for label in ("Before", "After", "Result", "Cause")] == [3, 3, 1, 4]
     assert ("it wrote &lt;b&gt;" in page, "New warning: cron is deprecated" in page) == (True, True)
+    assert "nt-1: 2 of 3 jobs judged</caption>" in page
