@@ -17,6 +17,7 @@ from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.listeners import host_of
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
 from nomad_testkit.errors import AgentApiError, Cause, CheckFailed
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.jobs.parsing import find_program
 from nomad_testkit.jobs.specifications import Specification, specifications
 from nomad_testkit.operations.health import once_started
@@ -34,6 +35,13 @@ SCRIPT_SECONDS = 600.0
 _COMMAND_SECONDS = 120.0
 _DONE = "nomad-testkit/done"
 """Begins the paths of the Nomad variables that record what must happen only once in a cluster."""
+_ON_NODES = """
+constraint {
+  attribute = "${node.unique.id}"
+  operator  = "set_contains_any"
+  value     = "%s"
+}
+"""
 _API_PATHS = {"namespace": "/v1/namespace/", "node pool": "/v1/node/pool/", "ACL policy": "/v1/acl/policy/"}
 
 
@@ -140,12 +148,23 @@ class Specifications:
         if one.kind == "variable":
             return ["var", "put", f"-in={'json' if is_json else 'hcl'}", "-out=none", f"@{file}"]
         if one.kind == "host volume":
-            return ["volume", "create", file]
+            return ["volume", "create", file if is_json else str(self._on_running_hosts(one))]
         if one.kind == "ACL policy":
             owner = self._owner(one)
             attach = [f"-namespace={self._namespace(one)}", f"-job={owner['ID']}"] if owner else []
             return ["acl", "policy", "apply", *attach, name, file]
         return [*one.kind.split(), "apply", *(["-json"] if is_json else []), file]
+
+    def _on_running_hosts(self, volume: Specification) -> Path:
+        """Return a copy of a volume's file with one more constraint: Nomad would also choose a terminated client."""
+        constraint = _ON_NODES % ",".join(sorted(self._running_nodes()))
+        copy = self._stack.enter_context(scratch_folder()) / volume.file.name
+        copy.write_text(volume.file.read_text(encoding="utf-8-sig") + constraint)
+        return copy
+
+    def _running_nodes(self) -> set[str]:
+        nodes = [node for node in self._cluster.nomad.nodes() if node["Status"] == "ready"]
+        return {node["ID"] for node in nodes if host_of(self._cluster, node)}
 
     def _owner(self, policy: Specification) -> Mapping[str, Any] | None:
         """Return the job that a policy is attached to: its namesake, or else the only job in its directory."""
@@ -192,7 +211,7 @@ class Specifications:
     def restore_volumes(self) -> None:
         """Create the host volumes again whose hosts are gone. Raises AgentApiError."""
         if self._volumes:
-            nodes = {node["ID"] for node in self._cluster.nomad.nodes() if host_of(self._cluster, node)}
+            nodes = self._running_nodes()
             self._apply_all([one for one, volume in self._volumes.items() if volume["NodeID"] not in nodes])
 
 
