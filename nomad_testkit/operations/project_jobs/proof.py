@@ -236,7 +236,7 @@ class Proof:
             self._falls_short("; ".join([f"up for {seconds:.0f} of {self._window:g} s", *troubled[:1]]), now)
         return seconds >= self._window
 
-    def _first_answers(self, calls: Calls, now: float) -> tuple[Mapping[str, pages.Answers], bool]:
+    def _first_answers(self, calls: Calls, now: float) -> tuple[dict[str, pages.Answers], bool]:
         """Request its pages, and return whether the answers are final: only a second look shows the stable bodies."""
         if self._asked is None:
             found = pages.find_pages(self.job.spec, calls.listeners)

@@ -17,6 +17,7 @@ from nomad_testkit import substitutions
 from nomad_testkit.baseline.losses import is_loss
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.job_state import JobState
+from nomad_testkit.cluster.calls import Page, Response
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
 from nomad_testkit.operations.project_jobs import markers, outages, pages, prerequisites
 from nomad_testkit.operations.project_jobs.busy import why_too_busy
@@ -174,9 +175,9 @@ def test_a_port_that_speaks_no_http_has_no_pages(monkeypatch: pytest.MonkeyPatch
 )
 def test_a_status_may_not_fall(before: tuple[int, ...], after: tuple[int, ...], has_fallen: bool) -> None:
     def answers(statuses: tuple[int, ...]) -> dict[str, pages.Answers]:
-        found = pages.Answers(pages.Page(), "")
+        found = pages.Answers(Page(), "")
         for status in statuses:
-            found = found.with_response(listener(1), pages.Response(status))
+            found = found.with_response(listener(1), Response(status))
         return {"GET /": found}
 
     assert any(pages.fallen(answers(before), answers(after))) == has_fallen
