@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.listeners import host_of
 from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids
+from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.lookups import node_facts
 
 if TYPE_CHECKING:
@@ -14,6 +15,16 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.jobs.job import Job
     from nomad_testkit.operations.project_jobs.outcome import Outcome
+
+
+def queued_jobs(cluster: Cluster) -> set[tuple[str, str]]:
+    """Return the namespace and id of each job whose allocations are all pending, with one request for all jobs."""
+    try:
+        listed = cluster.nomad.get("/v1/allocations", namespace="*", task_states="false")
+    except AgentApiError:  # then each job is looked at
+        return set()
+    pending = {(one["Namespace"], one["JobID"]) for one in listed if one["ClientStatus"] == "pending"}
+    return pending - {(one["Namespace"], one["JobID"]) for one in listed if one["ClientStatus"] != "pending"}
 
 
 def on_former_hosts(cluster: Cluster, state: JobState) -> str:

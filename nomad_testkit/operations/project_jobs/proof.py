@@ -50,6 +50,8 @@ PROGRESS = 15.0
 """Seconds between two lines of progress."""
 _INTERVAL, _LOOKS_A_SECOND = 1.0, 20
 """Many jobs are looked at less often: the looks take the processors that the jobs need to start."""
+_QUEUE_SECONDS = 45.0
+"""For so long after a job has come up, many that are pending are taken to wait for their turn, and are left alone."""
 _NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
 _NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download")
 
@@ -294,27 +296,31 @@ def prove(cluster: Cluster, proofs: Sequence[Proof], within: float, cancelled: C
     the proofs stay unfinished.
     """
     rules = cache(lambda: CloudRules(cluster, cluster.hosts))
-    starts, told = Deadline.after(within), time.monotonic()
+    starts, crowded, told = Deadline.after(within), Deadline.after(_QUEUE_SECONDS), time.monotonic()
     # Jobs that take turns at settling must not prolong it for ever.
     overtime = 2 * max([LONG_RUN, *(proof.settle for proof in proofs)]) + GRACE + PROGRESS
 
     def probe() -> Ok[bool] | Pending:
         """Return whether all proofs are over, or else that the deadline has moved."""
-        nonlocal starts, told
+        nonlocal starts, told, crowded
         open_ = [proof for proof in proofs if not proof.done]
         down = [proof for proof in open_ if not proof.has_come_up]
-        list(pool.map(lambda proof: proof.look(time.monotonic(), rules), open_))
+        is_crowded = len(down) > THREADS and not (crowded.passed or starts.passed)
+        queued = placement.queued_jobs(cluster) if is_crowded else set()
+        due = [proof for proof in open_ if (proof.job.namespace, proof.job.id) not in queued]
+        list(pool.map(lambda proof: proof.look(time.monotonic(), rules), due))
         risen = [proof for proof in down if proof.has_come_up]
         for proof in open_:
             if any(other is not proof for other in risen):
                 proof.forgive()
         if 0 < len(risen) < len(down):  # many jobs on a small machine come up one after another
-            starts = Deadline.after(within)
-            return Ok(cancelled())
+            starts, crowded = Deadline.after(within), Deadline.after(_QUEUE_SECONDS)
         now = time.monotonic()
         waiting = [proof for proof in open_ if not proof.is_over(now, late=starts.passed)]
-        if not waiting or end.passed or cancelled():
+        if not waiting or Deadline(starts.at + overtime).passed or cancelled():
             return Ok(True)
+        if end.passed:
+            return Ok(False)
         if now - told >= PROGRESS:
             told = now
             logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(proofs), _brief(waiting[0]))
