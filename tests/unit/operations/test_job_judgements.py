@@ -13,7 +13,7 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from nomad_testkit import substitutions
+from nomad_testkit import Host, substitutions
 from nomad_testkit.baseline.losses import is_loss
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.job_state import JobState
@@ -26,7 +26,10 @@ from nomad_testkit.operations.project_jobs.crashes import without_intended_exits
 from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.operations.project_jobs.outcome import WORKS, Outcome
 from nomad_testkit.operations.project_jobs.stopped import blame, blamed, failure_on_new_hosts
+from nomad_testkit.operations.rollout import replacement
+from nomad_testkit.operations.rollout.new_hosts import HostsJoined, Membership
 from nomad_testkit.ssh import CommandResult
+from nomad_testkit.wait import Pending
 
 LISTED = {"ID": "a1", "Name": "w.g[0]", "TaskGroup": "g", "NodeID": "n1", "DesiredStatus": "run"}
 RUNNING = Allocation.parse({**LISTED, "ClientStatus": "running"})
@@ -280,3 +283,21 @@ def test_the_job_that_stopped_a_rollout_is_known_after_its_rollback() -> None:
     with pytest.raises(DeployError) as caught:
         roll()
     assert blamed(caught.value) == {("default", "edge"): "no meta.role"}
+
+
+def test_a_driver_that_a_new_host_lacks_is_blamed_on_the_jobs_that_use_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    def await_new_hosts(*_: object, drivers: set[str], within: float) -> None:
+        node = {"Status": "ready", "Drivers": {"exec": {"Detected": True, "Healthy": True}}}
+        verdict = HostsJoined((Mock(spec=Host),), tuple(drivers)).judge((Membership("clients-2", (), node),))
+        assert isinstance(verdict, Pending)
+        raise DeployError(verdict.seen, causes=verdict.causes)
+
+    def allocation(driver: str) -> dict[str, Any]:
+        job = {"TaskGroups": [{"Name": "g", "Tasks": [{"Driver": driver}]}]}
+        return {"Namespace": "default", "JobID": f"{driver}-job", "TaskGroup": "g", "Job": job}
+
+    monkeypatch.setattr(replacement, "await_new_hosts", await_new_hosts)
+    replacer = replacement.Replacer(Mock(), drain=True, within=1, between=print)
+    with pytest.raises(DeployError) as caught:
+        replacer._await_new_hosts("clients", [], 1, [allocation("docker"), allocation("exec")])
+    assert blamed(caught.value) == {("default", "docker-job"): "a new host has no healthy driver docker"}
