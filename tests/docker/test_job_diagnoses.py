@@ -105,7 +105,8 @@ def test_a_missing_secret_has_its_line_or_gets_a_placeholder(
     nomad_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     reads = template('{{ with secret "kv/team/db" }}{{ .Data.data.word }}{{ end }}')
-    written(tmp_path, {"reader": job("reader", "grep -qx 1 local/rendered", top=BATCH, more=f"vault {{}}\n{reads}")})
+    text = job("reader", "grep -qx 1 /local/rendered", top=BATCH, more=f"vault {{}}\n{reads}")
+    written(tmp_path, {"reader": text.replace('"raw_exec"\n config {', '"docker"\n config {\n image = "team/web:1"')})
     settings = Settings(jobs=(tmp_path,))
     jobs = provided_jobs(request, nomad_cluster, settings)
     with pytest.raises(NothingLookedAt, match=re.escape('nomad_vault.write("kv/data/team/db", **{"word": "VALUE"})')):
