@@ -8,6 +8,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import NeedsAccess
@@ -97,6 +98,14 @@ def _unverified() -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     return context
+
+
+def is_loopback(address: str) -> bool:
+    """Return whether an address that a job has registered leads only to the host that calls it."""
+    try:
+        return ip_address(address).is_loopback
+    except ValueError:
+        return address == "localhost"
 
 
 def callers(home: Host | None, clients: Sequence[Host], hosts: Sequence[Host]) -> list[Host]:

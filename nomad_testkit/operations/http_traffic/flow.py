@@ -32,8 +32,17 @@ LOOKUP_SECONDS = 0.5
 REFRESH_SECONDS = 3.0
 _BACKLOG = 5
 """An instance has fallen behind with so many open requests, or with those of half a second if they are more."""
-_PASSING = (TestkitError, *AWS_ERRORS)
+PASSING_ERRORS = (TestkitError, *AWS_ERRORS)
 """Errors of the cluster's APIs, which are to be expected while it changes."""
+
+
+def repeat(work: Callable[[], None], seconds: float, end: threading.Event) -> None:
+    """Begin some work every so many seconds until `end` is set, also after an error of the cluster's APIs."""
+    while not end.is_set():
+        pause = Deadline.after(seconds)
+        with suppress(*PASSING_ERRORS):
+            work()
+        end.wait(pause.remaining())
 
 
 class _InFlight(NamedTuple):
@@ -153,14 +162,14 @@ class Traffic:
             wait_until("a response", probe, deadline=Deadline.after(within), interval=0.5)
         except WaitTimeout as error:
             raise CheckFailed(f"{self.service} never responded: {error}") from None
-        with suppress(*_PASSING):
+        with suppress(*PASSING_ERRORS):
             self._look_up()  # trying the routes took some time
         note_hosts(self._cluster)
         self._began = time.time()
         self._threads = [
-            self._spawn(partial(self._repeat, self._launch, self._interval, self._stopping)),
-            self._spawn(partial(self._repeat, self._look_up, LOOKUP_SECONDS, self._stopped)),
-            self._spawn(partial(self._repeat, self._follow_hosts, REFRESH_SECONDS, self._stopped)),
+            self._spawn(partial(repeat, self._launch, self._interval, self._stopping)),
+            self._spawn(partial(repeat, self._look_up, LOOKUP_SECONDS, self._stopped)),
+            self._spawn(partial(repeat, self._follow_hosts, REFRESH_SECONDS, self._stopped)),
         ]
 
     def _spawn(self, work: Callable[[], None]) -> threading.Thread:
@@ -173,13 +182,6 @@ class Traffic:
         thread = threading.Thread(target=run, name="nomad-testkit traffic", daemon=True)
         thread.start()
         return thread
-
-    def _repeat(self, work: Callable[[], None], seconds: float, end: threading.Event) -> None:
-        while not end.is_set():
-            pause = Deadline.after(seconds)
-            with suppress(*_PASSING):
-                work()
-            end.wait(pause.remaining())
 
     def _launch(self, *, always: bool = False) -> None:
         """Send a request without waiting for earlier ones, as independent callers do.
@@ -265,7 +267,7 @@ class Traffic:
         self._stopped.set()
         for thread in self._threads:
             thread.join()
-        with suppress(*_PASSING):
+        with suppress(*PASSING_ERRORS):
             self._look_up()
         try:
             deadline = Deadline.after(WITHIN)
@@ -279,7 +281,7 @@ class Traffic:
             if self._allocations is None or not self._cluster.former_hosts:
                 return Ok(None)
             self._allocations.look()
-        except _PASSING as error:
+        except PASSING_ERRORS as error:
             return Pending(str(error))
         found = self._allocations.undrained(self._served if self._discovery else None, self._name)
         self._results.undrained = unexcused(found, self._results.steps)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
@@ -13,6 +12,7 @@ from itertools import count
 
 import requests
 
+from nomad_testkit.cluster.calls import is_loopback
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.http import http_session
@@ -59,7 +59,7 @@ class Routes:
         if is_url:  # a load balancer is meant for callers outside
             yield here
         if self._request.scheme == "http" and self._shells():
-            if not any(_is_loopback(endpoint.address) for endpoint in endpoints):
+            if not any(is_loopback(endpoint.address) for endpoint in endpoints):
                 yield OTHER_HOSTS, partial(self._find_groups, endpoints)
             if not is_url:
                 yield OWN_HOST, partial(_first_failure, self._from_own_host, endpoints)
@@ -117,7 +117,7 @@ class Routes:
         host = self.host_of(endpoint)
         if host is None or host not in self._shells():
             return Outcome(UNMEASURED, "its host has no SSH, or does not run")
-        if not (endpoint.address in host.addresses or _is_loopback(endpoint.address)):
+        if not (endpoint.address in host.addresses or is_loopback(endpoint.address)):
             return Outcome(UNMEASURED, "its address is not that of its host")
         to_instance = replace(request, address=endpoint.address, port=endpoint.port)
         return self._sender(host, revive=False).send(to_instance, self._timeout)
@@ -165,10 +165,10 @@ class Routes:
         if self._request.address:
             return send_directly(partial(http_session, self._cluster), self._request, timeout)
         host, request = self.host_of(endpoint), self._to(endpoint)
-        if host is not None and endpoint.address in host.addresses and not _is_loopback(endpoint.address):
+        if host is not None and endpoint.address in host.addresses and not is_loopback(endpoint.address):
             request = replace(request, address=host.address)
         elif self._cluster.has("dedicated") or (
-            _is_loopback(endpoint.address) and not (host and _is_loopback(host.address))
+            is_loopback(endpoint.address) and not (host and is_loopback(host.address))
         ):
             # Here the address would be that of a stranger.
             return Outcome(UNMEASURED, "this machine has no route to that address")
@@ -188,10 +188,3 @@ def _without_proxy() -> requests.Session:
     session = requests.Session()
     session.trust_env = False
     return session
-
-
-def _is_loopback(address: str) -> bool:
-    try:
-        return ipaddress.ip_address(address).is_loopback
-    except ValueError:
-        return address == "localhost"

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
-from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.listeners import host_of, ports_of, why_refused
 from nomad_testkit.checks.reachability import CloudRules, reach
-from nomad_testkit.cluster.calls import callers, connect
+from nomad_testkit.cluster.calls import callers, connect, is_loopback
 
 if TYPE_CHECKING:
     from nomad_testkit.checks.allocations import Allocation
@@ -120,7 +119,7 @@ def _call(cluster: Cluster, listener: Listener, rules: Callable[[], CloudRules])
     def at_home() -> Host | None:
         return None if connect(home, address, port) else home
 
-    if _is_loopback(address):
+    if is_loopback(address):
         return _Call(at_home(), f"{address} is a loopback address")
     if address not in home.addresses:  # a job may register any address, and only the cluster's own are called
         return _Call(why_not=f"{address} is no address of its host")
@@ -137,10 +136,3 @@ def _call(cluster: Cluster, listener: Listener, rules: Callable[[], CloudRules])
     if not rules().known:  # a security group may be closed on purpose
         return _Call(home, f"{seen}; its own host connects, so see the hosts' firewalls and security groups")
     return _Call(home, f"{seen}; its own host connects, so see the hosts' firewalls", is_cut_off=True)
-
-
-def _is_loopback(address: str) -> bool:
-    try:
-        return ip_address(address).is_loopback
-    except ValueError:
-        return address == "localhost"

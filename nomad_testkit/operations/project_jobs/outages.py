@@ -8,23 +8,20 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import cycle
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import TestkitError
 from nomad_testkit.jobs.lookups import restarts_with_services
 from nomad_testkit.jobs.services import group_services
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
-from nomad_testkit.operations.http_traffic.flow import REFRESH_SECONDS, own_copy
+from nomad_testkit.operations.http_traffic.flow import PASSING_ERRORS, REFRESH_SECONDS, own_copy, repeat
 from nomad_testkit.operations.http_traffic.results import STALE_SECONDS, Attempt, Results
 from nomad_testkit.operations.http_traffic.routes import OWN_HOST, Routes
 from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, OK, TCP, UNMEASURED, Outcome, Request
-from nomad_testkit.targets.aws.errors import AWS_ERRORS
-from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.calls import Page
@@ -35,13 +32,11 @@ Json = Mapping[str, Any]
 _INTERVAL, _MOST_A_SECOND = 0.5, 10
 """Seconds between two requests to one service, unless all together would then get more requests than that."""
 _TIMEOUT = 30.0
-_THREADS = 16
+_THREADS, _THREAD_NAME = 16, "nomad-testkit traffic"
 _OUTAGE = 2
 """So many lost requests are an outage. A single one may be a slip of the application."""
 _LEAST_DELAY = STALE_SECONDS + 1
 """Seconds of shutdown_delay in which callers learn that an instance leaves."""
-_PASSING = (TestkitError, *AWS_ERRORS)
-"""Errors of the cluster's APIs, which are to be expected while it changes."""
 
 
 @dataclass
@@ -84,7 +79,7 @@ def watching(cluster: Cluster, pages: Mapping[str, Page | None]) -> Iterator[Map
         own = stack.enter_context(own_copy(cluster))
         routes = Routes(own, Request("", 0), timeout=_TIMEOUT, route=OWN_HOST)
         services = {name: Service(_request(page), Discovery(own, name)) for name, page in pages.items()}
-        pool = stack.enter_context(ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit traffic"))
+        pool = stack.enter_context(ThreadPoolExecutor(_THREADS, thread_name_prefix=_THREAD_NAME))
         stack.callback(routes.close)  # before the pool is awaited: it ends the requests in flight
         stopped, turns = threading.Event(), cycle(services.values())
 
@@ -99,7 +94,9 @@ def watching(cluster: Cluster, pages: Mapping[str, Page | None]) -> Iterator[Map
 
         pause = max(_INTERVAL / len(services), 1 / _MOST_A_SECOND)
         for work, seconds in ((launch, pause), (follow_hosts, REFRESH_SECONDS)):
-            stack.callback(_repeat(work, seconds, stopped).join)
+            thread = threading.Thread(target=repeat, args=(work, seconds, stopped), name=_THREAD_NAME, daemon=True)
+            thread.start()
+            stack.callback(thread.join)
         stack.callback(stopped.set)
         yield services
 
@@ -108,25 +105,12 @@ def _request(page: Page | None) -> Request:
     return Request("", 0, page.path, page.headers) if page else Request("", 0, scheme=TCP)
 
 
-def _repeat(work: Callable[[], None], seconds: float, stopped: threading.Event) -> threading.Thread:
-    def run() -> None:
-        while not stopped.is_set():
-            pause = Deadline.after(seconds)
-            with suppress(*_PASSING):
-                work()
-            stopped.wait(pause.remaining())
-
-    thread = threading.Thread(target=run, name="nomad-testkit traffic", daemon=True)
-    thread.start()
-    return thread
-
-
 def _send(routes: Routes, service: Service) -> None:
     """Look a service up, and send one request to the instance whose turn it is."""
     began, results = time.time(), service.results
     try:
         found = service.discovery.passing()
-    except _PASSING as error:  # whether it has an instance is unknown
+    except PASSING_ERRORS as error:  # whether it has an instance is unknown
         results.attempts.append(Attempt(began, time.time(), None, Outcome(UNMEASURED, str(error))))
         return
     results.note_lookup(service.endpoints, service.listed, found)
