@@ -140,8 +140,8 @@ class Supervisor:
         from nomad_testkit.ec2.api.service import CloudApi
         from nomad_testkit.ec2.imds.server import MetadataService
         from nomad_testkit.ec2.machines.isolation import IdPool, Isolation
-        from nomad_testkit.ec2.machines.machine import Cloud
-        from nomad_testkit.ec2.machines.registry import NspawnMachines
+        from nomad_testkit.ec2.machines.registry import Machines
+        from nomad_testkit.ec2.machines.runtime import Cloud
         from nomad_testkit.ec2.machines.sizes import HostSizes
         from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
         from nomad_testkit.ec2.vpc.names import private_domain
@@ -155,7 +155,7 @@ class Supervisor:
         sizes = None if config.unlimited else HostSizes()
         ids = IdPool(config.index)
         cloud = Cloud(_FOLDER, self._cgroups, self._boots, ca.cert_pem, domain, ids, isolation, sizes, config.egress)
-        machines = NspawnMachines(images, cloud)
+        machines = Machines(images, cloud)
         cloud.events = api = CloudApi(
             region=config.region,
             addresses=self._addresses,

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.ec2.machines.registry import NspawnMachines
+from nomad_testkit.ec2.machines.registry import Machines
 from nomad_testkit.ec2.vpc.network import CloudAddresses
 
 STAND_INS = ipaddress.IPv4Network("172.31.248.0/22")
@@ -88,7 +88,7 @@ class Alarm:
 class Hardware:
     """The machines, images and addresses of one cloud."""
 
-    machines: NspawnMachines
+    machines: Machines
     addresses: CloudAddresses
     images: Sequence[LocalImage]
     egress: bool = False

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.ec2.api.hardware import Alarm, Hardware
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.ec2.machines.registry import NspawnMachines
+from nomad_testkit.ec2.machines.registry import Machines
 from nomad_testkit.ec2.machines.spec import InstanceView
 from nomad_testkit.ec2.registry.front import RegistryFront
 from nomad_testkit.ec2.vpc.names import API_SERVICES, is_api_name
@@ -60,7 +60,7 @@ class CloudApi:
         *,
         region: str,
         addresses: CloudAddresses,
-        machines: NspawnMachines,
+        machines: Machines,
         images: Sequence[LocalImage],
         credentials: AccessKey,
         egress: bool = False,

@@ -8,7 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage
-from nomad_testkit.ec2.machines.machine import Cloud, Machine, PowerAction
+from nomad_testkit.ec2.machines.machine import Machine
+from nomad_testkit.ec2.machines.nspawn.guest import NspawnRuntime
+from nomad_testkit.ec2.machines.runtime import Cloud, PowerAction
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
 from nomad_testkit.ec2.machines.volumes import VolumeStore
 from nomad_testkit.ec2.vpc.network import HostLink, add_addresses, apply_rules, translation
@@ -20,8 +22,8 @@ from nomad_testkit.ssh import CommandResult
 log = logging.getLogger(__name__)
 
 
-class NspawnMachines:
-    """The operations on machines that the API needs, with hosts booted by systemd-nspawn.
+class Machines:
+    """The operations on machines that the API needs.
 
     The API holds its lock while it calls them, so all but `snapshot`, `import_image`, `run`, `console` and those for
     the network return at once, and none may wait for a lock that a thread holds while it sends an event.
@@ -29,6 +31,7 @@ class NspawnMachines:
 
     def __init__(self, images: ImageStore, cloud: Cloud) -> None:
         self._images, self._cloud = images, cloud
+        self._containers = NspawnRuntime(cloud)
         self._machines: dict[str, Machine] = {}
         self._volumes = VolumeStore(cloud.folder / "volumes")
         self._contents: set[str] = set()
@@ -38,7 +41,7 @@ class NspawnMachines:
 
     def launch(self, spec: MachineSpec) -> None:
         """Boot a new host; events report its state."""
-        machine = Machine(spec, self._images.layers(spec.image_id), self._cloud)
+        machine = Machine(spec, self._images.layers(spec.image_id), self._cloud, self._containers)
         self._machines[spec.instance_id] = machine
         machine.start()
         for device, volume in spec.volumes.items():
@@ -64,19 +67,17 @@ class NspawnMachines:
 
     def snapshot(self, instance_id: str, image_id: str) -> None:
         """Make an image of a host's disk, and wait until it is complete. Raises ImageError."""
-        machine, certificate = self._machine(instance_id), self._cloud.ca_pem
-        with machine.still():
-            self._images.add(image_id, machine.disk, machine.spec.image_id, certificate=certificate, base=machine.base)
+        self._machine(instance_id).guest.snapshot(self._images, image_id)
 
     def run(self, instance_id: str, script: str, *, timeout: float) -> CommandResult:
         """Run a shell script as root on a host, and wait for its end. Raises MachineError."""
-        return self._machine(instance_id).run(script, timeout=timeout)
+        return self._machine(instance_id).guest.run(script, timeout=timeout)
 
     def attach(self, instance_id: str, device: str, volume: Volume) -> None:
         """Attach a volume to a host, soon; to one that is not launched yet, its `spec` attaches it."""
 
         def work() -> None:
-            self._machine(instance_id).attach(device, volume.volume_id, self._volumes.content(volume))
+            self._machine(instance_id).guest.plug_volume(device, volume, self._volumes.content(volume))
 
         if instance_id in self._machines:
             self._contents.add(volume.volume_id)
@@ -85,13 +86,14 @@ class NspawnMachines:
     def detach(self, instance_id: str, device: str) -> None:
         """Detach a volume or interface from a host, soon."""
         if instance_id in self._machines:
-            self._change(f"detach {device} from {instance_id}", lambda: self._machine(instance_id).detach(device))
+            guest = self._machine(instance_id).guest
+            self._change(f"detach {device} from {instance_id}", lambda: guest.unplug(device))
 
     def link(self, instance_id: str, link: HostLink) -> None:
         """Attach a further network interface to a host, like `attach`."""
         if instance_id in self._machines:
             machine = self._machine(instance_id)
-            self._change(f"attach {link.name} to {instance_id}", lambda: machine.attachments.attach(link.name, link))
+            self._change(f"attach {link.name} to {instance_id}", lambda: machine.guest.plug_link(link))
 
     def snapshot_volume(self, volume_id: str, snapshot_id: str) -> None:
         """Copy the content that a volume has now, before any later change of volumes."""
@@ -124,7 +126,8 @@ class NspawnMachines:
 
     def simulated(self) -> dict[str, dict[str, list[str]]]:
         """Return what was only simulated, by instance id and kind; terminated hosts are included."""
-        return {name: found for name, machine in tuple(self._machines.items()) if (found := machine.simulated.all())}
+        records = {name: machine.guest.simulated.all() for name, machine in tuple(self._machines.items())}
+        return {name: found for name, found in records.items() if found}
 
     def has_image(self, image_id: str) -> bool:
         """Whether hosts can be booted from this image."""
@@ -155,7 +158,7 @@ class NspawnMachines:
 
     def forget_image(self, image_id: str) -> None:
         """Forget an image; its files stay as long as another image or a host needs them."""
-        hosts = {layer for machine in self._machines.values() if machine.root.is_mount() for layer in machine.layers}
+        hosts = {layer for one in self._machines.values() if one.guest.uses_layers() for layer in one.layers}
         self._images.forget(image_id, used=hosts)
 
     def protect(self, groups: SecurityGroups) -> None:

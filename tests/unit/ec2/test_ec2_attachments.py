@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from nomad_testkit.ec2.machines.machine import Attachments
+from nomad_testkit.ec2.machines.nspawn.attachments import Attachments
 from nomad_testkit.ec2.machines.volumes import AttachedVolume
 
 

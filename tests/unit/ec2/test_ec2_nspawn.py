@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from nomad_testkit.ec2.machines.nspawn import Container
+from nomad_testkit.ec2.machines.nspawn.container import Container
 
 
 @pytest.mark.parametrize(("base", "only_v2", "allowed"), [(0, True, True), (0, False, False), (65536, True, False)])

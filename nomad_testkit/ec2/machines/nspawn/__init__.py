@@ -1,0 +1,1 @@
+"""Hosts that are containers of systemd-nspawn, and share the kernel of the machine."""
