@@ -18,6 +18,7 @@ from nomad_testkit.errors import MISSING, Requirement, TestkitError
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 BUSYBOX_STATIC = "/usr/share/doc/busybox-static/copyright"
 """A file of that package alone: the package busybox has a binary of the same name, which needs libraries."""
+UEFI_FIRMWARE = "/usr/share/ovmf/OVMF.fd"
 
 NEEDED = {
     "systemd-nspawn": "systemd-container",
@@ -45,9 +46,11 @@ OPTIONAL = {
     "go": "golang-go",
     "gpg-agent": "gpg-agent",  # makes keys and signatures
     "haproxy": "haproxy",  # for load balancers
+    "mcopy": "mtools",  # for EFI partitions
     "mkfs.ext4": "e2fsprogs",
     "mkfs.vfat": "dosfstools",
     "mkfs.xfs": "xfsprogs",
+    UEFI_FIRMWARE: "ovmf",
     "qemu-img": "qemu-utils",
     "qemu-system-x86_64": "qemu-system-x86",
     "sfdisk": "fdisk",

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nomad_testkit.errors import UsageError
+from nomad_testkit import setup
+from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.targets.embedded.imported import NAME, USER, ImportedImage, require_free, unpack_and_store
 
 if TYPE_CHECKING:
@@ -25,4 +27,7 @@ def import_image(source: Path, *, name: str, owner: str = "", user: str = "admin
     if not USER.fullmatch(user):
         raise UsageError(f"--user: expected the name of a user, found {user!r}")
     require_free(name, owner)
+    if source.is_file():
+        with suppress(TestkitError):  # without it, a disk's EFI partition is kept as it is, and builds do not see it
+            setup.install_programs("mcopy")
     return unpack_and_store(source, ImportedImage("", name, owner, user, source=str(source)), progress)

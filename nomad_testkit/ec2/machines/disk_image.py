@@ -10,12 +10,12 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
+from nomad_testkit.ec2.machines.disk.layout import BOOT_TYPE
 from nomad_testkit.errors import UsageError
 from nomad_testkit.programs import complete
 
 _SECTOR = 512
-_BOOT = "bc13c2ff-59e6-4262-a352-b275fd6f7172"
-_NO_ROOT = (_BOOT, "82", "0657fd6d-a4ab-43c4-84e5-0933c84b4f4f")
+_NO_ROOT = (BOOT_TYPE, "82", "0657fd6d-a4ab-43c4-84e5-0933c84b4f4f")
 """The types of partitions for /boot and swap, which may have the root's file system, or an old one."""
 _ROOTS = ("ext2", "ext3", "ext4", "xfs", "btrfs")
 _MOUNT = """
@@ -49,7 +49,7 @@ def root_of_disk(disk: Path, source: Path, work: Path) -> Iterator[Path]:
 @contextmanager
 def boot_of_disk(disk: Path, source: Path, work: Path) -> Iterator[Path | None]:
     """Mount a disk's separate /boot, which Ubuntu has since 24.04, as `root_of_disk` does; None if it has none."""
-    boots = [one for one in _volumes(disk) if one.kind == _BOOT and _content(disk, one.offset) in _ROOTS]
+    boots = [one for one in _volumes(disk) if one.kind == BOOT_TYPE and _content(disk, one.offset) in _ROOTS]
     with _mounted(disk, boots[0], source, work / "boot") if len(boots) == 1 else nullcontext() as boot:
         yield boot
 

@@ -133,6 +133,8 @@ def mount(program: str, arguments: list[str]) -> int | None:
         return None
     if len(words) == 1:
         for entry in _fstab():
+            if _is_boot_partition(entry[1]) and entry[1] == words[0].rstrip("/"):
+                return 0
             volume = find(entry[0])
             if volume and (volume.is_named(words[0]) or os.path.realpath(words[0]) == os.path.realpath(entry[1])):
                 return volume.mount(entry[1], entry[2], entry[3].split(",") + options)
@@ -155,7 +157,7 @@ def mount_all(arguments: list[str] | None) -> int:
         volume = find(source)
         if volume is None or "bind" in options:
             # The image's own partitions, such as /boot/efi, are directories of the root volume here.
-            if not (target == "/" or target.startswith("/boot")):
+            if target != "/" and not _is_boot_partition(target):
                 others.append(" ".join(field.replace(" ", r"\040") for field in entry) + "\n")
         elif "noauto" not in options.split(",") and os.path.realpath(target) not in volume.targets:
             mkdir = [] if arguments else ["X-mount.mkdir"]
@@ -277,6 +279,10 @@ def _fstab() -> list[list[str]]:
         entries = [list(map(_unescaped, line)) for line in lines if len(line) > 1 and not line[0].startswith("#")]
         return [entry + ["auto", "defaults"][len(entry) - 2 :] for entry in entries]
     return []
+
+
+def _is_boot_partition(target: str) -> bool:
+    return target == "/boot" or target.startswith("/boot/")
 
 
 def _unescaped(field: str) -> str:

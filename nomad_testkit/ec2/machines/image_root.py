@@ -78,6 +78,13 @@ class ImageRoot:
                 if kind is None:
                     os.fchown(opened.fileno(), self._owner, self._owner)
 
+    def write_link(self, name: str, target: str) -> None:
+        """Make a symbolic link in the place of any file, and the folders above it. Raises OSError."""
+        self.remove(name)
+        with self._parent(name, make=True) as folder:
+            os.symlink(target, Path(name).name, dir_fd=folder)
+            os.chown(Path(name).name, self._owner, self._owner, dir_fd=folder, follow_symlinks=False)
+
     def make_folder(self, name: str) -> None:
         """Make a folder and those above it, unless they exist."""
         with self._opened() as root:
@@ -87,6 +94,11 @@ class ImageRoot:
         """Remove a file or link, if there is one."""
         with contextlib.suppress(FileNotFoundError, NotADirectoryError), self._parent(name) as folder:
             os.unlink(Path(name).name, dir_fd=folder)
+
+    def remove_empty_folder(self, name: str) -> None:
+        """Remove a folder if it is there, and empty."""
+        with contextlib.suppress(OSError), self._parent(name) as folder:
+            os.rmdir(Path(name).name, dir_fd=folder)
 
     def _opened(self) -> contextlib.AbstractContextManager[int]:
         return closing_fd(os.open(self._folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC))

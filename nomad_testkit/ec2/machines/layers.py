@@ -13,8 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.ec2.machines import container_storage, trust
+from nomad_testkit.ec2.machines.disk.layout import BUNDLED
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import seen_by_host
+from nomad_testkit.ec2.machines.nspawn.boot_tools import remove_boot_tools
 from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS
 from nomad_testkit.ec2.machines.syscalls import detach_mount
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
@@ -126,9 +128,6 @@ INJECTED = (
 )
 """The files that the cloud writes to an instance's disk. They belong to one instance, so its images lack them."""
 
-_OWN = "etc/cloud/cloud.cfg.d/90_embedded_ec2.cfg"
-"""A file that only our base image has. It has the settings that other images get from `inject`."""
-
 
 def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: str, egress: bool = False) -> None:
     """Write to an instance's disk what AWS provides by DHCP, and make it trust the cloud's certificate.
@@ -136,7 +135,7 @@ def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: s
     A disk of an image that was not made for this EC2 also gets settings for cloud-init, systemd-resolved and Nomad's
     exec driver.
     """
-    foreign = not root.is_file(_OWN)
+    foreign = not root.is_file(BUNDLED)
     link = root.link("etc/resolv.conf")
     if link is None or (foreign and "systemd/resolve" not in link):
         # No program of the image configures the network here, so none would create the link's target.
@@ -232,6 +231,7 @@ class ImageStore:
             if not root.is_link(injected):  # systemd-resolved makes /etc/resolv.conf a link
                 root.remove(injected)
         remove_tools(root)
+        remove_boot_tools(root)
         trust.distrust(root, certificate)
         with self._lock:
             self._layers[image_id] = (layer, *self.layers(below))

@@ -16,7 +16,8 @@ from typing import Any
 
 from nomad_testkit.downloads.architecture import ON_EC2, elf_architecture, machine_architecture
 from nomad_testkit.ec2.machines import container_storage
-from nomad_testkit.ec2.machines.disk_image import boot_of_disk, root_of_disk
+from nomad_testkit.ec2.machines.disk.importing import keep_disk, keep_expected
+from nomad_testkit.ec2.machines.disk_image import boot_of_disk, find_root, root_of_disk
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.programs import complete, missing, run
@@ -47,7 +48,9 @@ def unpack_root(source: Path, folder: Path) -> str:
     for point in _MOUNT_POINTS:
         if not folder.joinpath(point).is_symlink():
             folder.joinpath(point).mkdir(exist_ok=True)
-    return ON_EC2[check_root(folder, source)]
+    architecture = check_root(folder, source)
+    keep_expected(folder)
+    return ON_EC2[architecture]
 
 
 def check_root(folder: Path, source: Path) -> str:
@@ -121,12 +124,14 @@ def _copy_disk(disk: Path, source: Path, folder: Path, work: Path) -> None:
     need("sfdisk")
     with root_of_disk(disk, source, work) as root:
         _copy(root, folder)
-    point = folder / "boot"
+    point, has_boot = folder / "boot", False
     # Only into an empty folder, in which no link can lead out of the root.
     if point.is_dir() and not point.is_symlink() and not any(point.iterdir()):
         with boot_of_disk(disk, source, work) as boot:
             if boot:
                 _copy(boot, point)
+                has_boot = True
+    keep_disk(disk, folder, root_offset=find_root(disk, source).offset, has_boot=has_boot)
 
 
 def need(program: str) -> str:

@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
+from nomad_testkit.ec2.machines.disk import fstab
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.tools import remove_kernel_tools
 
@@ -50,6 +51,14 @@ def install_tools(root: ImageRoot, devices: Iterable[Path]) -> None:
     else:
         root.remove(_UNIT)
         root.remove(_WANTED)
+
+
+def link_mount(root: ImageRoot) -> None:
+    """Let `mount -a` work on a new disk whose fstab has boot partitions, which are directories here. Raises OSError."""
+    link = "usr/local/bin/mount"
+    has_partitions = any(entry.target.startswith("/boot") for entry in fstab.parse(root.read("etc/fstab") or ""))
+    if has_partitions and root.is_file("usr/bin/python3") and not root.is_file(link):
+        root.write_link(link, f"/{_SCRIPT}")
 
 
 def link_tools(owner: int) -> None:

@@ -13,20 +13,22 @@ from pathlib import Path
 from typing import IO
 
 from nomad_testkit.ec2.machines import container_storage
+from nomad_testkit.ec2.machines.disk.layout import Layout, layout_of
 from nomad_testkit.ec2.machines.host_mounts import show_sysfs, unmount
-from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import Isolation, mount_mapped, user_namespace
 from nomad_testkit.ec2.machines.kernel.host_kernel import HostKernel
+from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.kernel.tools import install_kernel_tools
 from nomad_testkit.ec2.machines.layers import ImageStore, inject
 from nomad_testkit.ec2.machines.nspawn.attachments import Attachments, unless_ended
+from nomad_testkit.ec2.machines.nspawn.boot_tools import describe_disk, install_boot_tools
 from nomad_testkit.ec2.machines.nspawn.container import Container
 from nomad_testkit.ec2.machines.runtime import REACHABLE_GRACE, SHUTDOWN_GRACE, Cloud, Exit, PowerAction
 from nomad_testkit.ec2.machines.sizes import HostSize
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
 from nomad_testkit.ec2.machines.syscalls import detach_mount
-from nomad_testkit.ec2.machines.volume_tools import install_tools
+from nomad_testkit.ec2.machines.volume_tools import install_tools, link_mount
 from nomad_testkit.ec2.machines.volumes import AttachedVolume
 from nomad_testkit.ec2.vpc.network import HostLink
 from nomad_testkit.errors import MachineError
@@ -73,6 +75,7 @@ class NspawnGuest:
         self.attachments = Attachments()
         self.simulated = Record()
         self._kernel: HostKernel
+        self._layout: Layout
         self.base = 0
         """The first id of its range on this machine; 0 without a user namespace."""
 
@@ -189,13 +192,16 @@ class NspawnGuest:
         with self._mounted_layers(lower):
             name = self.spec.instance_id
             run("mount", "-t", "overlay", "-o", options, name, "root", error=MachineError, cwd=self._folder)
-            root = ImageRoot(self.root, owner=self.base)
+            root = HostRoot(self.root, owner=self.base)
             layers = [self._folder / layer for layer in lower]
             container_storage.create(self.disk.parent, layers, root, owner=self.base)
         cloud = self._cloud
         certificate, domain = cloud.ca_pem, cloud.search_domain
         inject(root, self.spec.hostname, certificate=certificate, search_domain=domain, egress=cloud.egress)
         install_kernel_tools(root)
+        install_boot_tools(root)
+        link_mount(root)
+        self._layout = layout_of(root)
         self._kernel = HostKernel(self._folder, self.base, self.simulated)
         if self._size:
             self._size.swap = lambda: self._kernel.swap.total
@@ -227,8 +233,10 @@ class NspawnGuest:
         first = self.spec.volumes if self._is_first_boot else ()
         self._is_first_boot = False
         volumes = [*self.volumes, *(AttachedVolume("", Path(), device) for device in first)]
+        root = HostRoot(self.root, owner=self.base)
         with contextlib.suppress(OSError):  # a host with a full disk still boots
-            install_tools(ImageRoot(self.root, owner=self.base), {volume.links[-1] for volume in volumes})
+            install_tools(root, {volume.links[-1] for volume in volumes})
+            describe_disk(root, self._layout)
         with self._kernel.booting():
             process, leader = self._container().start(console, self.spec.link.attach, self._kernel.intercepted)
             if leader is not None:
