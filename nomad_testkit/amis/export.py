@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from nomad_testkit.events import Progress
     from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
-_ATTRIBUTES = ("Description", "CreationDate", "RootDeviceName", "BlockDeviceMappings")
+_ATTRIBUTES = ("Description", "CreationDate", "RootDeviceName", "ImdsSupport", "BootMode", "BlockDeviceMappings")
 
 
 @contextmanager

@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from nomad_testkit.downloads.source_images.catalogue import launch_attributes
+from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.errors import UsageError
 from nomad_testkit.targets.embedded.imported import NAME, USER, ImportedImage, require_free, unpack_and_store
 
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
 def import_image(source: Path, *, name: str, owner: str = "", user: str = "admin", progress: Progress) -> ImportedImage:
     """Import an image completely; leave nothing behind on an error or interrupt.
 
+    Under the name of a vendor's AMI, it launches like that AMI.
     Raise UsageError if an argument or the image cannot be used, PreflightError or ImageError.
     """
     if not NAME.fullmatch(name):
@@ -25,4 +28,6 @@ def import_image(source: Path, *, name: str, owner: str = "", user: str = "admin
     if not USER.fullmatch(user):
         raise UsageError(f"--user: expected the name of a user, found {user!r}")
     require_free(name, owner)
-    return unpack_and_store(source, ImportedImage("", name, owner, user, source=str(source)), progress)
+    lookup = Lookup(parameter=name) if name.startswith("/aws/service/") else Lookup((owner,) if owner else (), (name,))
+    image = ImportedImage("", name, owner, user, source=str(source), attributes=launch_attributes(lookup))
+    return unpack_and_store(source, image, progress)

@@ -114,7 +114,7 @@ class SourceImages:
             raise PackerError(_missing(lookup, login, why))
         cache = Cache()
         below, name = image_builder.base(cache, self._progress), _import_name(lookup)
-        stand_in = stand_in_image(cache, below, name=name, owner=catalogue.example_owner(lookup), login=login)
+        stand_in = stand_in_image(cache, below, lookup, name=name, login=login)
         cloud.add_image(stand_in)
         substitutions.state(f"Debian 12, with the login {login}, stands in for {lookup}: {why}", self._progress)
         return stand_in.image_id, ""

@@ -2,6 +2,7 @@
 
 Canonical documents its names and parameters in "Find Ubuntu images on AWS", and its files and key in "Ubuntu cloud
 image artifacts". Debian's layout is that of its tool debian-cloud-images, and it signs no checksums of cloud images.
+That tool registers AMIs without ImdsSupport and BootMode; the other vendors' values are those of DescribeImages.
 """
 
 from __future__ import annotations
@@ -33,17 +34,22 @@ class Vendor:
     sums: str
     """The name of the file with the checksums."""
     algorithm: str
+    root_device: str = "/dev/xvda"
     key: Path | None = None
     """The keys that sign the checksums, in a file beside them whose name ends with .gpg."""
     always_signs: bool = False
     publishes_ami: bool = False
     """Whether the file is the disk of the AMI; if not, it is a build of the same release for other clouds."""
+    only_in_ami: str = ""
+    """Examples of what its AMIs have and such a file lacks."""
 
 
 _CANONICAL = Vendor(
     *(CANONICAL, "ubuntu", r"20\d{6}(?:\.\d+)?", ("########", "########.#"), "current", "SHA256SUMS", "sha256"),
     key=_KEYS / "ubuntu.asc",  # of the package ubuntu-keyring
     always_signs=True,
+    root_device="/dev/sda1",
+    only_in_ami="the kernel linux-aws and the SSM agent",
 )
 _DEBIAN = Vendor(
     *(DEBIAN, "admin", r"20\d{6}-\d+", ("########-####",), "latest", "SHA512SUMS", "sha512"), publishes_ami=True
@@ -52,6 +58,7 @@ _AMAZON = Vendor(
     *(AMAZON_LINUX, "ec2-user", r"2023\.\d+\.\d{8}\.\d+", ("2023.##.########.#", "2023.#.########.#")),
     *("latest", "SHA256SUMS", "sha256"),
     key=_KEYS / "amazon-linux.asc",  # those of Amazon Linux 2023 and 2, as Amazon gave them to distribution-gpg-keys
+    only_in_ami="the AWS CLI and the SSM agent",
 )
 
 
@@ -74,6 +81,21 @@ class Release:
     serial_file: str = ""
     """A file beside the latest build that has its number, after `before_serial`; empty if the build's name has it."""
     before_serial: str = ""
+    requires_tokens: bool = False
+    """Whether its instances require IMDSv2 by default."""
+    prefers_uefi: bool = False
+
+    @property
+    def launch_attributes(self) -> dict[str, str]:
+        """The attributes of its AMIs that launches follow, as DescribeImages returns them."""
+        attributes = {"RootDeviceName": self.vendor.root_device}
+        if self.requires_tokens:
+            attributes["ImdsSupport"] = "v2.0"
+        if self.architecture == "arm64":
+            attributes["BootMode"] = "uefi"
+        elif self.prefers_uefi:
+            attributes["BootMode"] = "uefi-preferred"
+        return attributes
 
     def url(self, serial: str = "") -> str:
         """Return the URL of a build, by default of the latest one."""
@@ -98,6 +120,8 @@ def _ubuntu(number: str, code: str, architecture: str, product: str) -> Release:
         dated=f"{folder}-{_SERIAL}/{file}",
         serial_file="unpacked/build-info.txt",
         before_serial="serial=",
+        requires_tokens=number >= "23.10",
+        prefers_uefi=number >= "22.04",
     )
 
 
@@ -128,6 +152,8 @@ def _amazon_linux(architecture: str) -> Release:
         ),
         latest=f"{site}/latest/{file}",
         dated=f"{site}/{_SERIAL}/{file}",
+        requires_tokens=True,
+        prefers_uefi=True,
     )
 
 
@@ -174,6 +200,19 @@ class Wanted:
         if self.lookup.parameter:
             return self.release.names_of(serial)[0] if self.serial in ("", serial) else ""
         return next(filter(self.lookup.accepts_name, self.release.names_of(serial)), "")
+
+    def other_flavour(self, serial: str, file: str) -> list[str]:
+        """List how a downloaded file differs from the AMI that the lookup finds; empty if it is the AMI's disk."""
+        vendor, asked = self.release.vendor, self.lookup.parameter or self.name_of(serial)
+        differences = []
+        if not vendor.publishes_ami:
+            differences.append(f"it lacks what the vendor adds for EC2, such as {vendor.only_in_ami}")
+        if "minimal" in asked and "minimal" not in file:
+            differences.append("it has the standard packages instead of the minimal ones")
+        wanted, found = (re.search(r"kernel-(\d+\.\d+)", name) for name in (asked, file))
+        if wanted and found and wanted[1] != found[1]:
+            differences.append(f"it has kernel {found[1]} instead of {wanted[1]}")
+        return differences
 
     def example_name(self) -> str:
         """Return a name of the release that the lookup finds, with zeros for an unknown number; empty for none."""
@@ -228,6 +267,27 @@ def example_owner(lookup: Lookup) -> str:
     """Return an account whose image a lookup would find; empty for the cloud's own."""
     wanted = find(lookup)
     return wanted.release.vendor.owner if wanted else lookup.example_owner()
+
+
+def launch_attributes(lookup: Lookup) -> dict[str, str]:
+    """Return the attributes that launches follow for the AMI of a lookup, as far as they are known.
+
+    >>> launch_attributes(Lookup(owners=("099720109477",), names=("ubuntu/images/*ubuntu-bionic-18.04-*",)))
+    {'RootDeviceName': '/dev/sda1'}
+    """
+    if wanted := find(lookup):
+        return wanted.release.launch_attributes
+    if lookup.is_of_vendor and usual_login(lookup) == _CANONICAL.login:
+        return {"RootDeviceName": _CANONICAL.root_device}
+    # Amazon's images for ECS and EKS are made from Amazon Linux 2023.
+    if lookup.is_of_vendor and re.search("al2023|amazon-linux-2023", str(lookup)):
+        return {"RootDeviceName": _AMAZON.root_device, "ImdsSupport": "v2.0"}
+    return {}
+
+
+def release_at(url: str) -> Release | None:
+    """Return the release whose latest build has this URL."""
+    return next((release for release in CATALOGUE if release.latest == url), None)
 
 
 def usual_login(lookup: Lookup) -> str:

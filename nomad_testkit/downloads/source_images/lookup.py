@@ -15,6 +15,7 @@ ALIASES = {"amazon": AMAZON_LINUX, "aws-marketplace": "679593333241"}
 """An account for each alias of an owner."""
 ANY_DIGIT = "#"
 """Stands for an unknown digit in a name; EC2 allows it in no real one."""
+_ARCHITECTURES = {"x86_64": "x86_64|amd64", "arm64": "arm64|aarch64"}
 _WILDCARD = re.compile(r"\\.|.", re.DOTALL)
 
 
@@ -83,6 +84,13 @@ class Lookup:
     def is_by_name(self) -> bool:
         """Whether it has a pattern for the name."""
         return bool(self.names or self.regexes) and not self.image_id
+
+    @property
+    def named_architecture(self) -> str:
+        """The architecture that its filter or its names specify, as EC2 names it; empty for none or both."""
+        text = " ".join((self.architecture, *self.names, *self.regexes, self.parameter))
+        named = [name for name, words in _ARCHITECTURES.items() if re.search(words, text)]
+        return named[0] if len(named) == 1 else ""
 
     def accepts_owner(self, account: str) -> bool:
         """Whether an image of an account can be found; the cloud's own account is empty."""

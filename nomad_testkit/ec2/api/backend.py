@@ -15,9 +15,10 @@ from moto.ec2.utils import convert_tag_spec, filter_iam_instance_profiles, rando
 
 from nomad_testkit.ec2.api.image_stand_in import bootable
 from nomad_testkit.ec2.api.instance_options import keep_options
+from nomad_testkit.ec2.api.instance_types import architectures
 from nomad_testkit.ec2.api.parts import Ec2Part
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance
-from nomad_testkit.ec2.api.run_instances import block_devices, check_address, check_user_data, merged
+from nomad_testkit.ec2.api.run_instances import block_devices, check_address, check_user_data, merged, metadata_options
 from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
 from nomad_testkit.ec2.machines.nitro_link import NitroLink
 from nomad_testkit.ec2.machines.spec import MachineSpec, Size
@@ -103,8 +104,7 @@ class Instances(Ec2Part):
         template = asked.get("LaunchTemplate")
         data = self._get_template_from_args(template).data if template else {}
         request = merged(asked, data)
-        image_id = self._resolved(request.get("ImageId"))
-        image = self._launchable(image_id and bootable(image_id))
+        image = self._launchable(self._resolved(request.get("ImageId")))
         key, kind = request.get("KeyName"), request["InstanceType"]
         if key and key not in self.key_pairs:
             raise EC2ClientError("InvalidKeyPair.NotFound", f"The key pair '{key}' does not exist")
@@ -126,7 +126,7 @@ class Instances(Ec2Part):
         for resource, given in (tags or {}).items():
             new[resource] = {**new.get(resource, {}), **given}
         reservation = self.run_instances(
-            image.id,
+            bootable(image.id),
             count,
             request["UserData"],
             names,
@@ -152,7 +152,8 @@ class Instances(Ec2Part):
             instance_initiated_shutdown_behavior=request.get("InstanceInitiatedShutdownBehavior"),
             hibernation_options=request.get("HibernationOptions"),
             monitoring_state="enabled" if request.get("Monitoring", {}).get("Enabled") else "disabled",
-            metadata_options=request["MetadataOptions"],
+            metadata_options=metadata_options(request["MetadataOptions"], image),
+            launch_attributes=image.launch_attributes,
             block_device_mappings=block_devices(request["BlockDeviceMappings"], image),
             **more,
         )
@@ -162,7 +163,7 @@ class Instances(Ec2Part):
             keep_options(instance, request, placement_group)
             for interface in instance.nics.values():
                 interface.add_tags(new.get("network-interface", {}))
-            instance.image_id = image_id
+            instance.image_id = image.id
             self._launch(instance)
         return reservation
 
@@ -180,9 +181,10 @@ class Instances(Ec2Part):
             raise InvalidParameterValue(f"Systems Manager has no parameter {name} for ImageId '{image_id}'")
         return ami
 
-    def _launchable(self, image_id: str | None) -> CloudAmi:
-        if not image_id:
+    def _launchable(self, asked: str | None) -> CloudAmi:
+        if not asked:
             raise EC2ClientError("MissingParameter", "The request must contain the parameter ImageId")
+        image_id = bootable(asked)
         if not image_id.startswith("ami-"):
             raise EC2ClientError("InvalidAMIID.Malformed", f'Invalid id: "{image_id}" (expecting "ami-...")')
         image = self.amis.get(image_id)
@@ -190,7 +192,7 @@ class Instances(Ec2Part):
             raise EC2ClientError("InvalidAMIID.NotFound", f"The image id '[{image_id}]' does not exist")
         if image.state != "available" or not self.hardware.machines.has_image(image_id):
             raise EC2ClientError("InvalidAMIID.Unavailable", f"The image ID '{image_id}' is not available")
-        return image  # type: ignore[no-any-return]
+        return self.shown(self.as_asked_for(asked))  # type: ignore[no-any-return]
 
     def _subnet_of(self, request: Mapping[str, Any]) -> Any:
         if request["NetworkInterfaceId"]:
@@ -218,6 +220,7 @@ class Instances(Ec2Part):
             size=Size(kind["MemoryInfo"]["SizeInMiB"], kind["VCpuInfo"]["DefaultVCpus"]),
             nvme=nitro,
             device_nodes=formats_volumes(instance.user_data),
+            uefi=instance.current_instance_boot_mode == "uefi",
         )
         try:
             self.hardware.machines.launch(spec)
@@ -315,11 +318,14 @@ class Instances(Ec2Part):
             name=name,
             description=description,
             state="pending",
-            root_device_name=instance.root_device_name,
             region_name=instance.placement.zone,
             volume_size=int(instance.block_device_mapping[instance.root_device_name].size),
             snapshot_description=f"Created by CreateImage({instance_id})",
         )
+        image.inherit(instance.launch_attributes)
+        # Only a stand-in runs on an instance type of another architecture.
+        fits = image.architecture in architectures(instance.instance_type)
+        image.launch_architecture = image.architecture if fits else None
         for specification in tag_specifications:
             target = image.ebs_snapshot if specification["ResourceType"] == "snapshot" else image
             target.add_tags({tag["Key"]: tag["Value"] for tag in specification["Tags"]})

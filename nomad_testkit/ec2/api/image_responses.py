@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from moto.core.responses import ActionResult
-from moto.ec2.exceptions import EC2ClientError
+from moto.ec2.exceptions import EC2ClientError, InvalidParameterValue
 
 from nomad_testkit.ec2.api.images import ImportTask
 from nomad_testkit.ec2.api.parts import Ec2Requests
 
 
 class ImageResponses(Ec2Requests):
-    """RegisterImage, ImportImage and ImportSnapshot."""
+    """RegisterImage, ImportImage, ImportSnapshot, and the attribute imdsSupport."""
 
     def register_image(self) -> ActionResult:
         self.error_on_dryrun()
@@ -26,6 +26,8 @@ class ImageResponses(Ec2Requests):
             description=self._get_param("Description", ""),
             architecture=self._get_param("Architecture", "x86_64"),
             root_device_name=root,
+            imds_support=self._choice("ImdsSupport", self._get_param("ImdsSupport"), "v2.0"),
+            boot_mode=self._choice("BootMode", self._get_param("BootMode"), "legacy-bios", "uefi", "uefi-preferred"),
         )
         for name, volume in devices.items():
             if name != root:
@@ -34,12 +36,34 @@ class ImageResponses(Ec2Requests):
                 image.data_devices.append({"DeviceName": name, "Ebs": ebs})
         return ActionResult({"ImageId": image.id})
 
+    def modify_image_attribute(self) -> ActionResult:
+        named = self._get_param("Value") if self._get_param("Attribute") == "imdsSupport" else None
+        support = self._choice("ImdsSupport", self._get_param("ImdsSupport.Value", named), "v2.0")
+        answer = super().modify_image_attribute()
+        if support:
+            self.ec2_backend.amis[self._get_param("ImageId")].imds_support = support
+        return answer
+
+    def describe_image_attribute(self) -> ActionResult:
+        if self._get_param("Attribute") != "imdsSupport":
+            return super().describe_image_attribute()
+        (image,) = self.ec2_backend.describe_images(ami_ids=[self._get_param("ImageId")])
+        return ActionResult({"ImageId": image.id, "ImdsSupport": {"Value": image.imds_support}})
+
+    @staticmethod
+    def _choice(parameter: str, value: str | None, *allowed: str) -> str | None:
+        if value and value not in allowed:
+            raise InvalidParameterValue(f"Invalid value '{value}' for {parameter}. Use {' or '.join(allowed)}")
+        return value or None
+
     def import_image(self) -> ActionResult:
         self.error_on_dryrun()
         containers = self._get_param("DiskContainers", [])
         if len(containers) != 1:
             raise EC2ClientError("InvalidParameter", f"expected one disk container, the root, found {len(containers)}")
-        task = self.ec2_backend.import_disk(containers[0], self._get_param("Description", ""), as_image=True)
+        mode = self._choice("BootMode", self._get_param("BootMode"), "legacy-bios", "uefi")
+        description = self._get_param("Description", "")
+        task = self.ec2_backend.import_disk(containers[0], description, as_image=True, boot_mode=mode)
         return ActionResult(task)
 
     def import_snapshot(self) -> ActionResult:

@@ -17,7 +17,7 @@ import flask
 from moto.core.responses import ActionResult
 from moto.core.utils import utcnow
 
-from nomad_testkit.downloads.source_images.catalogue import example_name, example_owner
+from nomad_testkit.downloads.source_images.catalogue import example_name, example_owner, launch_attributes
 from nomad_testkit.downloads.source_images.lookup import ALIASES, AMAZON, Lookup, regex_matches
 from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
 from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, USER_AGENT, StandIn, build_of
@@ -29,11 +29,20 @@ _LAUNCHES = ("RunInstances", "CreateLaunchTemplate", "CreateLaunchTemplateVersio
 class ForeignImageId(str):
     """The id of an AMI that only AWS has. Templates and instances show it, and `stand_in` boots in its place.
 
-    Each resource carries its own, so two runs can use the same id for different images.
+    Each resource carries its own, so two runs can use the same id for different images. For an AMI that was looked up,
+    it is the id of the stand-in itself.
     """
 
-    __slots__ = ("stand_in",)
+    __slots__ = ("attributes", "stand_in")
     stand_in: str
+    attributes: Mapping[str, Any]
+    """The launch attributes that replace those of the stand-in."""
+
+
+def _foreign(image_id: str, stand_in: str, attributes: Mapping[str, Any]) -> ForeignImageId:
+    foreign = ForeignImageId(image_id)
+    foreign.stand_in, foreign.attributes = stand_in, attributes
+    return foreign
 
 
 def bootable(image_id: str) -> str:
@@ -49,6 +58,8 @@ class StandIns(Ec2Part):
         """For each run, the id of the stand-in by the description of what it replaced."""
         self._lookups: dict[str, dict[Lookup, str]] = defaultdict(dict)
         self._answers: dict[tuple[str, Lookup], tuple[str, str]] = {}
+        self._asked_for: dict[str, dict[Lookup, dict[str, Any]]] = defaultdict(dict)
+        """For each client, the launch attributes of the lookups that its stand-in has answered."""
         super().__init__(region_name, account_id)
 
     def client(self) -> str:
@@ -66,6 +77,7 @@ class StandIns(Ec2Part):
     def answer_lookup(self, client: str, lookup: Mapping[str, Any], image_id: str, name: str) -> None:
         """Set the answer to a lookup of a client."""
         self._answers[client, Lookup.from_fields(lookup)] = image_id, name
+        self._asked_for[client].pop(Lookup.from_fields(lookup), None)
         if stand_in := StandIn.of(client):
             self.replaced[stand_in.run_id].pop(str(Lookup.from_fields(lookup)), None)
 
@@ -90,8 +102,35 @@ class StandIns(Ec2Part):
             if stand_in := self.requested_stand_in():
                 self.replaced[stand_in.run_id][str(lookup)] = imitation
             return self.amis[imitation]
-        image_id = self.stand_in_for(str(lookup))
-        return _as_looked_up(self.amis[image_id], lookup) if image_id else None
+        if (image_id := self.stand_in_for(str(lookup))) is None:
+            return None
+        image = _as_looked_up(self.amis[image_id], lookup)
+        # An AMI under test keeps its own attributes: on AWS, it will replace the one that was looked up.
+        if image_id in self.placeholders:
+            image.inherit(launch_attributes(lookup))
+        image.launch_architecture = lookup.named_architecture or image.launch_architecture
+        self._asked_for[client][lookup] = image.launch_attributes
+        return image
+
+    def as_asked_for(self, image_id: str) -> str:
+        """Return an id from the current request; that of its stand-in gets the attributes of what was looked up.
+
+        All lookups return the same id, so an attribute in which they differ stays that of the stand-in.
+        """
+        stand_in, lookups = self.requested_stand_in(), self._asked_for.get(self.client())
+        if not (stand_in and lookups) or image_id != stand_in.image_id or isinstance(image_id, ForeignImageId):
+            return image_id
+        first, *others = lookups.values()
+        common = {name: value for name, value in first.items() if all(other[name] == value for other in others)}
+        return _foreign(image_id, image_id, {"Architecture": None, **common})
+
+    def shown(self, image_id: str) -> Any:
+        """Return a copy of the image that boots for an id, as the AMI of this id."""
+        image = copy.copy(self.amis[bootable(image_id)])
+        image.id = image_id
+        if isinstance(image_id, ForeignImageId):
+            image.inherit(image_id.attributes)
+        return image
 
     def requested_stand_in(self) -> StandIn | None:
         """Return the stand-in that the current request asks for, if the cloud has that image."""
@@ -109,10 +148,8 @@ class StandIns(Ec2Part):
         """Return an id from the current request; with its stand-in if the cloud has never had this AMI."""
         known = image_id in self.amis or image_id in self.deleted_amis
         if known or not _AMI_ID.fullmatch(image_id) or (stand_in := self.stand_in_for(image_id)) is None:
-            return image_id
-        foreign = ForeignImageId(image_id)
-        foreign.stand_in = stand_in
-        return foreign
+            return self.as_asked_for(image_id)
+        return _foreign(image_id, stand_in, {"Architecture": None})
 
 
 class StandInResponses(Ec2Requests):
@@ -129,9 +166,12 @@ class StandInResponses(Ec2Requests):
 
     def copy_image(self) -> ActionResult:
         source = self.ec2_backend.with_stand_in(self._get_param("SourceImageId"))
-        if isinstance(source, ForeignImageId):
-            self.params |= {"SourceImageId": source.stand_in, "SourceRegion": self.region}
-        return super().copy_image()
+        if not isinstance(source, ForeignImageId):
+            return super().copy_image()
+        self.params |= {"SourceImageId": source.stand_in, "SourceRegion": self.region}
+        answer = super().copy_image()
+        self.ec2_backend.amis[answer.result["ImageId"]].inherit(source.attributes)
+        return answer
 
     def describe_images(self) -> ActionResult:
         backend, filters = self.ec2_backend, self._filters_from_querystring()
@@ -151,7 +191,7 @@ class StandInResponses(Ec2Requests):
             return ActionResult({"Images": [answer]})
         named = [backend.with_stand_in(image_id) for image_id in by_id or filters.get("image-id", ())]
         if any(isinstance(image_id, ForeignImageId) for image_id in named):
-            return ActionResult({"Images": [self._shown(one) for one in named if bootable(one) in backend.amis]})
+            return ActionResult({"Images": [backend.shown(one) for one in named if bootable(one) in backend.amis]})
         if by_id and lookup.image_id not in backend.amis and build_of(_user_agent()):
             backend.in_place_of(lookup)  # before moto refuses the id
         found = [
@@ -168,12 +208,6 @@ class StandInResponses(Ec2Requests):
             return ActionResult({"Images": existing})
         image = backend.in_place_of(lookup, found[0].id if found else "")
         return ActionResult({"Images": [image] if image else []})
-
-    def _shown(self, image_id: str) -> Any:
-        """Return the image that boots for an id, under this id."""
-        image = copy.copy(self.ec2_backend.amis[bootable(image_id)])
-        image.id = image_id
-        return image
 
 
 def _user_agent() -> str:

@@ -59,6 +59,8 @@ class CloudImages(Ec2Part):
         self.unlisted: set[str] = set()
         self.imitations: set[str] = set()
         """The ids of the images that `LocalImage` describes so."""
+        self.placeholders: set[str] = set()
+        """Likewise."""
         super().__init__(region_name, account_id)
 
     def include_image(self, record: LocalImage) -> None:
@@ -80,6 +82,10 @@ class CloudImages(Ec2Part):
             region_name=zone,
             creation_date=datetime.fromisoformat(created).replace(tzinfo=None) if created else None,
         )
+        image.inherit(attributes)
+        if record.placeholder:
+            image.launch_architecture = None
+            self.placeholders.add(image.id)
         contents = {}
         for device, ebs in volumes.items():
             volume = self.create_volume(size=ebs["VolumeSize"], zone_name=zone)
@@ -133,9 +139,9 @@ class CloudImages(Ec2Part):
             source_ami=source,
             name=name,
             description=description,
-            root_device_name=source.root_device_name,
             volume_size=source.volume_size,
         )
+        image.inherit(source.launch_attributes)
         image.data_devices = list(source.data_devices)
         if self.hardware.machines.has_image(source.id):
             self.hardware.machines.copy_image(source.id, image.id)
@@ -176,7 +182,9 @@ class CloudImages(Ec2Part):
         known = (name for name in (snapshot.id, snapshot.from_ami) if name and self.hardware.machines.has_image(name))
         return next(known, None)
 
-    def import_disk(self, container: Mapping[str, Any], description: str, *, as_image: bool) -> ImportTask:
+    def import_disk(
+        self, container: Mapping[str, Any], description: str, *, as_image: bool, boot_mode: str | None = None
+    ) -> ImportTask:
         """Import a disk or an archive from S3 as a snapshot and, with `as_image`, an AMI of it."""
         key = self._object(container)
         volume = self.create_volume(size=max(8, -(-key.size // _GIB)), zone_name=f"{self.region_name}a")
@@ -204,7 +212,9 @@ class CloudImages(Ec2Part):
             if as_image:
                 with self.hardware.lock:
                     facts = {"name": task.import_task_id, "description": description, "architecture": architecture}
-                    task.image_id = self.register(snapshot.id, root_device_name="/dev/sda1", **facts).id
+                    task.image_id = self.register(
+                        snapshot.id, root_device_name="/dev/sda1", boot_mode=boot_mode, **facts
+                    ).id
                     task.architecture = architecture
             task.status, task.status_message = "completed", ""
 

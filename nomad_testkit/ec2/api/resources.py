@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
@@ -12,10 +13,17 @@ from moto.ec2.models.amis import Ami
 from moto.ec2.models.elastic_network_interfaces import NetworkInterface
 from moto.ec2.models.instances import Instance, InstanceState, StateReason
 
+from nomad_testkit.ec2.api.instance_types import boot_mode
 from nomad_testkit.ec2.vpc.names import private_hostname, public_hostname
 from nomad_testkit.ec2.vpc.network import VPC, HostLink
 
 _CODES = {"pending": 0, "running": 16, "shutting-down": 32, "terminated": 48, "stopping": 64, "stopped": 80}
+_LAUNCH_ATTRIBUTES = {
+    "RootDeviceName": "root_device_name",
+    "ImdsSupport": "imds_support",
+    "BootMode": "boot_mode",
+    "Architecture": "launch_architecture",
+}
 
 
 class CloudInterface(NetworkInterface):
@@ -83,6 +91,8 @@ class CloudInstance(Instance):
         self.interruption: tuple[datetime, datetime] | None = None
         """When a Spot interruption was announced, and when it ends the instance."""
         self.images_to_make: list[CloudAmi] = []
+        self.launch_attributes: Mapping[str, Any] = kwargs["launch_attributes"]
+        """Those of its AMI at the launch; images of the instance inherit them."""
         self.nics: dict[int, CloudInterface] = {}
         self._state: InstanceState
         interfaces = {int(nic.get("DeviceIndex", 0)): nic for nic in kwargs.get("nics") or []}
@@ -90,6 +100,9 @@ class CloudInstance(Instance):
             kwargs["private_ip"] = ec2_backend.free_address(kwargs["subnet_id"])
         self._asked = {device["DeviceName"]: device["Ebs"] for device in kwargs.get("block_device_mappings") or []}
         super().__init__(ec2_backend, image_id, user_data, security_groups, **kwargs)
+        self.root_device_name: str = self.launch_attributes["RootDeviceName"]
+        self.boot_mode = self.launch_attributes["BootMode"]
+        self.current_instance_boot_mode = boot_mode(self.boot_mode, self.instance_type)
         for index, nic in self.nics.items():
             # On AWS an interface that the launch creates is deleted with the instance by default.
             asked = interfaces.get(index, {})
@@ -241,7 +254,10 @@ class CloudAmi(Ami):
         self.hypervisor: str | None
         self.image_location: str | None
         self.platform_details = "Linux/UNIX"
-        super().__init__(*args, **{**kwargs, "root_device_type": "ebs"})
+        self.imds_support: str | None = kwargs.pop("imds_support", None)
+        super().__init__(*args, **{"boot_mode": None, **kwargs, "root_device_type": "ebs"})
+        self.launch_architecture: str | None = self.architecture
+        """What an instance type has to support; None if the image stands in for an AMI of an unknown architecture."""
         self.hypervisor = self.hypervisor or "xen"
         self.virtualization_type = "hvm"
         self.image_location = self.image_location or f"{self.owner_id}/{self.name}"
@@ -256,6 +272,16 @@ class CloudAmi(Ami):
             "Encrypted": False,
         }
         return [{"DeviceName": self.root_device_name, "Ebs": ebs}, *self.data_devices]
+
+    @property
+    def launch_attributes(self) -> dict[str, Any]:
+        """What launches follow, by the names of DescribeImages."""
+        return {name: getattr(self, attribute) for name, attribute in _LAUNCH_ATTRIBUTES.items()}
+
+    def inherit(self, attributes: Mapping[str, Any]) -> None:
+        """Take over those `launch_attributes` that are given."""
+        for name in _LAUNCH_ATTRIBUTES.keys() & attributes.keys():
+            setattr(self, _LAUNCH_ATTRIBUTES[name], attributes[name])
 
     def fail(self, why: str) -> None:
         """Change the state to `failed`."""

@@ -43,6 +43,12 @@ def merged(request: Mapping[str, Any], template: Mapping[str, Any]) -> dict[str,
     return params
 
 
+def metadata_options(asked: Mapping[str, Any], image: Any) -> dict[str, Any]:
+    """Return the options of a launch's metadata service, with the defaults of its AMI."""
+    defaults = {"HttpTokens": "required", "HttpPutResponseHopLimit": 2} if image.imds_support == "v2.0" else {}
+    return {**defaults, **asked}
+
+
 def check_user_data(user_data: Any) -> None:
     """Raise EC2ClientError if user data is longer than AWS allows."""
     if user_data is not None and len(base64.b64decode(str(user_data))) > _MOST_USER_DATA:

@@ -181,13 +181,16 @@ class LocalImage:
     owner_id: str = ""
     """The account that owns it; empty for the cloud's own."""
     attributes: Mapping[str, Any] = field(default_factory=dict, hash=False)
-    """CreationDate, Tags, RootDeviceName and BlockDeviceMappings, as DescribeImages returns them; all optional."""
+    """CreationDate, Tags, RootDeviceName, ImdsSupport, BootMode and BlockDeviceMappings, as DescribeImages returns
+    them; all optional."""
     snapshots: str = ""
     """The folder with the content of its data volumes, by the snapshot ids in `attributes`."""
     listed: bool = True
     """Whether filters find it; if not, only its id does, and the lookups that it was chosen to answer."""
     imitation: bool = False
     """Whether it only has the name of a vendor's AMI, so that the real one is preferred."""
+    placeholder: bool = False
+    """Whether it only takes the place of other AMIs: it fits every instance type, and launches like those AMIs."""
 
     @classmethod
     def from_fields(cls, raw: Mapping[str, Any]) -> LocalImage:

@@ -54,6 +54,8 @@ class MachineSpec:
     """Whether its volumes also have the names of NVMe devices, as on the Nitro hypervisor."""
     device_nodes: bool = False
     """Whether the names of its volumes lead to block device nodes, rather than to their folders."""
+    uefi: bool = False
+    """Whether EC2 would boot its AMI on its instance type with UEFI, rather than with a BIOS."""
 
 
 class MachineEvents(Protocol):

@@ -100,7 +100,7 @@ def _do_without(cloud: EmbeddedEc2, client: str, lookup: Lookup, why: str, conte
         raise error
     cache = Cache()
     below = image_builder.base(cache, context.progress)
-    image = stand_in_image(cache, below, name=name, owner=owner, login=login)
+    image = stand_in_image(cache, below, lookup, name=name, login=login)
     cloud.add_image(image)
     cloud.answer_lookup(client, lookup, image.image_id, "")
     substitutions.state(f"Debian 12, with the login {login}, stands in for {lookup}: {why}", context.progress)

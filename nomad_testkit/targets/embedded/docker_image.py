@@ -53,9 +53,8 @@ def docker_image(cache: Cache, below: str, layers: Sequence[Path], *, region: st
     content = cache.get("docker-image", _key(below), build, progress)
     description = "Debian with Consul, Nomad, Docker and the CNI plugins"
     # Not nomad-consul-*: lookups by that name expect the image without Docker.
-    return LocalImage(
-        docker_image_id(below), "docker-nomad-consul", (content / "layer", *layers), description, architecture
-    )
+    name, layers = "docker-nomad-consul", (content / "layer", *layers)
+    return LocalImage(docker_image_id(below), name, layers, description, architecture, placeholder=True)
 
 
 def debian_packages(cache: Cache, names: Sequence[str], progress: Progress) -> list[Path]:

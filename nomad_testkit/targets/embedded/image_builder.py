@@ -60,7 +60,9 @@ def agents_image(
         agent.version for agent in sorted(agents, key=lambda agent: agent.name != "nomad")
     )
     layers = (content / "layer", *below.layers)
-    return LocalImage(image_id(key), name, layers, f"{below.name} with {versions}", below.architecture)
+    return LocalImage(
+        image_id(key), name, layers, f"{below.name} with {versions}", below.architecture, placeholder=True
+    )
 
 
 def image_key(below: LocalImage, agents: Sequence[Agent]) -> dict[str, str]:

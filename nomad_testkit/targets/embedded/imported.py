@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.downloads.source_images.catalogue import release_at
 from nomad_testkit.ec2 import image_updates
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
@@ -74,7 +75,9 @@ class ImportedImage:
         """Return the image as an embedded EC2 takes it."""
         description = self.attributes.get("Description", "") if self.run_id else f"imported from {self.source}"
         folder = self.folder.resolve()
-        facts = (description, self.architecture, self.owner_id, self.attributes, str(folder / SNAPSHOTS))
+        release = release_at(self.build.get("release", ""))
+        attributes = {**self.attributes, **(release.launch_attributes if release else {})}
+        facts = (description, self.architecture, self.owner_id, attributes, str(folder / SNAPSHOTS))
         return LocalImage(self.ami_id, self.name, (folder / ROOT,), *facts, listed=not self.build)
 
 

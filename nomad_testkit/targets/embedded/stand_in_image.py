@@ -11,6 +11,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.downloads.source_images import catalogue
+from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 
 _OWN_LOGIN = "admin"
@@ -21,15 +23,18 @@ _GET_LISTS = f"bootcmd: ['rm /{_LISTS}; timeout 120 apt-get -qq -o Acquire::Retr
 """Ubuntu's images come with package lists, so templates install without an update. This runs once, before SSH works."""
 
 
-def stand_in_image(cache: Cache, below: LocalImage, *, name: str, owner: str, login: str) -> LocalImage:
+def stand_in_image(cache: Cache, below: LocalImage, lookup: Lookup, *, name: str, login: str) -> LocalImage:
     """Return an image that only the lookup for which it was made finds; it is never stored. Raise CacheError."""
-    layers = below.layers
+    layers, owner = below.layers, catalogue.example_owner(lookup)
     if login != _OWN_LOGIN:
         key = {"base": below.image_id, "login": login, "lists": hashlib.sha256(_GET_LISTS.encode()).hexdigest()[:8]}
         layers = (cache.get("stand-in-login", key, lambda layer: _add_login(layer, below.layers[0], login)), *layers)
-    identity = image_id({"base": below.image_id, "name": name, "owner": owner, "login": login})
+    identity = image_id({"base": below.image_id, "name": name, "owner": owner, "login": login, "lookup": str(lookup)})
     return LocalImage(
-        identity, name, layers, f"a stand-in: {below.description}", below.architecture, owner, listed=False
+        *(identity, name, layers, f"a stand-in: {below.description}", below.architecture, owner),
+        attributes=catalogue.launch_attributes(lookup),
+        listed=False,
+        placeholder=lookup.named_architecture != below.architecture,
     )
 
 

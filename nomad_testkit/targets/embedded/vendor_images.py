@@ -57,8 +57,10 @@ def vendor_image(wanted: Wanted, mirror: str | None, progress: Progress) -> Vend
         image = known
         lines.append(f"the stored {image.name} stands in for the latest build of {release.title}: {error}")
     name = wanted.name_of(image.build["serial"])
-    if not release.vendor.publishes_ami:
-        lines.append(f"the vendor's generic cloud image stands in for the AMI {name}, without what it adds for EC2")
+    file = image.source.rpartition("/")[2]
+    if differences := wanted.other_flavour(image.build["serial"], file):
+        asked = wanted.lookup if wanted.lookup.parameter else f"the AMI {name}"
+        lines.append(f"the vendor's generic cloud image {file} stands in for {asked}: {'; '.join(differences)}")
     return VendorImage(image, name, tuple(lines))
 
 
