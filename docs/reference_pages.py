@@ -22,6 +22,8 @@ from nomad_testkit.checks import healing
 from nomad_testkit.checks.diagnosis import named_checks
 from nomad_testkit.cli import group
 from nomad_testkit.cluster.check import Check
+from nomad_testkit.downloads.source_images.catalogue import CATALOGUE
+from nomad_testkit.ec2.api.refusals import Refusal
 from nomad_testkit.ec2.aws_services import REFUSED, SERVICES
 from nomad_testkit.examples.variables import RESERVED, TYPES
 from nomad_testkit.faults import linearizability
@@ -77,6 +79,7 @@ def pages() -> dict[str, str]:
         "markers.md": _markers(),
         "example-files.md": _example_files(),
         "aws-services.md": _aws_services(),
+        "launches.md": _launches(),
         "objects.md": _page("Objects in tests", "For example, `nomad_cluster` is a `Cluster`."),
         "errors.md": _page("Errors", _rst("automodule:: nomad_testkit.errors")),
         **{f"examples/{name}.md": _include(name) for name in EXAMPLES},
@@ -328,6 +331,27 @@ def _aws_services() -> str:
     )
 
 
+def _launches() -> str:
+    names = ("RootDeviceName", "ImdsSupport", "BootMode")
+    images = [
+        [release.title, *(release.launch_attributes.get(name, "none") for name in names)]
+        for release in CATALOGUE
+        if release.architecture == "amd64" and "minimal" not in release.title
+    ]
+    refusals = [[_cell(one.request), f"`{one.code}`", f"<{one.source}>"] for one in Refusal]
+    return _page(
+        "Launches in the embedded EC2",
+        "## Attributes of the vendors' AMIs",
+        "AMIs inherit these from their source. With `ImdsSupport` v2.0, an instance requires a metadata token and has "
+        "a hop limit of 2, unless its launch says otherwise. On arm64, the boot mode is always uefi.",
+        _table(["system", *(f"`{name}`" for name in names)], images),
+        "## Refused requests",
+        "Besides unknown resources and malformed values, these get AWS's error. The kit's own image fits every "
+        "instance type, and so does a stand-in for an AMI of an unknown architecture.",
+        _table(["request", "error code", "source"], refusals),
+    )
+
+
 def _index() -> str:
     listed = "\n".join(f"examples/{name}" for name in EXAMPLES)
     return _page(
@@ -335,7 +359,7 @@ def _index() -> str:
         "These pages are generated from the code. They show the whole public API, which "
         "`nomad_testkit/public_api.toml` lists; any other name may change in any release.",
         "```{toctree}\n:maxdepth: 1\n\nfixtures\nsettings\nchecks\naudit\nfaults\noperations\nlinearizability\n"
-        f"command-line\nmarkers\nobjects\nerrors\nexample-files\naws-services\n{listed}\n```",
+        f"command-line\nmarkers\nobjects\nerrors\nexample-files\naws-services\nlaunches\n{listed}\n```",
     )
 
 

@@ -6,6 +6,7 @@ and "Prepare to add a lifecycle hook" for notifications.
 
 from __future__ import annotations
 
+import copy
 import json
 import logging
 import math
@@ -26,7 +27,9 @@ from moto.core.exceptions import ServiceException
 from moto.core.utils import utcnow
 from moto.ec2.exceptions import EC2ClientError
 
+from nomad_testkit.ec2.api.group_checks import ONLY_AT_LAUNCH, check_sizes, check_template, template_error
 from nomad_testkit.ec2.api.instance_refresh import InstanceRefresh
+from nomad_testkit.ec2.api.launch_checks import LaunchRefused
 from nomad_testkit.ec2.api.lifecycle_hooks import LAUNCHING, TERMINATING, CloudLifecycleHook, LifecycleActions
 from nomad_testkit.ec2.api.scaling_activities import CAPACITY, EC2_CHECK, ScalingActivity
 from nomad_testkit.ec2.api.scheduled_actions import ScheduledAction
@@ -115,6 +118,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
     """A group that balances its instances over zones and honours suspended processes and lifecycle hooks."""
 
     instance_states: list[GroupMember]
+    ec2_launch_template: Any
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         backend = kwargs["ec2_backend"]
@@ -126,7 +130,36 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         self.notifications: dict[str, list[str]] = {}
         """Event types by the ARN of a topic."""
         self._terminations: dict[str, ScalingActivity] = {}
-        super().__init__(*args, **kwargs)
+        check_sizes(kwargs["min_size"], kwargs["max_size"], kwargs["desired_capacity"])
+        super().__init__(*args, **{**kwargs, "desired_capacity": 0})
+        self._check_template()
+        self.set_desired_capacity(kwargs["desired_capacity"])
+
+    def check_update(self, request: Mapping[str, Any]) -> None:
+        """Raise AutoscalingClientError if AWS refuses these parameters of UpdateAutoScalingGroup; change nothing."""
+        least, most = request.get("MinSize", self.min_size), request.get("MaxSize", self.max_size)
+        check_sizes(least, most, request.get("DesiredCapacity"))
+        sources = [request.get(name) for name in ("LaunchConfigurationName", "LaunchTemplate", "MixedInstancesPolicy")]
+        zones, subnets = request.get("AvailabilityZones", []), request.get("VPCZoneIdentifier")
+        # A group whose AMI is gone can still be emptied.
+        if not (any(sources) or zones or subnets):
+            return
+        updated = copy.copy(self)
+        updated.refreshes = []
+        updated._set_azs_and_vpcs(zones, subnets, update=True)
+        try:
+            if any(sources):
+                configuration, template, updated.mixed_instances_policy = copy.deepcopy(sources)
+                updated._set_launch_configuration(configuration, template, updated.mixed_instances_policy)
+            updated._check_template()
+        except EC2ClientError as error:
+            raise template_error(error) from error
+
+    def _check_template(self) -> None:
+        """Check the launch template with the first instance type, as AWS does even for an empty group."""
+        overrides = (self.mixed_instances_policy or {}).get("LaunchTemplate", {}).get("Overrides") or [{}]
+        if self.ec2_launch_template is not None and "InstanceRequirements" not in overrides[0]:
+            check_template(self.ec2_backend, self._parameters(_purchase(overrides[0], spot=False)), self._subnets())
 
     @property
     def _exists(self) -> bool:
@@ -289,7 +322,8 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
     def balance(self) -> None:
         """Launch or terminate instances until the group has its desired capacity.
 
-        If a launch fails, the scaling activities show it, as on AWS. Only the first launch of a new group raises.
+        If a launch fails, the scaling activities show it, as on AWS. The first launch of a new group raises instead,
+        unless AWS is known to accept such a group.
         """
         active = self.active_instances()
         wanted = (self.desired_capacity or 0) + (self.refreshes[-1].surplus if self.refreshes else 0)
@@ -298,11 +332,12 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             try:
                 self._launch(purchases(self._source.mixed_instances_policy, wanted, [one.purchase for one in active]))
             except (EC2ClientError, AutoscalingClientError) as error:
-                if not self._exists:
+                accepted = isinstance(error, LaunchRefused) and error.refusal in ONLY_AT_LAUNCH
+                if not (self._exists or accepted):
                     raise
                 log.warning("%s cannot launch an instance: %s", self.name, error)
                 activity = ScalingActivity.launch(self, None)
-                activity.end(f"{error.message} Launching EC2 instance failed.")
+                activity.end(f"{error.message.removesuffix('.')}. Launching EC2 instance failed.")
                 self.autoscaling_backend.activities.append(activity)
         elif extra > 0 and "Terminate" not in self._suspended_processes:
             self.terminate(self._surplus(active, extra), CAPACITY)
@@ -334,7 +369,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             if self.placement_group:
                 asked["Placement"] = {**asked.get("Placement", {}), "GroupName": self.placement_group}
             for subnet, in_subnet in self._spread(count).items():
-                reservation = self.ec2_backend.launch({**asked, "SubnetId": subnet}, in_subnet, tags)
+                reservation = self.ec2_backend.launch({**asked, "SubnetId": subnet}, in_subnet, tags, for_group=True)
                 for instance in reservation.instances:
                     instance.autoscaling_group = self
                     self._add(instance, purchase)
@@ -373,6 +408,7 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             "SecurityGroups": config.security_groups,
             "InstanceType": config.instance_type,
             "KeyName": config.key_name,
+            "EbsOptimized": config.ebs_optimized,
             "Placement": {"Tenancy": getattr(config, "placement_tenancy", None) or "default"},
             "AssociatePublicIpAddress": config.associate_public_ip_address,
             "MetadataOptions": config.metadata_options,
@@ -381,12 +417,17 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             **market,
         }
 
-    def _spread(self, count: int) -> dict[str, int]:
+    def _subnets(self) -> list[Any]:
         if self.vpc_zone_identifier:
-            subnets = [self.ec2_backend.get_subnet(name.strip()) for name in self.vpc_zone_identifier.split(",")]
-        else:
-            defaults = self.ec2_backend.get_default_subnets()
-            subnets = [defaults[zone] for zone in self.availability_zones]
+            return [self.ec2_backend.get_subnet(name.strip()) for name in self.vpc_zone_identifier.split(",")]
+        defaults = self.ec2_backend.get_default_subnets()
+        return [defaults[zone] for zone in self.availability_zones if zone in defaults]
+
+    def _spread(self, count: int) -> dict[str, int]:
+        if not (subnets := self._subnets()):
+            raise EC2ClientError(
+                "MissingInput", f"No default subnet for availability zones: {self.availability_zones}."
+            )
         members = [(state.instance.subnet_id, state.availability_zone) for state in self.active_instances()]
         return spread(count, [(subnet.id, subnet.availability_zone) for subnet in subnets], members)
 

@@ -14,8 +14,10 @@ from moto.core.responses import ActionResult, EmptyResult
 from moto.ec2.exceptions import EC2ClientError
 
 from nomad_testkit.ec2.api.auto_scaling_group import TERMINATION_POLICIES, CloudAutoScalingGroup
+from nomad_testkit.ec2.api.group_checks import template_error
 from nomad_testkit.ec2.api.instance_refresh import InstanceRefresh
 from nomad_testkit.ec2.api.lifecycle_hooks import LAUNCHING, TERMINATING, CloudLifecycleHook, LifecycleActions
+from nomad_testkit.ec2.api.refusals import Refusal
 from nomad_testkit.ec2.api.scaling_activities import EC2_CHECK, USER_CHECK, USER_REQUEST, ScalingActivity
 from nomad_testkit.ec2.api.scheduled_actions import ScheduledActions
 
@@ -164,6 +166,8 @@ class CloudAutoScalingResponse(AttachmentRequests, PolicyRequests):
     describe_termination_policy_types = _constant(TerminationPolicyTypes=TERMINATION_POLICIES)
 
     def create_launch_configuration(self) -> ActionResult:
+        if (key := self._get_param("KeyName")) and key not in self.autoscaling_backend.ec2_backend.key_pairs:
+            raise AutoscalingClientError(*Refusal.CONFIGURATION_KEY.error(name=key))
         if image_id := self._get_param("ImageId"):
             self.params["ImageId"] = self.autoscaling_backend.ec2_backend.with_stand_in(image_id)
         answer = super().create_launch_configuration()
@@ -192,6 +196,7 @@ class CloudAutoScalingResponse(AttachmentRequests, PolicyRequests):
     def update_auto_scaling_group(self) -> ActionResult:
         self._check_termination_policies()
         group = self._group
+        group.check_update(self._get_params())
         # In time for a smaller size. moto ignores these parameters.
         group.termination_policies = self._get_param("TerminationPolicies") or group.termination_policies
         self._keep_settings()
@@ -372,9 +377,7 @@ class CloudAutoScalingBackend(ScheduledActions):
         try:
             return super().create_auto_scaling_group(name, *args, **kwargs)  # type: ignore[no-any-return]
         except EC2ClientError as error:
-            raise ValidationError(
-                f"You must use a valid fully-formed launch template. {error.message} ({error.code})"
-            ) from error
+            raise template_error(error) from error
 
     def update_attached_elbs(self, group_name: str) -> None:
         """Leave the registration of members to `balancers`."""

@@ -16,9 +16,24 @@ from moto.ec2.utils import convert_tag_spec, filter_iam_instance_profiles, rando
 from nomad_testkit.ec2.api.image_stand_in import bootable
 from nomad_testkit.ec2.api.instance_options import keep_options
 from nomad_testkit.ec2.api.instance_types import architectures
+from nomad_testkit.ec2.api.launch_checks import (
+    LaunchRefused,
+    check_ebs_optimized,
+    check_instance_type,
+    check_interfaces,
+    check_metadata_tags,
+)
 from nomad_testkit.ec2.api.parts import Ec2Part
+from nomad_testkit.ec2.api.refusals import Refusal
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance
-from nomad_testkit.ec2.api.run_instances import block_devices, check_address, check_user_data, merged, metadata_options
+from nomad_testkit.ec2.api.run_instances import (
+    Launch,
+    block_devices,
+    check_address,
+    check_user_data,
+    merged,
+    metadata_options,
+)
 from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
 from nomad_testkit.ec2.machines.nitro_link import NitroLink
 from nomad_testkit.ec2.machines.spec import MachineSpec, Size
@@ -94,44 +109,65 @@ class Instances(Ec2Part):
         check_user_data(template_data.get("UserData"))
         return super().create_launch_template(name, description, template_data, tag_spec)
 
+    def checked_launch(self, asked: Mapping[str, Any], *, for_group: bool = False) -> Launch:
+        """Complete the parameters of RunInstances from their launch template, and find what they name.
+
+        This is as much as Auto Scaling checks before it accepts a group. Raises EC2ClientError.
+        """
+        template = asked.get("LaunchTemplate")
+        data = self._get_template_from_args(template).data if template else {}
+        check_interfaces(asked, data)
+        request = merged(asked, data)
+        image = self._launchable(self._resolved(request.get("ImageId")))
+        if (key := request.get("KeyName")) and key not in self.key_pairs:
+            raise EC2ClientError("InvalidKeyPair.NotFound", f"The key pair '{key}' does not exist")
+        check_instance_type(request["InstanceType"], image)
+        profile = self.profile_of(request.get("IamInstanceProfile", {}))
+        placed = request["Placement"].get("GroupName") or request["Placement"].get("GroupId")
+        placement_group = self.get_placement_group(placed) if placed else None
+        subnet = self._subnet_of(request)
+        ids, names = request["SecurityGroupIds"], request["SecurityGroups"]
+        if names and request["SubnetId"] and not for_group:  # a group always chooses a subnet
+            raise LaunchRefused(Refusal.GROUP_NAMES)
+        # Launch configurations have ids in the place of names.
+        self.check_groups([*ids, *(name for name in names if name.startswith("sg-"))], subnet)
+        devices = block_devices(request["BlockDeviceMappings"], image)
+        tags = convert_tag_spec(data.get("TagSpecifications", []))
+        return Launch(request, image, subnet, profile, placement_group, devices, tags)
+
     def launch(
-        self, asked: Mapping[str, Any], count: int = 1, tags: Mapping[str, dict[str, str]] | None = None, **more: Any
+        self,
+        asked: Mapping[str, Any],
+        count: int = 1,
+        tags: Mapping[str, dict[str, str]] | None = None,
+        *,
+        for_group: bool = False,
+        **more: Any,
     ) -> Any:
         """Launch instances with the parameters of RunInstances, and with `tags` by the kinds of what is created.
 
         What the parameters lack comes from their launch template. Raises EC2ClientError.
         """
-        template = asked.get("LaunchTemplate")
-        data = self._get_template_from_args(template).data if template else {}
-        request = merged(asked, data)
-        image = self._launchable(self._resolved(request.get("ImageId")))
-        key, kind = request.get("KeyName"), request["InstanceType"]
-        if key and key not in self.key_pairs:
-            raise EC2ClientError("InvalidKeyPair.NotFound", f"The key pair '{key}' does not exist")
-        if kind not in INSTANCE_TYPES:
-            raise InvalidParameterValue(f"Invalid value '{kind}' for InstanceType.")
-        profile = self.profile_of(request.get("IamInstanceProfile", {}))
-        placed = request["Placement"].get("GroupName") or request["Placement"].get("GroupId")
-        placement_group = self.get_placement_group(placed) if placed else None
-        subnet = self._subnet_of(request)
+        launch = self.checked_launch(asked, for_group=for_group)
+        request, image, subnet = launch.request, launch.image, launch.subnet
         if subnet.cidr.version == 6:
             raise EC2ClientError("Unsupported", f"Subnet {subnet.id} is {subnet.cidr}: hosts have no IPv6")
         check_address(request["PrivateIpAddress"], subnet, count, self.taken_addresses(subnet))
         ids, names = request["SecurityGroupIds"], request["SecurityGroups"]
-        # Launch configurations have ids in the place of names.
-        self.check_groups([*ids, *(name for name in names if name.startswith("sg-"))], subnet)
         if not names and not ids:
             ids = [self.get_default_security_group(subnet.vpc_id).id]
-        new = convert_tag_spec(data.get("TagSpecifications", []))
+        new = dict(launch.template_tags)
         for resource, given in (tags or {}).items():
             new[resource] = {**new.get(resource, {}), **given}
+        check_metadata_tags(request["MetadataOptions"].get("InstanceMetadataTags"), new.get("instance", ()))
+        check_ebs_optimized(request["InstanceType"], request.get("EbsOptimized"))
         reservation = self.run_instances(
             bootable(image.id),
             count,
             request["UserData"],
             names,
             security_group_ids=ids,
-            instance_type=kind,
+            instance_type=request["InstanceType"],
             is_instance_type_default=False,
             region_name=self.region_name,
             placement=subnet.availability_zone,
@@ -141,9 +177,9 @@ class Instances(Ec2Part):
             private_ip=None if request["NetworkInterfaceId"] else request["PrivateIpAddress"],
             ipv6_address_count=request["Ipv6AddressCount"],
             associate_public_ip=request.get("AssociatePublicIpAddress"),
-            key_name=key,
+            key_name=request.get("KeyName"),
             tags=new,
-            launch_template=template,
+            launch_template=asked.get("LaunchTemplate"),
             client_token=request.get("ClientToken"),
             ebs_optimized=request.get("EbsOptimized", False),
             disable_api_stop=request.get("DisableApiStop", False),
@@ -154,13 +190,13 @@ class Instances(Ec2Part):
             monitoring_state="enabled" if request.get("Monitoring", {}).get("Enabled") else "disabled",
             metadata_options=metadata_options(request["MetadataOptions"], image),
             launch_attributes=image.launch_attributes,
-            block_device_mappings=block_devices(request["BlockDeviceMappings"], image),
+            block_device_mappings=launch.block_devices,
             **more,
         )
         for instance in reservation.instances:
-            if profile:
-                self.associate_iam_instance_profile(instance.id, iam_instance_profile_arn=profile.arn)
-            keep_options(instance, request, placement_group)
+            if launch.profile:
+                self.associate_iam_instance_profile(instance.id, iam_instance_profile_arn=launch.profile.arn)
+            keep_options(instance, request, launch.placement_group)
             for interface in instance.nics.values():
                 interface.add_tags(new.get("network-interface", {}))
             instance.image_id = image.id
@@ -240,6 +276,8 @@ class Instances(Ec2Part):
 
     def start_instances(self, instance_ids: list[str]) -> list[tuple[CloudInstance, InstanceState]]:
         instances = self._in_states(instance_ids, ("stopped", "pending", "running"), "started")
+        for instance in instances:
+            check_ebs_optimized(instance.instance_type, instance.ebs_optimized)
         before = [(instance, instance.instance_state) for instance in instances]
         for instance in instances:
             if instance.state == "stopped":

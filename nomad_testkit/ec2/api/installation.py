@@ -14,6 +14,7 @@ import threading
 from collections.abc import Iterator
 
 import moto.autoscaling.models as autoscaling_models
+import moto.core.errors as core_errors
 import moto.core.responses as core_responses
 import moto.ec2.models as ec2_models
 import moto.ec2.models.amis as ami_models
@@ -87,6 +88,8 @@ def install(hardware: Hardware) -> Iterator[None]:
         (autoscaling_models, "FakeAutoScalingGroup", CloudAutoScalingGroup),
         (autoscaling_models, "InstanceState", GroupMember),
         (core_responses, "XFormedAttributePicker", CachedAttributePicker),
+        # An error that all of AWS's query APIs have; moto would warn of it.
+        (core_errors, "COMMON_ERROR_CODES", {*core_errors.COMMON_ERROR_CODES, "InvalidQueryParameter"}),
         (EC2Serializer, "_serialize_body", ec2_xml),
         # For each request, moto would inspect the hundreds of methods of its class again.
         (core_responses, "method_names_from_class", functools.cache(core_responses.method_names_from_class)),

@@ -13,13 +13,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from moto.autoscaling.exceptions import ValidationError
+from moto.autoscaling.exceptions import AutoscalingClientError, ValidationError
 from moto.autoscaling.models import LifecycleHook
 
 from nomad_testkit.ec2.api.hardware import Alarm
+from nomad_testkit.ec2.api.refusals import Refusal
 
 LAUNCHING, TERMINATING = "autoscaling:EC2_INSTANCE_LAUNCHING", "autoscaling:EC2_INSTANCE_TERMINATING"
 _LONGEST_WAIT = 48 * 3600  # seconds
+_SHORTEST_HEARTBEAT, _LONGEST_HEARTBEAT = 30, 7200
 
 
 class CloudLifecycleHook(LifecycleHook):
@@ -33,6 +35,8 @@ class CloudLifecycleHook(LifecycleHook):
         given = {**(earlier.given if earlier else {}), **given}
         if given.get("LifecycleTransition") not in (LAUNCHING, TERMINATING):
             raise ValidationError(f"LifecycleTransition must be {LAUNCHING} or {TERMINATING}")
+        if given.get("HeartbeatTimeout") is not None:
+            _check_heartbeat(int(given["HeartbeatTimeout"]))
         hook = cls(
             given["LifecycleHookName"],
             group,
@@ -45,6 +49,14 @@ class CloudLifecycleHook(LifecycleHook):
         hook.notification_target_arn = given.get("NotificationTargetARN")
         hook.notification_metadata = given.get("NotificationMetadata")
         return hook
+
+
+def _check_heartbeat(seconds: int) -> None:
+    if not _SHORTEST_HEARTBEAT <= seconds <= _LONGEST_HEARTBEAT:
+        comparison, limit = (
+            ("less", _LONGEST_HEARTBEAT) if seconds > _LONGEST_HEARTBEAT else ("greater", _SHORTEST_HEARTBEAT)
+        )
+        raise AutoscalingClientError(*Refusal.HEARTBEAT.error(seconds=seconds, comparison=comparison, limit=limit))
 
 
 @dataclass

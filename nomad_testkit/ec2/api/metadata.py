@@ -108,9 +108,7 @@ class Metadata:
             kind, material, *_ = key.material_public.decode().split()
             tree["public-keys"] = {"": f"0={key.key_name}", "0": {"openssh-key": f"{kind} {material} {key.key_name}"}}
         if instance.metadata_options.instance_metadata_tags == "enabled":
-            # With tags in the metadata, AWS refuses keys with a slash.
-            tags = {tag["key"]: tag["value"] for tag in instance.get_tags() if "/" not in tag["key"]}
-            tree["tags"] = {"instance": tags}
+            tree["tags"] = {"instance": {tag["key"]: tag["value"] for tag in instance.get_tags()}}
         return tree
 
     def _interface(self, nic: Any, index: int) -> Tree:

@@ -25,6 +25,7 @@ from moto.ec2.utils import filter_dict_attribute_mapping, parse_user_data
 from nomad_testkit.ec2.api.errors import ApiError
 from nomad_testkit.ec2.api.filters import by_address, matches
 from nomad_testkit.ec2.api.fleets import FulfilledSpotRequest
+from nomad_testkit.ec2.api.launch_checks import check_interfaces
 from nomad_testkit.ec2.api.parts import Ec2Requests
 from nomad_testkit.ec2.api.run_instances import check_user_data
 from nomad_testkit.errors import TestkitError
@@ -149,6 +150,7 @@ class CorrectedResponses(Ec2Requests):
         # moto ignores the profile, and looks for the ids of security groups among their names.
         launch = self._get_param("LaunchSpecification", {})
         profile = self.ec2_backend.profile_of(launch.get("IamInstanceProfile", {}))
+        check_interfaces(launch)
         launch["SecurityGroups"] = [*launch.get("SecurityGroups", []), *launch.get("SecurityGroupIds", [])]
         self.ec2_backend.spot_launch = launch
         try:

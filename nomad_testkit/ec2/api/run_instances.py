@@ -6,6 +6,7 @@ import base64
 import copy
 import ipaddress
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from moto.ec2.exceptions import EC2ClientError, InvalidParameterCombination, InvalidParameterValue
@@ -13,6 +14,20 @@ from moto.ec2.utils import parse_user_data
 
 _MOST_USER_DATA = 16_384  # bytes before base64 (EC2 User Guide, "Run commands at launch")
 _GROUPS = ("SecurityGroupIds", "SecurityGroups")
+
+
+@dataclass(frozen=True, slots=True)
+class Launch:
+    """The merged parameters of a launch, and moto's objects for what they name."""
+
+    request: Mapping[str, Any]
+    image: Any
+    subnet: Any
+    profile: Any
+    placement_group: Any
+    block_devices: list[dict[str, Any]]
+    template_tags: Mapping[str, dict[str, str]]
+    """By the kinds of what is created."""
 
 
 def merged(request: Mapping[str, Any], template: Mapping[str, Any]) -> dict[str, Any]:

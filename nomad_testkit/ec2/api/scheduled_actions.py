@@ -6,10 +6,11 @@ from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from moto.autoscaling.exceptions import ValidationError
+from moto.autoscaling.exceptions import AutoscalingClientError, ValidationError
 from moto.autoscaling.models import AutoScalingBackend, FakeScheduledAction, make_int
 
 from nomad_testkit.ec2.api.hardware import Alarm
+from nomad_testkit.ec2.api.refusals import Refusal
 
 
 def next_time(recurrence: str, after: datetime) -> datetime | None:
@@ -38,6 +39,8 @@ class ScheduledAction(FakeScheduledAction):
         self.alarm = Alarm(group.ec2_backend.hardware.lock, self._run)
         if self.start_time and self.start_time <= datetime.now(UTC):
             raise ValidationError("Given start time is in the past")
+        if self.desired_capacity is not None and self.desired_capacity < (self.min_size or 0):
+            raise AutoscalingClientError(*Refusal.SCHEDULED_CAPACITY.error())
         if not self.start_time and not self.recurrence:
             raise ValidationError("Expected a start time or a recurrence")
         try:

@@ -18,6 +18,10 @@ _NAMES = {"all": ALL, "1": "icmp", "6": "tcp", "17": "udp", "58": "icmpv6"}
 _LAST_PORT, _LAST_CODE, _LAST_PROTOCOL = 65535, 255, 255
 
 
+class GroupOfAnotherVpc(InvalidParameter):
+    """A security group and a subnet belong to different VPCs."""
+
+
 class CheckedSecurityGroups(Ec2Part):
     """Refuse rules that AWS refuses, and those that this cloud cannot enforce."""
 
@@ -93,7 +97,7 @@ class CheckedSecurityGroups(Ec2Part):
             if group is None:
                 raise EC2ClientError("InvalidGroup.NotFound", f"The security group '{group_id}' does not exist")
             if group.vpc_id != subnet.vpc_id:
-                raise InvalidParameter(
+                raise GroupOfAnotherVpc(
                     f"Security group {group_id} and subnet {subnet.id} belong to different networks."
                 )
 

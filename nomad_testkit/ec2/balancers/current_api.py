@@ -18,6 +18,7 @@ from moto.elbv2.exceptions import (
 from moto.elbv2.models import FakeAction, FakeLoadBalancer
 from moto.elbv2.responses import ELBV2Response
 
+from nomad_testkit.ec2.api.refusals import Refusal
 from nomad_testkit.ec2.balancers import from_moto
 from nomad_testkit.ec2.balancers.interfaces import Interfaces
 from nomad_testkit.ec2.balancers.requests import HOSTED_ZONE, BalancerRequests, invalid
@@ -82,6 +83,13 @@ class CurrentRequests(BalancerRequests, ELBV2Response):
         ]
         return {mapping["SubnetId"]: mapping for mapping in mappings}
 
+    def _subnets_for(self, kind: str, ids: list[str]) -> list[Any]:
+        subnets = self._subnets(ids)
+        if kind == "application" and len(subnets) < 2:
+            code, message = Refusal.BALANCER_ZONES.error()
+            raise invalid(message, code)
+        return subnets
+
     def create_load_balancer(self) -> ActionResult:
         backend, name, kind = self.elbv2_backend, self._get_param("Name"), self._get_param("Type", "application")
         self._check_new(name)
@@ -90,7 +98,7 @@ class CurrentRequests(BalancerRequests, ELBV2Response):
         if any(other.name == name for other in backend.load_balancers.values()):
             raise DuplicateLoadBalancerName
         mappings = self._mappings()
-        subnets = self._subnets(list(mappings))
+        subnets = self._subnets_for(kind, list(mappings))
         vpc_id, scheme = subnets[0].vpc_id, self._get_param("Scheme", "internet-facing")
         groups = self._security_groups(self._get_param("SecurityGroups", []), vpc_id)
         unique, internal = secrets.token_hex(8), scheme == "internal"
@@ -122,7 +130,7 @@ class CurrentRequests(BalancerRequests, ELBV2Response):
 
     def set_subnets(self) -> ActionResult:
         balancer, mappings = self._balancer, self._mappings()
-        balancer.subnets = self._subnets(list(mappings))
+        balancer.subnets = self._subnets_for(balancer.type, list(mappings))
         balancer.mappings |= mappings
         balancer.interfaces.place(list(mappings.values()))
         return ActionResult({"AvailabilityZones": balancer.availability_zones})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
@@ -34,7 +34,8 @@ def single_host(image: LocalImage, *, region: str) -> Iterator[SingleHost]:
     WaitTimeout if it does not come up.
     """
     name = "single-host"
-    with EmbeddedEc2.start(region=region, images=[image]) as cloud:
+    # As a placeholder, an image of any architecture fits the default instance type.
+    with EmbeddedEc2.start(region=region, images=[replace(image, placeholder=True)]) as cloud:
         ec2 = cloud.client("ec2")
         key_path = cloud.state_dir / "id_ed25519"  # goes with the cloud
         ec2.import_key_pair(KeyName=name, PublicKeyMaterial=write_key_pair(key_path).encode())

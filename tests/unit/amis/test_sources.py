@@ -105,6 +105,7 @@ def test_a_build_gets_the_vendors_image_even_if_it_allows_a_stand_in(builds: Bui
     builds.site.files = vendor_mirror.ubuntu(b"disk", builds.site.sign)
     image = builds.source(request_, stand_in=True)
     assert (image["Name"], image["OwnerId"]) == (f"{NOBLE}20260301", CANONICAL)
+    assert (image["RootDeviceName"], image["ImdsSupport"]) == ("/dev/sda1", "v2.0")
     assert [image["ImageId"]] == [stored.ami_id for stored in imported_images()]
     # Terraform's lookups must go on to the image under test.
     assert builds.lab.ec2.describe_images(Owners=[CANONICAL])["Images"] == []
@@ -140,6 +141,9 @@ def test_a_stand_in_needs_the_option_and_the_errors_command_works(
     image = builds.source(request_)
     assert (image["ImageId"], imported.user, builds.stated) == (imported.ami_id, "ops", [])
     assert (image["Name"], image["OwnerId"]) == (stand_in["Name"], stand_in["OwnerId"])
+    for one in (image, stand_in):
+        assert one["RootDeviceName"] == ("/dev/sda1" if one["OwnerId"] == CANONICAL else "/dev/xvda")
+        assert ("ImdsSupport" in one) == (request_ is UBUNTU)
 
 
 def test_nothing_stands_in_for_a_forged_image(builds: Builds) -> None:

@@ -64,8 +64,9 @@ def of_deregistered_image(lab: Lab, *more: Any) -> str:
 )
 def test_an_image_with_a_disk_can_be_launched(lab: Lab, made: Callable[[Lab], str]) -> None:
     image_id = made(lab)
-    assert lab.instance(lab.run(ImageId=image_id)["InstanceId"])["ImageId"] == image_id
     (image,) = lab.ec2.describe_images(ImageIds=[image_id])["Images"]
+    kind = "t4g.micro" if image["Architecture"] == "arm64" else "t3.micro"
+    assert lab.instance(lab.run(ImageId=image_id, InstanceType=kind)["InstanceId"])["ImageId"] == image_id
     snapshot = image["BlockDeviceMappings"][0]["Ebs"]["SnapshotId"]
     refused("InvalidSnapshot.InUse", lab.ec2.delete_snapshot, SnapshotId=snapshot)
     lab.ec2.deregister_image(ImageId=image_id)

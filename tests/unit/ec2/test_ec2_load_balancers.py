@@ -292,9 +292,10 @@ def test_settings_are_described_as_they_were_given(lab: Lab) -> None:
 
 
 def test_names_resolve_for_hosts_of_the_zones_vpc_and_for_this_machine(lab: Lab) -> None:
-    web, route53 = Web(lab, Subnets=lab.three[:1]), lab.client("route53")
-    (interface,) = lab.ec2.describe_network_interfaces()["NetworkInterfaces"]
-    private, public, name = interface["PrivateIpAddress"], interface["Association"]["PublicIp"], web.balancer["DNSName"]
+    web, route53 = Web(lab, Subnets=lab.three[:2]), lab.client("route53")
+    interfaces, name = lab.ec2.describe_network_interfaces()["NetworkInterfaces"], web.balancer["DNSName"]
+    private = sorted(interface["PrivateIpAddress"] for interface in interfaces)
+    public = sorted(interface["Association"]["PublicIp"] for interface in interfaces)
     host = lab.instance(lab.running())
     other_vpc = lab.ec2.create_vpc(CidrBlock="10.9.0.0/16")["Vpc"]["VpcId"]
     stranger = lab.run(SubnetId=lab.subnet("10.9.0.0/24", other_vpc))["PrivateIpAddress"]
@@ -320,10 +321,10 @@ def test_names_resolve_for_hosts_of_the_zones_vpc_and_for_this_machine(lab: Lab)
         handler = SimpleNamespace(client_address=(client, 0))
         reply = DNSRecord.parse(resolver.resolve(DNSRecord.question(name, kind), handler).pack())
         values = [str(one.rdata) for one in reply.rr if QTYPE[one.rtype] == kind]
-        return RCODE[reply.header.rcode] if reply.header.rcode else values
+        return RCODE[reply.header.rcode] if reply.header.rcode else sorted(values)
 
-    assert ask(name) == ask("WEB.corp.test") == ask("a.b.apps.corp.test") == ask(name, stranger) == [private]
-    assert ask(name, "169.254.253.1") == ask("a.apps.corp.test", "169.254.253.1") == [public]
+    assert ask(name) == ask("WEB.corp.test") == ask("a.b.apps.corp.test") == ask(name, stranger) == private
+    assert ask(name, "169.254.253.1") == ask("a.apps.corp.test", "169.254.253.1") == public
     assert ask("host.corp.test") == ask("public.corp.test") == [own]
     assert ask("_nomad._tcp.corp.test", kind="SRV") == ["1 1 4647 web.corp.test."]
     assert ask("web.corp.test", kind="AAAA") == ask(name, kind="AAAA") == []

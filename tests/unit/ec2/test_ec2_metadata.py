@@ -37,7 +37,7 @@ def launched(lab: Lab) -> Iterator[InstanceView]:
     """Launch an instance with everything that metadata can have, and one without; yield their views."""
     lab.profile()
     lab.ec2.import_key_pair(KeyName="my-key", PublicKeyMaterial=PUBLIC_KEY.encode())
-    tags = [{"Key": key, "Value": "x"} for key in ("Name", "a/b")]
+    tags = [{"Key": "Name", "Value": "x"}]
     full = {
         "KeyName": "my-key",
         "SecurityGroupIds": [lab.security_group("web"), lab.security_group("ssh")],

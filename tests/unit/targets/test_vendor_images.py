@@ -67,6 +67,20 @@ def test_an_image_is_stored_once_as_its_vendors(site: FileSite, pattern: str, na
     assert (imported_images(), downloads()) == ([found.image], [])
 
 
+@pytest.mark.parametrize(
+    ("pattern", "difference"),
+    [
+        (f"{NOBLE}*", "such as the kernel linux-aws and the SSM agent"),
+        ("al2023-ami-2023*", "such as the AWS CLI and the SSM agent"),
+        ("al2023-ami-minimal-*", "; it has the standard packages instead of the minimal ones"),
+        ("al2023-ami-2023*-kernel-6.12-*", "; it has kernel 6.1 instead of 6.12"),
+    ],
+)
+def test_the_verdict_names_another_flavour(site: FileSite, pattern: str, difference: str) -> None:
+    (line,) = get(site.url, pattern).substitutions
+    assert line.endswith(difference)
+
+
 def test_a_folder_is_a_mirror(site: FileSite, tmp_path: Path) -> None:
     for name, content in site.files.items():
         (file := tmp_path / "my mirror" / name[1:]).parent.mkdir(parents=True, exist_ok=True)
