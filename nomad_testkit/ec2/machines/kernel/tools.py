@@ -5,6 +5,8 @@ from __future__ import annotations
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.modules import REQUESTS
 
+REAL_MODPROBE = "usr/lib/embedded-ec2-boot/initramfs/modprobe"
+"""A link to kmod, which answers what mkinitramfs asks about a kernel of the image."""
 _MARK = "#!/bin/sh\n# Of the embedded EC2: this host shares the kernel of the machine.\n"
 _MODPROBE = f"""\
 set -f
@@ -16,7 +18,8 @@ for word; do
         --quiet) quiet=1 ;;
         --remove*) verb=remove all=1 ;;
         --dry-run | --show | --show-depends | --resolve-alias) verb=find ;;
-        --set-version* | --dirname* | --show*config | --*modversions | --version | --help) exit 0 ;;
+        --set-version* | -S) [ ! -x /{REAL_MODPROBE} ] || exec /{REAL_MODPROBE} --dry-run "$@"; exit 0 ;;
+        --dirname* | --show*config | --*modversions | --version | --help) exit 0 ;;
         -C | --config) skip=1 ;;
         --*) ;;
         -*)

@@ -10,6 +10,7 @@ from nomad_testkit.ec2.machines.disk.grub_menu import booted_kernel
 from nomad_testkit.ec2.machines.disk.layout import Layout
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.kernel.tools import REAL_MODPROBE
 
 _FOLDER = "usr/lib/embedded-ec2-boot"
 _TOOLS, _FACTS = f"{_FOLDER}/tools", f"{_FOLDER}/disk"
@@ -22,7 +23,7 @@ _SCRIPTS = {
 _APT = "etc/apt/apt.conf.d/00-embedded-ec2-boot"
 _APT_PATH = f'DPkg::Path "/{_FOLDER}/bin:/usr/sbin:/usr/bin:/sbin:/bin";\n'
 """apt gives the scripts of packages a PATH without /usr/local."""
-_FOR_INITRAMFS = {f"{_FOLDER}/initramfs/modprobe": "/bin/kmod", f"{_FOLDER}/initramfs/uname": f"/{_TOOLS}"}
+_FOR_INITRAMFS = {REAL_MODPROBE: "/bin/kmod", f"{_FOLDER}/initramfs/uname": f"/{_TOOLS}"}
 _GRUBS = ("grub", "grub2")
 
 
