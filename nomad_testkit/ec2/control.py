@@ -31,6 +31,7 @@ OPERATIONS = (
     *("add_images", "export_image", "export_snapshot", "lowest_layer", "remove_image"),
     *("container_images", "publish_image", "start_registry"),
     *("answer_lookup", "layers", "simulated", "take_lookups"),
+    *("boot_facts", "run", "virtual_machine"),
 )
 """What they can ask of a cloud of this release, which lists them in its description."""
 

@@ -26,6 +26,7 @@ from nomad_testkit.ec2.cut_off import ends
 from nomad_testkit.ec2.indices import claimed, lock_indices
 from nomad_testkit.ec2.machines.isolation import Isolation, missing_isolation
 from nomad_testkit.ec2.machines.layers import LocalImage
+from nomad_testkit.ec2.machines.qemu.image import BootFacts
 from nomad_testkit.ec2.registry.store import pull_variables
 from nomad_testkit.ec2.vpc.callers import callers, missing_filter
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
@@ -284,6 +285,21 @@ class EmbeddedEc2:
     def simulated(self) -> Mapping[str, Mapping[str, Sequence[str]]]:
         """Return what was only simulated, by instance id and kind; nothing for a cloud of an earlier release."""
         return dict(self._ask_apart("simulated")["hosts"]) if "simulated" in self._operations else {}
+
+    def boot_facts(self, image_id: str) -> BootFacts:
+        """Tell whether an image can be booted as a virtual machine, and with which kernel. Raises Ec2Error."""
+        if "boot_facts" not in self._operations:
+            return BootFacts("an earlier release started this embedded EC2, which has no virtual machines")
+        answer = self._ask_apart("boot_facts", image_id=image_id)
+        return BootFacts(**{name: answer[name] for name in BootFacts.__dataclass_fields__ if name in answer})
+
+    def virtual_machine(self, instance_id: str) -> Mapping[str, Any]:
+        """Return the whole console of a virtual machine, and how it runs. Raises Ec2Error."""
+        return self._ask_apart("virtual_machine", instance_id=instance_id)
+
+    def run(self, instance_id: str, script: str, *, seconds: float) -> str:
+        """Run a shell script as a host's root, without its network, and return the output. Raises Ec2Error."""
+        return str(self._ask_apart("run", instance_id=instance_id, script=script, seconds=seconds)["stdout"])
 
     def registry(self, operation: str, **arguments: object) -> Mapping[str, Any]:
         """Send a request to the cloud's container registry. Raises Ec2Error."""

@@ -16,6 +16,7 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -191,6 +192,11 @@ class Supervisor:
         self._operations["lowest_layer"] = lambda image_id: {"layer": str(images.layers(image_id)[-1])}
         self._operations["layers"] = lambda image_id: {"layers": list(map(str, images.layers(image_id)))}
         self._operations["simulated"] = lambda: {"hosts": machines.simulated()}
+        self._operations["boot_facts"] = machines.boot_facts
+        self._operations["virtual_machine"] = machines.virtual_machine
+        self._operations["run"] = lambda instance_id, script, seconds: asdict(
+            machines.run(instance_id, script, timeout=seconds)
+        )
         self._operations["take_lookups"] = api.take_lookups
         self._operations["answer_lookup"] = api.answer_lookup
         self._operations["add_images"] = api.add_images

@@ -26,14 +26,14 @@ def as_ubuntu(root: Path, work: Path) -> Path:
     boot = (own / "boot").rename(work / "boot")
     (own / "boot").mkdir()
     parts = [Part(14, BIOS, 4), Part(15, EFI, 106, "vfat"), Part(16, BOOT, 913, "ext4", boot)]
-    return _qcow2(_disk(work, *parts, Part(1, LINUX, 1500, "ext4", own)))
+    return _qcow2(raw_disk(work, *parts, Part(1, LINUX, 1500, "ext4", own)))
 
 
 def as_debian(root: Path, work: Path) -> Path:
     """Debian: a tar with a raw disk."""
     fstab = "PARTUUID=3a7e5c1b-0001-4d6b-9d55-6f1c2b8e9a10 / ext4 rw,discard,errors=remount-ro,x-systemd.growfs 0 1\n"
     own = _copy(root, work, "admin", fstab)
-    disk = _disk(work, Part(14, BIOS, 3), Part(15, EFI, 124, "vfat"), Part(1, LINUX, 1500, "ext4", own))
+    disk = raw_disk(work, Part(14, BIOS, 3), Part(15, EFI, 124, "vfat"), Part(1, LINUX, 1500, "ext4", own))
     _run("bsdtar", "-cJf", work / "disk.tar.xz", "--options=xz:compression-level=0", "-C", work, disk.name)
     return work / "disk.tar.xz"
 
@@ -41,7 +41,7 @@ def as_debian(root: Path, work: Path) -> Path:
 def as_amazon_linux(root: Path, work: Path) -> Path:
     """Amazon Linux 2023: a qcow2 disk with XFS."""
     own = _copy(root, work, "ec2-user", "UUID=5d1b2c3e-7f40-4a5b-8c6d-9e0f1a2b3c4d / xfs defaults,noatime 1 1\n")
-    return _qcow2(_disk(work, Part(127, BIOS, 1), Part(128, EFI, 10, "vfat"), Part(1, LINUX, 1500, "xfs", own)))
+    return _qcow2(raw_disk(work, Part(127, BIOS, 1), Part(128, EFI, 10, "vfat"), Part(1, LINUX, 1500, "xfs", own)))
 
 
 def _copy(root: Path, work: Path, login: str, fstab: str) -> Path:
@@ -56,7 +56,7 @@ def _copy(root: Path, work: Path, login: str, fstab: str) -> Path:
     return own
 
 
-def _disk(work: Path, *parts: Part) -> Path:
+def raw_disk(work: Path, *parts: Part) -> Path:
     disk, volume, start, table = work / "disk.raw", work / "volume", 1, "label: gpt\n"
     _run("truncate", "-s", f"{sum(part.mebibytes for part in parts) + 2}M", disk)
     for part in parts:

@@ -36,7 +36,7 @@ from nomad_testkit.ec2.api.run_instances import (
 )
 from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
 from nomad_testkit.ec2.machines.nitro_link import NitroLink
-from nomad_testkit.ec2.machines.spec import MachineSpec, Size
+from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG, MachineSpec, Size
 from nomad_testkit.errors import TestkitError
 
 log = logging.getLogger(__name__)
@@ -255,6 +255,9 @@ class Instances(Ec2Part):
             links=tuple(nic.link for index, nic in instance.nics.items() if index > 0),
             size=Size(kind["MemoryInfo"]["SizeInMiB"], kind["VCpuInfo"]["DefaultVCpus"]),
             nvme=nitro,
+            is_virtual={tag["key"]: tag["value"] for tag in instance.get_tags()}.get(RUNTIME_TAG) == QEMU,
+            instance_type=instance.instance_type,
+            image_gib=int(self.amis[bootable(instance.image_id)].volume_size),
             device_nodes=formats_volumes(instance.user_data),
             uefi=instance.current_instance_boot_mode == "uefi",
         )

@@ -11,7 +11,7 @@ import errno
 import functools
 import logging
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -75,6 +75,12 @@ def parse_hierarchies(mountinfo: str, own_cgroups: str) -> dict[Path, bool]:
     return folders
 
 
+def entering(entries: Iterable[Path]) -> list[str]:
+    """Return the beginning of a command line whose program is in the cgroups with these files from its start."""
+    enter = "".join(f'echo $$ > "{entry}" && ' for entry in entries)
+    return ["/bin/sh", "-c", f'{enter}exec "$@"', "sh"]
+
+
 class CgroupTree:
     """The cgroups of one cloud: a parent in each hierarchy, and below it one for each host.
 
@@ -135,6 +141,13 @@ class CgroupTree:
                     os.chown(path, owner, owner)
             made.append(folder / "cgroup.procs")
         return made
+
+    def limit_memory(self, host: str, limit: int) -> None:
+        """Limit the memory of `host` to so many bytes, if a hierarchy here can."""
+        for parent in self.parents:
+            for name in ("memory.max", "memory.limit_in_bytes"):
+                if (parent / host / name).is_file():
+                    (parent / host / name).write_text(str(limit))
 
     def boots(self, host: str) -> None:
         """Let `host` boot with half the processor time of the one before it.

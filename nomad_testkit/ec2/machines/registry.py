@@ -5,12 +5,15 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage
 from nomad_testkit.ec2.machines.machine import Machine
 from nomad_testkit.ec2.machines.nspawn.guest import NspawnRuntime
-from nomad_testkit.ec2.machines.runtime import Cloud, PowerAction
+from nomad_testkit.ec2.machines.qemu.guest import QemuGuest, QemuRuntime
+from nomad_testkit.ec2.machines.runtime import Cloud, PowerAction, Runtime
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
 from nomad_testkit.ec2.machines.volumes import VolumeStore
 from nomad_testkit.ec2.vpc.network import HostLink, add_addresses, apply_rules, translation
@@ -32,6 +35,7 @@ class Machines:
     def __init__(self, images: ImageStore, cloud: Cloud) -> None:
         self._images, self._cloud = images, cloud
         self._containers = NspawnRuntime(cloud)
+        self._virtual_machines = QemuRuntime(cloud)
         self._machines: dict[str, Machine] = {}
         self._volumes = VolumeStore(cloud.folder / "volumes")
         self._contents: set[str] = set()
@@ -41,7 +45,8 @@ class Machines:
 
     def launch(self, spec: MachineSpec) -> None:
         """Boot a new host; events report its state."""
-        machine = Machine(spec, self._images.layers(spec.image_id), self._cloud, self._containers)
+        runtime: Runtime = self._virtual_machines if spec.is_virtual else self._containers
+        machine = Machine(spec, self._images.layers(spec.image_id), self._cloud, runtime)
         self._machines[spec.instance_id] = machine
         machine.start()
         for device, volume in spec.volumes.items():
@@ -128,6 +133,17 @@ class Machines:
         """Return what was only simulated, by instance id and kind; terminated hosts are included."""
         records = {name: machine.guest.simulated.all() for name, machine in tuple(self._machines.items())}
         return {name: found for name, found in records.items() if found}
+
+    def boot_facts(self, image_id: str) -> dict[str, str]:
+        """Return the fields of an image's `BootFacts`. Raises TestkitError."""
+        return asdict(self._virtual_machines.boot_facts(self._images.layers(image_id)))
+
+    def virtual_machine(self, instance_id: str) -> dict[str, Any]:
+        """Describe a virtual machine, also a terminated one. Raises MachineError for a container."""
+        guest = self._machine(instance_id).guest
+        if not isinstance(guest, QemuGuest):
+            raise MachineError(f"{instance_id} is a container; expected a virtual machine")
+        return guest.describe()
 
     def has_image(self, image_id: str) -> bool:
         """Whether hosts can be booted from this image."""

@@ -12,7 +12,11 @@ if TYPE_CHECKING:
 
 EXPLANATION = "embedded EC2: "
 """The beginning of each line on a console by which the cloud, not the host, explains something."""
+POWERED_ON = f"{EXPLANATION}the virtual machine is powered on"
+"""Begins the console output of each boot of a virtual machine."""
 NO_EGRESS = "hosts reach the internet only with --nomad-egress"
+RUNTIME_TAG, QEMU = "nomad-testkit-runtime", "qemu"
+"""An instance that is launched with this tag and value is a virtual machine; any other is a container."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +48,11 @@ class MachineSpec:
     hostname: str
     """The private DNS name, for example ip-172-31-0-4.ec2.internal."""
     root_volume_gib: int
+    is_virtual: bool = field(default=False, kw_only=True)
+    """Whether it boots its AMI's own kernel, in a virtual machine."""
+    instance_type: str = field(default="", kw_only=True)
+    image_gib: int = field(default=0, kw_only=True)
+    """The size of its AMI's snapshot."""
     size: Size | None = None
     """None for the whole machine."""
     volumes: Mapping[str, Volume] = field(default_factory=dict)

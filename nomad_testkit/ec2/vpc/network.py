@@ -230,20 +230,28 @@ class HostLink:
         """The name of the link in the cloud; the kernel allows 15 characters."""
         return link_device(self.private_ip)
 
+    @property
+    def gateway(self) -> ipaddress.IPv4Address:
+        """The router of its subnet."""
+        return ipaddress.IPv4Network(self.subnet).network_address + 1
+
     def attach(self, namespace: str) -> None:
         """Link the network namespace at this path, and configure the host's address and default route."""
-        subnet = ipaddress.IPv4Network(self.subnet)
-        gateway = subnet.network_address + 1
         self.detach()  # the kernel may keep the link of the last boot for a while
+        self.route(f"link add {self.device} type veth peer name {self.name} netns {namespace} address {self.mac}")
+        prefix = ipaddress.IPv4Network(self.subnet).prefixlen
+        ip_commands(*self._routes(prefix, str(self.gateway)), namespace=namespace)
+
+    def route(self, *creation: str) -> None:
+        """Route the host's address to its device, after the commands of `ip` that create the device, if any."""
         ip_commands(
-            f"link add {self.device} type veth peer name {self.name} netns {namespace} address {self.mac}",
+            *creation,
             f"link set {self.device} up",
-            f"addr replace {gateway}/32 dev lo",
+            f"addr replace {self.gateway}/32 dev lo",
             f"route add {self.private_ip}/32 dev {self.device}",
         )
         # By default the kernel delays proxy ARP replies by up to 0.8 s.
         Path(f"/proc/sys/net/ipv4/neigh/{self.device}/proxy_delay").write_text("0")
-        ip_commands(*self._routes(subnet.prefixlen, str(gateway)), namespace=namespace)
 
     def _routes(self, prefix: int, gateway: str) -> tuple[str, ...]:
         address, up = f"addr add {self.private_ip}/{prefix} brd + dev {self.name}", f"link set {self.name} up"

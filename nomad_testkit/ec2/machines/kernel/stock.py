@@ -27,10 +27,15 @@ def is_stock_process(pid: int) -> bool:
         return False
 
 
+def is_stock_file(path: str) -> bool:
+    """Whether a file of /etc/sysctl.d is one of the distribution's."""
+    return bool(_IN_ETC.fullmatch(Path(path).stem))
+
+
 def stock_sysctls(root: HostRoot) -> set[tuple[str, str]]:
     """Return the paths below /proc/sys that the files of the distribution set, each with its value."""
     files = [f"usr/lib/sysctl.d/{name}" for name in root.names("usr/lib/sysctl.d")]
-    files += [f"etc/sysctl.d/{one}" for one in root.names("etc/sysctl.d") if _IN_ETC.fullmatch(Path(one).stem)]
+    files += [f"etc/sysctl.d/{one}" for one in root.names("etc/sysctl.d") if is_stock_file(one)]
     text = "\n".join(map(root.text, files))
     pairs = re.findall(r"^\s*-?([\w./-]+)\s*=[ \t]*(.*)", text, re.MULTILINE)
     return {(name.replace(".", "/"), _spelled(value)) for name, value in pairs}

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
+from nomad_testkit.ec2.machines.cgroups import entering
 from nomad_testkit.ec2.machines.container_storage import STORAGE
 from nomad_testkit.ec2.machines.isolation import IDS
 from nomad_testkit.errors import TestkitError
@@ -106,10 +107,8 @@ class Container:
         ]
 
     def _spawn(self, console: IO[bytes]) -> subprocess.Popen[bytes]:
-        # The shell enters the host's cgroups before it executes nspawn, so that the whole host is in them.
-        enter = "".join(f'echo $$ > "{entry}" && ' for entry in self.cgroups)
         return subprocess.Popen(
-            ["/bin/sh", "-c", f'{enter}exec "$@"', "sh", *self.command()],
+            [*entering(self.cgroups), *self.command()],
             stdin=subprocess.DEVNULL,
             stdout=console,
             stderr=console,

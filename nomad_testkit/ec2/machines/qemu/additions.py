@@ -1,0 +1,110 @@
+"""What the cloud adds to the disk of a virtual machine. All else is the AMI's own."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from nomad_testkit.ec2.machines.disk import fstab
+from nomad_testkit.ec2.machines.disk.layout import Layout
+from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.spec import MachineSpec
+from nomad_testkit.ec2.machines.volumes import AttachedVolume
+
+_UNITS = "etc/systemd/system"
+_COMMAND_PORT = "usr/lib/embedded-ec2-command-port"
+_COMMAND_UNIT = f"""\
+[Unit]
+Description=Run the commands of the embedded EC2
+DefaultDependencies=no
+IgnoreOnIsolate=yes
+Before=shutdown.target
+Conflicts=shutdown.target
+
+[Service]
+ExecStart=/{_COMMAND_PORT}
+KillMode=process
+"""
+_PATIENCE = {
+    "service": "[Service]\nTimeoutStartSec=infinity\nWatchdogSec=0\n",
+    "mount": "[Mount]\nTimeoutSec=30min\n",
+    "swap": "[Swap]\nTimeoutSec=30min\n",
+}
+_DEVICE_PATIENCE = "[Unit]\nJobRunningTimeoutSec=30min\n"
+_RULES = ("etc/udev/rules.d", "lib/udev/rules.d")
+_EBS = "Amazon Elastic Block Store"
+
+
+def add_command_port(root: HostRoot) -> None:
+    """Let the host run the cloud's scripts, from early in its boot on."""
+    root.write(_COMMAND_PORT, Path(__file__).with_name("command_port.sh").read_text(), mode=0o755)
+    root.write(f"{_UNITS}/embedded-ec2-commands.service", _COMMAND_UNIT)
+    for target in ("sysinit", "emergency", "rescue"):
+        root.write(f"{_UNITS}/{target}.target.d/50-embedded-ec2.conf", "[Unit]\nWants=embedded-ec2-commands.service\n")
+
+
+def lift_time_limits(root: HostRoot, layout: Layout) -> None:
+    """Keep systemd from giving up on what is only slow because it is emulated.
+
+    Only the devices that exist get more time. For any other, the boot fails after 90 s, as on EC2.
+    """
+    for kind, text in _PATIENCE.items():
+        root.write(f"{_UNITS}/{kind}.d/50-embedded-ec2.conf", text)
+    devices = ["/dev/ttyS0"]
+    for one in layout.partitions:
+        tags = {"uuid": one.fs_uuid, "label": one.label, "partuuid": layout.partuuid(one), "partlabel": one.name}
+        devices += [f"/dev/disk/by-{tag}/{value}" for tag, value in tags.items() if value]
+    entries = fstab.parse(root.text("etc/fstab"))
+    devices += [entry.source for entry in entries if entry.source.startswith("/dev/nvme0n1")]
+    for device in devices:
+        root.write(f"{_UNITS}/{unit_name(device)}.device.d/50-embedded-ec2.conf", _DEVICE_PATIENCE)
+
+
+def keep_addresses(root: HostRoot) -> None:
+    """Turn address randomization off, unless the AMI's own sysctls turn it on.
+
+    QEMU translates a library anew for each address at which it is loaded, which doubles the time of every start.
+    """
+    root.write("usr/lib/sysctl.d/00-embedded-ec2.conf", "kernel.randomize_va_space = 0\n")
+
+
+def unit_name(path: str) -> str:
+    r"""Escape a path as systemd-escape(1) does.
+
+    >>> print(unit_name("/dev/disk/by-label/cloudimg-rootfs"))
+    dev-disk-by\x2dlabel-cloudimg\x2drootfs
+    """
+    escaped = re.sub(r"[^A-Za-z0-9:_./]", lambda found: "".join(rf"\x{byte:02x}" for byte in found[0].encode()), path)
+    return escaped.strip("/").replace("/", "-")
+
+
+def has_ebs_rules(root: HostRoot) -> bool:
+    """Return whether an image has udev rules that give volumes the names that their launch has asked for."""
+    return any(_EBS in root.text(f"{folder}/{name}") for folder in _RULES for name in root.names(folder))
+
+
+def name_devices(root: HostRoot, spec: MachineSpec, volumes: Mapping[str, str]) -> None:
+    """Give QEMU's devices the names that they would have on EC2; `volumes` has the ids by the requested devices.
+
+    udev makes a volume's names from data that only EBS has. So it gets those that the AMI's rules would give it.
+    """
+    is_named_as_requested = has_ebs_rules(root) or not spec.nvme
+    rules = []
+    for device, volume_id in volumes.items():
+        links = AttachedVolume(volume_id, Path(), device).links
+        names = [str(link.relative_to("/dev")) for link in links if is_named_as_requested or "by-id" in link.parts]
+        match = f'KERNEL=="nvme*", ATTRS{{serial}}=="{serial_of(volume_id)}*"'
+        for kind, number in (("disk", ""), ("partition", "%n")):
+            suffixed = [f"{name}-part{number}" if number and "by-id" in name else name + number for name in names]
+            rules.append(f'{match}, ENV{{DEVTYPE}}=="{kind}", SYMLINK+="{" ".join(suffixed)}"\n')
+    if rules:
+        root.write("etc/udev/rules.d/70-embedded-ec2.rules", "".join(rules))
+    if not spec.nvme:  # on Xen no interface is named after its slot
+        link = f"[Match]\nMACAddress={spec.link.mac}\n[Link]\nName=eth0\n"
+        root.write("etc/systemd/network/00-embedded-ec2.link", link)
+
+
+def serial_of(volume_id: str) -> str:
+    """Return the serial number that an EBS volume has as an NVMe device."""
+    return volume_id.replace("-", "")[:20]

@@ -1,0 +1,96 @@
+"""The files of an image as one tree, and what they tell about its boot."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from nomad_testkit.ec2.machines.disk import grub_menu
+from nomad_testkit.ec2.machines.disk.layout import BOOT, ROOT, Layout, layout_of
+from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.kernel.modules import find_module
+from nomad_testkit.ec2.machines.syscalls import detach_mount
+from nomad_testkit.errors import MachineError
+from nomad_testkit.programs import run
+
+NO_KERNEL = "the AMI has no kernel"
+TUN = Path("/dev/net/tun")
+_CONVERTIBLE = ("ext2", "ext3", "ext4")
+
+
+@dataclass(frozen=True, slots=True)
+class BootFacts:
+    """What is known of an image's boot before it is tried."""
+
+    obstacle: str = ""
+    """Why no virtual machine can be made of it; empty if one can."""
+    started: str = ""
+    """The kernel that GRUB's menu starts."""
+    expected: str = ""
+    """The kernel that is meant to run."""
+    why_expected: str = ""
+    """What makes that one the expected kernel, with the file to change."""
+
+
+@contextlib.contextmanager
+def merged(layers: tuple[Path, ...], parent: Path) -> Iterator[Path]:
+    """Yield an image's files as one directory; changes to it end with the block. Raises MachineError."""
+    with tempfile.TemporaryDirectory(prefix=".merged-", dir=parent) as name:
+        work = Path(name)
+        lower = [f"layer{number}" for number in range(len(layers))]
+        for link, layer in zip(lower, layers, strict=True):
+            (work / link).symlink_to(layer)
+        for folder in ("upper", "work", "root"):
+            (work / folder).mkdir()
+        (work / "upper").chmod(0o755)
+        options = f"nodev,metacopy=on,lowerdir={':'.join(lower)},upperdir=upper,workdir=work"
+        run("mount", "-t", "overlay", "-o", options, "image", "root", error=MachineError, cwd=work)
+        try:
+            yield work / "root"
+        finally:
+            detach_mount(work / "root")
+
+
+def boot_facts(root: HostRoot) -> BootFacts:
+    """Look at the files of an image. Raises ImageError."""
+    if obstacle := _obstacle(root, layout_of(root)):
+        return BootFacts(obstacle)
+    menu = grub_menu.Menu.of(root)
+    return BootFacts("", menu.started, *expected_kernel(menu, grub_menu.installed_kernels(root)))
+
+
+def expected_kernel(menu: grub_menu.Menu, installed: list[str]) -> tuple[str, str]:
+    """Return the kernel that is meant to run, and why: the newest one, unless the menu chooses another on purpose."""
+    newest = installed[-1] if installed else ""
+    if menu.default != "0" and menu.chosen:
+        return menu.chosen, f"the default entry of /{grub_menu.MENU} is {menu.default!r}"
+    if pinned := re.search(r"\d+\.\d+\.\d+[\w.+~-]*?(?=-advanced|-recovery|[^\w.+~-]|$)", menu.default):
+        return pinned[0], f"GRUB_DEFAULT is {menu.default!r}, but /{grub_menu.MENU} has no such entry"
+    if not menu.lists(newest):
+        return newest, f"it is the newest in /boot, but /{grub_menu.MENU} lacks it: run update-grub"
+    # GRUB_TOP_LEVEL and Ubuntu's order of flavours put another kernel first.
+    return menu.started, f"it is the first entry of /{grub_menu.MENU}"
+
+
+def _obstacle(root: HostRoot, layout: Layout) -> str:
+    kernel = grub_menu.booted_kernel(root)
+    # A vendor's disk had a kernel: if a build has removed it, the boot has to show that.
+    if not kernel and not (layout.is_vendors and root.is_file(grub_menu.MENU)):
+        return NO_KERNEL
+    if (architecture := os.uname().machine) != "x86_64":
+        return f"only x86_64 is booted, and this machine is {architecture}"
+    for partition in (layout.at(ROOT), layout.at(BOOT)):
+        if partition and partition.fs not in _CONVERTIBLE:
+            return f"{partition.mount} of the AMI is {partition.fs or 'of an unknown type'}; only ext4 is converted"
+    if not layout.is_vendors and not root.is_file("usr/bin/grub-mkimage"):
+        return "the AMI has a kernel, but neither a vendor's boot code nor GRUB"
+    if root.is_file(f"lib/modules/{kernel}/modules.dep") and not find_module(root, kernel, "virtio_net"):
+        return f"the kernel {kernel} lacks virtio_net, which stands in for ENA"
+    if not TUN.exists():
+        return f"this machine has no {TUN}"
+    return ""
