@@ -72,6 +72,7 @@ class HostWatch:
 
     `prepare` is called once for each host that is up, in the host's own thread; if it fails, the host is broken.
     `console` returns a host's console output, which shows whether a host that refuses the login has booted.
+    `slowness` is the factor of all pauses and time limits, for hosts that are emulated.
     """
 
     def __init__(
@@ -79,7 +80,9 @@ class HostWatch:
         deadline: Deadline,
         prepare: Callable[[Host], None] | None = None,
         console: Callable[[Host], str] | None = None,
+        slowness: float = 1.0,
     ) -> None:
+        self._slowness = slowness
         self._deadline, self._prepare, self._console = deadline, prepare, console
         self._stop = threading.Event()
         self._lock = threading.Lock()
@@ -123,7 +126,7 @@ class HostWatch:
                     self._is_broken(host, Broken(f"{host}: {error}", error.causes or _cause("not-prepared", host)))
                     return
             restarts: dict[str, int] = {}
-            patient_until = self._deadline.clock() + USER_DATA_SECONDS
+            patient_until = self._deadline.clock() + USER_DATA_SECONDS * self._slowness
             self._stop.wait(_FIRST_LOOK * self.slowdown())
             while not self._stop.is_set() and not self._deadline.passed:
                 host.ssh.ensure(self._deadline, interval=_SSH_INTERVAL)
@@ -137,7 +140,7 @@ class HostWatch:
 
     def slowdown(self) -> float:
         """Return the factor by which the pauses between looks grow with the number of hosts."""
-        return min(max(1, self._hosts / _USUAL_HOSTS), _SLOWEST)
+        return self._slowness * min(max(1, self._hosts / _USUAL_HOSTS), _SLOWEST)
 
     def _let_in(self, host: Host) -> bool:
         """Wait until the login succeeds; false if it never will, or if the watch has ended."""
@@ -152,7 +155,7 @@ class HostWatch:
                     refused_since = None
                     continue
             refused_since = clock() if refused_since is None else refused_since
-            if clock() - refused_since >= LOGIN_SECONDS or self._has_booted(host):
+            if clock() - refused_since >= LOGIN_SECONDS * self._slowness or self._has_booted(host):
                 self._is_broken(host, _not_let_in(host))
                 return False
         return False

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.faults.repairs import UndoOrder, undoes
@@ -39,6 +40,12 @@ def scaling_group(cluster: Cluster, name: str) -> Json:
     if not groups:
         raise DeployError(f"the auto scaling group {name} no longer exists")
     return groups[0]
+
+
+def group_with(cluster: Cluster, host: Host) -> Json:
+    """Return the auto scaling group that has a host; empty if none has. Raises AWS_ERRORS."""
+    groups = scaling_groups(as_target(cluster.target).client("autoscaling"), cluster.run_id)
+    return next((group for group in groups if host.instance_id in members(group)), {})
 
 
 def members(group: Json) -> dict[str, str]:

@@ -28,15 +28,18 @@ _BRIDGE_PLUGINS = ("bridge", "firewall", "host-local", "loopback", "portmap")
 _RESPONSE_SECONDS = 10.0
 
 
-def try_calls(cluster: Cluster, *, within: float = STARTS) -> None:
+def try_calls(cluster: Cluster, *, within: float = STARTS, only: Host | None = None) -> None:
     """Require that another host gets a response from a probe on each client: on the host, in Docker, behind a bridge.
 
     The callers are hosts that the security groups admit. If they admit none, the call counts as not tried, unless the
-    example has opened the ports of jobs.
+    example has opened the ports of jobs. With `only`, no other client gets a probe.
     """
     __tracebackhide__ = True
     trial = Trial(cluster, "a job on every client responds to another host")
     clients, results = usable_clients(cluster, "call of a job")
+    if only is not None:
+        clients = {host: node for host, node in clients.items() if host is only}
+        results = [result for result in results if result.host is only]
     probes = [(host, probe) for host, node in clients.items() for probe in http_probes(node)]
     rules = CloudRules(cluster, cluster.hosts)
 
@@ -55,9 +58,14 @@ def http_probes(node: Mapping[str, Any]) -> Iterator[Probe]:
     drivers, (network, _) = drivers_of(node), job_network(node)
     for driver in dict.fromkeys([drivers[0], *(name for name in drivers if name == "docker")]):
         yield Probe(node, driver, host_network=network)
-    if all(f"plugins.cni.version.{name}" in node["Attributes"] for name in _BRIDGE_PLUGINS):
+    if has_bridge(node):
         # Docker comes last among the drivers: for a bridge network it needs an image that it may be unable to pull.
         yield Probe(node, drivers[0], bridge=True, host_network=network)
+
+
+def has_bridge(node: Mapping[str, Any]) -> bool:
+    """Return whether a node has the CNI plugins for bridge networks."""
+    return all(f"plugins.cni.version.{name}" in node["Attributes"] for name in _BRIDGE_PLUGINS)
 
 
 def _described(probe: Probe) -> str:

@@ -6,24 +6,21 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.checks.host_state import abilities, node_of, required
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import nodes_of, response_of
 from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, HostError
 from nomad_testkit.faults import instances
 from nomad_testkit.faults.changes import make_eligible
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.faults.scaling import members
+from nomad_testkit.faults.scaling import group_with
 from nomad_testkit.operations.health import once_started, server_checks
 from nomad_testkit.operations.reboot.coming_back import Expected, failure_of
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
-from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Ok, causes_in
 
 CLIENTS_A_GROUP = 2
@@ -125,7 +122,7 @@ def _raise(failures: Mapping[str, Broken | None]) -> None:
 
 def irreplaceable(cluster: Cluster, client: Host) -> str:
     """Return why no successor of a client can be launched; empty if one can. Raises AWS_ERRORS."""
-    if not (group := _scaling_group(cluster, client)):
+    if not (group := group_with(cluster, client)):
         return "it has no auto scaling group"
     if stopped := {one["ProcessName"] for one in group.get("SuspendedProcesses", ())} & {"Launch", "Terminate"}:
         return f"its auto scaling group has suspended {' and '.join(sorted(stopped))}"
@@ -140,11 +137,6 @@ def irreplaceable(cluster: Cluster, client: Host) -> str:
     return ""
 
 
-def _scaling_group(cluster: Cluster, host: Host) -> Mapping[str, Any]:
-    groups = scaling_groups(as_target(cluster.target).client("autoscaling"), cluster.run_id)
-    return next((group for group in groups if host.instance_id in members(group)), {})
-
-
 def replace_client(cluster: Cluster, client: Host, *, within: float) -> None:
     """Launch a successor of a client, terminate the client, and require the same abilities. Raises CheckFailed.
 
@@ -153,7 +145,7 @@ def replace_client(cluster: Cluster, client: Host, *, within: float) -> None:
     known, expected = set(cluster.hosts), Expected(frozenset())
     with suppress(AgentApiError, HostError):  # it may not have come back from its reboot
         expected = Expected(frozenset(abilities(cluster, client) | required(cluster, client)))
-    group, agents = _scaling_group(cluster, client)["AutoScalingGroupName"], client.agents
+    group, agents = group_with(cluster, client)["AutoScalingGroupName"], client.agents
     try:
         Replacer(cluster, drain=False, within=within, between=lambda _: None).replace(group, [client], 1)
     except DeployError as error:
@@ -161,12 +153,12 @@ def replace_client(cluster: Cluster, client: Host, *, within: float) -> None:
     finally:
         if cluster.save is not None:
             cluster.save(cluster)
-    _remove_nodes(cluster, agents)
+    remove_nodes(cluster, agents)
     for host in set(cluster.hosts) - known:
         _raise({f"{host} differs from {client.name}, which it replaced": failure_of(cluster, host, expected, within)})
 
 
-def _remove_nodes(cluster: Cluster, agents: Mapping[AgentName, Agent]) -> None:
+def remove_nodes(cluster: Cluster, agents: Mapping[AgentName, Agent]) -> None:
     """Remove a terminated client's nodes, which the next check of an attached cluster would take for lost ones."""
     with suppress(AgentApiError):  # it has left by itself
         if (consul := agents.get("consul")) and consul.node_name:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -114,6 +115,98 @@ def seconds_to_boot(timeline: Sequence[HostTimeline]) -> float:
     return 2 * max(spans, default=0.0)
 
 
+class Joining:
+    """New hosts on their way into a cluster. They get the run's secrets, and are watched until `close`."""
+
+    def __init__(
+        self, cluster: Cluster, deadline: Deadline, drivers: Collection[str], *, slowness: float = 1.0
+    ) -> None:
+        self._cluster, self._deadline, self._drivers = cluster, deadline, tuple(sorted(drivers))
+        self.hosts: list[Host] = []
+        secrets, target = cluster.secrets, as_target(cluster.target)
+        prepare = partial(deliver, secrets, cluster.roles, deadline) if secrets and secrets.for_hosts else None
+        self._watch = HostWatch(deadline, prepare, lambda host: target.console(host.instance), slowness)
+
+    def add(self, host: Host) -> None:
+        """Watch a host that has begun to run."""
+        self.hosts.append(host)
+        self._watch.add(host)
+        note_hosts(self._cluster)
+
+    def verdict(self) -> Verdict:
+        """Return Ok once the hosts have joined with their drivers, and all servers are healthy voters."""
+        if down := [str(host) for host in self.hosts if not self._watch.is_up(host)]:
+            return Pending(f"SSH does not answer on {', '.join(down)}")
+        verdict = all_of([HostsJoined(tuple(self.hosts), self._drivers).verdict(self._cluster)])
+        if isinstance(verdict, Ok):
+            lacking = equipped(self._cluster)
+            if isinstance(lacking, Pending):
+                return lacking
+            verdict = all_of(verdicts(self._cluster, server_checks(self._cluster)))
+        # An agent that is enabled in the image answers before the user data has restarted it with its role.
+        if isinstance(verdict, Broken) and not all(map(is_configured, self.hosts)):
+            return Pending(verdict.reason, verdict.cause)
+        return verdict
+
+    def wait(self, what: str, probe: Callable[[], Verdict], *, interval: float = _INTERVAL) -> None:
+        """Wait until `probe` returns Ok, but not once a host has failed. Raises DeployError with the cause."""
+        try:
+            wait_until(what, lambda: self._watch.broken or probe_aws(probe), deadline=self._deadline, interval=interval)
+        except (BrokenError, WaitTimeout) as error:
+            # A host that has failed has told why.
+            unexplained = [] if self._watch.broken else [(host.name, host) for host in self.hosts]
+            logs = stuck_hosts(unexplained, as_target(self._cluster.target)) if unexplained else ""
+            causes = named(error.causes, {host.instance_id: host.name for host in self.hosts})
+            raise DeployError(f"{error.seen}{logs}{explained(self._cluster)}", causes=causes) from None
+
+    def close(self) -> None:
+        """Stop watching."""
+        self._watch.stop()
+
+
+class _Launches:
+    """The members that an auto scaling group launches besides the `known` ones."""
+
+    def __init__(self, cluster: Cluster, group: str, known: Collection[str], count: int, joining: Joining) -> None:
+        self._cluster, self._group, self._known, self._count, self._joining = cluster, group, known, count, joining
+        (self.name,) = {host.instance.group for host in cluster.hosts if host.instance_id in known}
+        """The example's name of the group."""
+        self._retries = Deadline.after(LAUNCH_SECONDS)  # AWS repeats a failed launch, such as in another zone
+        self._failures = LaunchFailures(as_target(cluster.target).client, cluster.run_id, self._retries.clock)
+
+    def probe(self) -> Verdict:
+        """Return Ok once all of them run, have joined and are in service."""
+        all_members = members(scaling_group(self._cluster, self._group))
+        states = {one: state for one, state in all_members.items() if one not in self._known}
+        if ended := [str(host) for host in self._joining.hosts if host.instance_id not in states]:
+            return Broken(f"{self._group} has terminated {', '.join(ended)}", Cause("host-ended"))
+        if len(self._joining.hosts) < self._count:
+            return self._find_hosts(states)
+        verdict = self._joining.verdict()
+        waiting = [f"{one} is {state} in {self._group}" for one, state in states.items() if state != "InService"]
+        if isinstance(verdict, Ok) and waiting:
+            return Pending(", ".join(waiting))
+        return verdict
+
+    def _find_hosts(self, states: Mapping[str, str]) -> Pending | Broken:
+        """Add the members that have begun to run, and tell why others do not."""
+        cluster, joining = self._cluster, self._joining
+        cluster.refresh()
+        for host in cluster.hosts:
+            if host.instance_id in states and host not in joining.hosts:
+                joining.add(host)
+        for instance in cluster.stopped:
+            if instance.instance_id in states and instance.state != "pending":
+                console = as_target(cluster.target).console(instance)[-1500:].strip()
+                reason = f"{instance.instance_id} is {instance.state}; its console ends with:\n{console}"
+                return Broken(reason, Cause("host-ended", host=instance.instance_id))
+        why = self._failures.why([self.name]) if len(states) < self._count else ""
+        seen = f"{len(joining.hosts)} of {self._count} new hosts run{why}"
+        if why and self._retries.passed:
+            return Broken(seen, Cause("no-capacity", self.name))
+        return Pending(seen)
+
+
 def await_new_hosts(
     cluster: Cluster, group: str, known: Collection[str], count: int, *, drivers: Collection[str], within: float
 ) -> list[Host]:
@@ -122,52 +215,8 @@ def await_new_hosts(
     They have to be in service and to have joined, and all servers have to be healthy voters. Raises DeployError with
     the cause. They get `within` seconds, or more if the cluster's first hosts needed that.
     """
-    deadline, secrets = Deadline.after(max(within, seconds_to_boot(cluster.timeline))), cluster.secrets
-    prepare = partial(deliver, secrets, cluster.roles, deadline) if secrets and secrets.for_hosts else None
-    watch = HostWatch(deadline, prepare, lambda host: as_target(cluster.target).console(host.instance))
-    launches = LaunchFailures(as_target(cluster.target).client, cluster.run_id, deadline.clock)
-    (name,) = {host.instance.group for host in cluster.hosts if host.instance_id in known}
-    retries = Deadline.after(LAUNCH_SECONDS)  # AWS repeats a failed launch, such as in another zone
-    new: list[Host] = []
-
-    def probe() -> Verdict:
-        if broken := watch.broken:
-            return broken
-        states = {one: state for one, state in members(scaling_group(cluster, group)).items() if one not in known}
-        if ended := [str(host) for host in new if host.instance_id not in states]:
-            return Broken(f"{group} has terminated {', '.join(ended)}", Cause("host-ended"))
-        if len(new) < count:
-            cluster.refresh()
-            for host in [host for host in cluster.hosts if host.instance_id in states and host not in new]:
-                new.append(host)
-                watch.add(host)
-                note_hosts(cluster)
-            if dead := [one for one in cluster.stopped if one.instance_id in states and one.state != "pending"]:
-                console = as_target(cluster.target).console(dead[0])[-1500:].strip()
-                reason = f"{dead[0].instance_id} is {dead[0].state}; its console ends with:\n{console}"
-                return Broken(reason, Cause("host-ended", host=dead[0].instance_id))
-            why = launches.why([name]) if len(states) < count else ""
-            seen = f"{len(new)} of {count} new hosts run{why}"
-            return Broken(seen, Cause("no-capacity", name)) if why and retries.passed else Pending(seen)
-        if down := [str(host) for host in new if not watch.is_up(host)]:
-            return Pending(f"SSH does not answer on {', '.join(down)}")
-        verdict = all_of([HostsJoined(tuple(new), tuple(sorted(drivers))).verdict(cluster)])
-        if isinstance(verdict, Ok) and isinstance(lacking := equipped(cluster), Pending):
-            return lacking
-        if isinstance(verdict, Ok):
-            verdict = all_of(verdicts(cluster, server_checks(cluster)))
-        # An agent that is enabled in the image answers before the user data has restarted it with its role.
-        if isinstance(verdict, Broken) and not all(map(is_configured, new)):
-            return Pending(verdict.reason, verdict.cause)
-        waiting = [f"{one} is {state} in {group}" for one, state in states.items() if state != "InService"]
-        return Pending(", ".join(waiting)) if waiting and isinstance(verdict, Ok) else verdict
-
-    try:
-        wait_until(f"healthy new {name}", lambda: probe_aws(probe), deadline=deadline, interval=_INTERVAL)
-    except (BrokenError, WaitTimeout) as error:
-        logs = "" if watch.broken else stuck_hosts([(host.name, host) for host in new], as_target(cluster.target))
-        causes = named(error.causes, {host.instance_id: host.name for host in new})
-        raise DeployError(f"{error.seen}{logs}{explained(cluster)}", causes=causes) from None
-    finally:
-        watch.stop()
-    return new
+    deadline = Deadline.after(max(within, seconds_to_boot(cluster.timeline)))
+    with closing(Joining(cluster, deadline, drivers)) as joining:
+        launches = _Launches(cluster, group, known, count, joining)
+        joining.wait(f"healthy new {launches.name}", launches.probe)
+    return joining.hosts
