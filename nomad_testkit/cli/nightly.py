@@ -34,7 +34,7 @@ from nomad_testkit.settings import DEPLOYING
     help="How long a red night searches for the change that broke it; 0 turns that off "
     "(default: 600, and 0 on AWS). Environment: NIGHTLY_CULPRIT_TIME.",
 )
-@settings_options(*DEPLOYING, "example", "timeout", "artifacts", "baseline", "accept_losses")
+@settings_options(*DEPLOYING, "example", "timeout", "artifacts", "baseline", "accept_losses", "boot")
 @json_option
 def nightly(
     pytest_options: tuple[str, ...],

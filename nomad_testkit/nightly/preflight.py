@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import check_ami_set
+from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.settings import chosen_example
@@ -19,6 +20,7 @@ from nomad_testkit.provision.terraform.guards.preflight import preflight as refu
 from nomad_testkit.provision.terraform.validation import validate_example
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 _NOT_BUILT_YET = "ami-00000000000000000"
 
@@ -56,6 +58,8 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
         recipes = {}
     topology = mark_for(example) if example.security.lacking else "encrypted"
     fitting = ["rollout", "compare", "audit", topology, "basics", "reboot"]
+    if settings.target == EmbeddedTarget.name and (settings.boot or accelerator.has_kvm()):
+        fitting.append("boot")
     if recipes or given:
         fitting.insert(0, "ami")
     plan = Plan(example, suites or fitting, recipes, given)

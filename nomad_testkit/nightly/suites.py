@@ -21,7 +21,9 @@ from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import SUITE, Project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.operations.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.report.model import RunReport
+from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -62,6 +64,10 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
     ]
     if plan.boots_vendor_images:
         options.append("--nomad-source-required")
+    if "boot" in plan.suites and not request.suites and not project.settings.boot:
+        options.append("--nomad-may-skip=boot")  # nobody asked for it, and the AMI may have no kernel
+    if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name:
+        store_substitutions(places.artifacts, [_why_not_booted(request, plan)])
     if built.new:
         options += ami_options("ami", built.amis)
     if not start.is_given:
@@ -82,6 +88,12 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
     if built.baseline:  # last, since the setting may name a file that does not exist yet
         options.append(f"--nomad-baseline={built.baseline}")
     return run_session(options, quiet=request.quiet)
+
+
+def _why_not_booted(request: Request, plan: Plan) -> str:
+    if request.suites or plan.example is None:
+        return f"{NOT_BOOTED}: the suite boot has not run"
+    return f"{NOT_BOOTED}: {NO_KVM}"
 
 
 def record_start(request: Request, project: Project, plan: Plan, built: Built, file: Path) -> Tested:

@@ -61,6 +61,7 @@ _MARKERS = {
     "rollout": "a cluster whose hosts are replaced under traffic, from --nomad-from-ami to --nomad-ami",
     "compare": "a cluster that must have lost nothing since --nomad-baseline; runs only if -m mentions this marker",
     "basics": "each basic function of a deployed cluster, used once; the bundled tests run only if -m mentions this",
+    "boot": "a client that boots its AMI's own kernel in QEMU; the bundled tests run only if -m mentions this marker",
     "reboot": "a cluster whose hosts must survive a reboot; the bundled tests run only if -m mentions this marker",
     "connected": "an existing cluster from `nomad-testkit connect`; run these with --nomad-attach NAME",
     "audit": "the audit rules, on any cluster; the bundled ones run only if -m mentions this marker",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import Cause, CheckFailed, SettingsError
 from nomad_testkit.plugin import overrides, topologies
 from nomad_testkit.plugin.baseline_hooks import KNOWN, is_known
 from nomad_testkit.plugin.failures import Explained
@@ -116,6 +116,7 @@ def _image_rules(item: pytest.Item) -> tuple[str, ...]:
 
 def _judge_image(item: pytest.Item, checked: Sequence[str], defects: Sequence[Defect]) -> None:
     """Record what a test has found, and fail it unless all of that is waived."""
+    __tracebackhide__ = True
     from nomad_testkit.audit.findings import Report
     from nomad_testkit.audit.result import apply_waivers
 
@@ -124,8 +125,12 @@ def _judge_image(item: pytest.Item, checked: Sequence[str], defects: Sequence[De
     result = apply_waivers(report, [one for one in waivers_of(item.config) if one.rule in checked], {})
     entries = result.entries()
     _attach(item, entries, [entry for entry in entries if entry.status == "error"])
-    if result.findings:
-        pytest.fail(_image_failure(result.findings, item.config), pytrace=False)
+    if not result.findings:
+        return
+    text = _image_failure(result.findings, item.config)
+    if topologies.used_by(item):  # as any failure of a cluster, it gets the evidence
+        raise CheckFailed(text, causes=[Cause(one.rule, " ".join(one.hosts)) for one in result.findings])
+    pytest.fail(text, pytrace=False)
 
 
 def _image_failure(findings: Sequence[Finding], config: pytest.Config) -> str:

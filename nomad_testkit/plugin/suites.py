@@ -13,7 +13,7 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.session import SETTINGS
 from nomad_testkit.settings import Settings
 
-_ON_REQUEST = ("audit", "basics", "compare", "reboot")
+_ON_REQUEST = ("audit", "basics", "boot", "compare", "reboot")
 """Collected only by name: a new rule must fail no other selection, and nobody expects a reboot unasked."""
 _NEEDS_OWN_SUBJECT = {
     "test_ami": "tests an AMI on an instance of its own",

@@ -26,8 +26,8 @@ DEFAULT = "colocated"
 CONNECTED = "connected"
 """The mark of tests for a cluster that `nomad-testkit connect` found, which no example describes."""
 MARKER = "nomad_topology"
-_DISRUPTIVE = ("test_basics", "test_reboot")
-"""The bundled modules that restart agents or hosts of the session's cluster, in the order in which they run."""
+_DISRUPTIVE = ("test_boot", "test_basics", "test_reboot")
+"""The bundled modules that add or restart hosts or agents of the session's cluster, in the order in which they run."""
 
 
 def bundled_module(path: Path) -> str:

@@ -359,6 +359,9 @@ class Settings:
     accept_losses: bool = setting_field(
         False, read.switch, None, "list what the cluster has lost since the baseline or in a rollout, and do not fail"
     )
+    boot: bool = setting_field(
+        False, read.switch, None, "let a night boot the AMI's kernel also without KVM, on an emulated processor"
+    )
     job_pre_script: Path | None = setting_field(
         None, read.file, "FILE", "script that runs once before a cluster's jobs, with the variables of `env`"
     )
@@ -575,7 +578,7 @@ OF_EXAMPLE = (
 """The settings that fit only one example."""
 SOURCES = ("source_mirror", "source_stand_in")
 """Where the embedded EC2 gets the source AMIs of templates."""
-_RARELY_USED = ("audit_strict", "accept_losses", "source_required", *SOURCES)
+_RARELY_USED = ("audit_strict", "boot", "accept_losses", "source_required", *SOURCES)
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)
 """How an example is deployed."""
 JOBS = (

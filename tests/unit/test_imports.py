@@ -48,6 +48,7 @@ INSIDE = {
     "test_ami": "amis.inspection amis.inspection.defects audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
     "test_basics": "operations.basics audit.result plugin.audit_hooks",
+    "test_boot": "amis.inspection.defects operations.boot operations.boot.client substitutions",
     "test_cluster": (
         "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks "
         "operations.project_jobs.verdicts suite.own_jobs"

@@ -1,4 +1,4 @@
-"""What the `ami` suite can find in an image, under the rule names that waivers take."""
+"""What the suites `ami` and `boot` can find in an image, under the rule names that waivers take."""
 
 from __future__ import annotations
 
@@ -11,6 +11,18 @@ from nomad_testkit.audit.findings import Finding
 
 PACKER_KEY, MACHINE_ID = "ami-packer-key", "ami-machine-id"
 _AGENTS = ("consul", "nomad")
+BOOT_RULES = {
+    "boot-kernel": "Run update-grub after the kernel's installation, and check GRUB_DEFAULT.",
+    "boot-kernel-argument": "Run update-grub after the change of GRUB's settings.",
+    "boot-cgroup": "Remove the kernel argument that disables the controller.",
+    "boot-ena": "Install a kernel with the module ena, and do not blacklist it.",
+    "boot-sysctl": "Load the key's module at boot, or correct or remove the line.",
+    "boot-module": "Install the module for the AMI's kernel, or remove the line.",
+    "boot-mount": "Correct or remove the line of /etc/fstab.",
+    "boot-swap": "Create the swap file with dd or fallocate, and run mkswap on it.",
+    "boot-root-size": "Install growpart, and leave cloud-init's modules growpart and resizefs on.",
+    "boot-unit": "Correct or disable the unit.",
+}
 RULES = {
     "ami-no-agent": "Install Nomad or Consul in the template.",
     **{f"ami-{agent}-version": f"Install the version of {agent} that the settings name." for agent in _AGENTS},
@@ -26,6 +38,7 @@ RULES = {
     "ami-failed-unit": "Correct or disable the unit.",
     "ami-slow-boot": "`systemd-analyze blame` on a host shows what takes the time.",
     "ami-reboot": "Make the host come back from a reboot as it was before.",
+    **BOOT_RULES,
 }
 """The remedy of each rule."""
 _FINDS = "nomad_testkit_finds"
