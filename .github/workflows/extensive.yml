@@ -20,6 +20,7 @@ jobs:
         suite:
           - ami-extensive
           - audit-extensive
+          - boot
           - docker-extensive
           - docs
           - faults-extensive
@@ -49,5 +50,5 @@ jobs:
           SUITE: ${{ matrix.suite }}
         # In a delegated cgroup: the new Debian has no systemd that could give the hosts one.
         run: >-
-          sudo systemd-run --quiet --scope --property=Delegate=yes env CI=true "PATH=$PATH"
+          sudo systemd-run --quiet --scope --property=Delegate=yes env CI=true EXPECT_KVM=1 "PATH=$PATH"
           .ci/fresh python3 -m nomad_testkit.setup tox -e "$SUITE"

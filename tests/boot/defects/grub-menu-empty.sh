@@ -1,0 +1,4 @@
+#!/bin/sh
+set -eu
+# As when update-grub writes to a full disk.
+: >/boot/grub/grub.cfg

@@ -1,0 +1,4 @@
+#!/bin/sh
+set -eu
+# Old kernels are deleted by hand, and the wrong ones.
+rm /boot/vmlinuz-*

@@ -1,0 +1,3 @@
+#!/bin/sh
+set -eu
+touch /etc/growroot-disabled
