@@ -9,6 +9,7 @@ from command_line import call
 
 from nomad_testkit.ec2 import image_updates
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, Run
+from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.imported import ImportedImage, images_path, imported_images, purge_deleted
 
 OF_02: dict[str, Any] = {
@@ -54,6 +55,21 @@ def test_one_that_cannot_be_read_is_left_out_and_kept(facts: Any, said: str, cap
     assert f"{path} " in caplog.text
     assert said in caplog.text
     assert path.exists()
+
+
+def test_launch_attributes_survive_tags_and_mixes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(imported, "_mixes", [])
+    attributes = {"RootDeviceName": "/dev/sda1", "ImdsSupport": "v2.0", "BootMode": "uefi"}
+    stored("ami-1", "ami.json", {**OF_02, "attributes": attributes})
+    imported.tag_image("ami-1", [{"Key": "kept", "Value": "yes"}])
+    imported.include_mix("ami-2", tmp_path, "ami-1")
+    assert [attributes.items() <= image.local().attributes.items() for image in imported_images()] == [True, True]
+
+
+def test_an_earlier_import_gets_no_attributes_by_its_name() -> None:
+    name = "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-amd64-server-20260301"
+    stored("ami-1", "image.json", {**OF_02, "name": name, "owner_id": "099720109477"})
+    assert [image.local().attributes for image in imported_images()] == [{}]
 
 
 def test_a_deleted_image_keeps_its_files_while_a_cloud_of_an_earlier_release_runs(tmp_path: Path) -> None:
