@@ -2,16 +2,21 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
 from botocore.config import Config
 
+from nomad_testkit.amis.export import exported
 from nomad_testkit.downloads.source_images.catalogue import launch_attributes
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.stand_in import StandIn
+from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, Run
+from nomad_testkit.targets.embedded.imported import imported_images
 
 UBUNTU, OWN = "ami-00000000000002404", "ami-000000000000000aa"
 NOBLE, AMAZON_LINUX = "ubuntu/images/*noble-24.04-amd64-server-*", "al2023-ami-2023*-x86_64"
@@ -138,3 +143,12 @@ def test_stand_in_needs_the_architecture_that_was_asked_for(lab: Lab) -> None:
     of_run(lab, AMI).run_instances(ImageId="ami-09730698a875f6abd", **arm)
     of_run(lab, AMI, NOBLE.replace("amd64", "arm64")).run_instances(ImageId=AMI, **arm)
     refused("InvalidParameterValue", of_run(lab, OWN, NOBLE).run_instances, ImageId=OWN, **arm)
+
+
+def test_stored_ami_keeps_the_attributes(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path))
+    monkeypatch.setattr(Run, "find", lambda _: SimpleNamespace(folder=tmp_path))
+    target: Any = SimpleNamespace(client=lab.client, login_user=lambda _: "ubuntu", ec2=lab.machines)
+    with exported(target, UBUNTU, run_id="nt-1", progress=print):
+        (image,) = imported_images()
+    assert OF_NOBLE.items() <= image.local().attributes.items()
