@@ -17,7 +17,6 @@ from nomad_testkit.checks.actions.tasks import STARTS, drivers_of, started
 from nomad_testkit.checks.host_state import node_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import sshd_answers
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.qemu import accelerator
@@ -32,7 +31,7 @@ from nomad_testkit.errors import (
     WaitTimeout,
 )
 from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.jobs.probes import Probe
+from nomad_testkit.jobs.probes import Probe, driver_states
 from nomad_testkit.operations.boot import NO_KVM, NOT_BOOTED, in_effect
 from nomad_testkit.operations.boot.in_effect import Finding
 from nomad_testkit.operations.boot.launch import virtual_twin
@@ -41,7 +40,7 @@ from nomad_testkit.operations.boot.progress import NO_ADDRESS, BootProgress
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.reboot.coming_back import Expected, failure_of, not_tried
 from nomad_testkit.operations.reboot.hosts import client_groups, remove_nodes
-from nomad_testkit.operations.rollout.new_hosts import Joining, seconds_to_boot
+from nomad_testkit.operations.rollout.new_hosts import DRIVER_MISSING, Joining, seconds_to_boot
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -49,6 +48,8 @@ from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 _LEAST_SECONDS = 300.0
 """For a boot with KVM. The search for a culprit shortens the timeout to what containers need."""
+_FINGERPRINT_SECONDS = 40.0
+"""Nomad looks for a driver's software every 30 s."""
 _INTERVAL = 1.0
 
 
@@ -70,7 +71,7 @@ def virtual_client(cluster: Cluster, artifacts: Path, *, may_emulate: bool) -> I
     client = None
     try:
         with virtual_twin(cluster, model) as instance_id:
-            progress = BootProgress(ec2, instance_id, kernel=facts.started, slowness=slowness)
+            progress = BootProgress(ec2, instance_id, kernel=facts.started, ssh_port=model.ssh.port)
             evidence = artifacts / cluster.run_id / f"console-{instance_id}.log"
             client = VirtualClient(cluster, progress, facts, tuple(drivers), slowness, evidence)
             yield client
@@ -112,6 +113,7 @@ class VirtualClient:
     has_joined: bool = False
     has_failed: bool = False
     """Whether the wait for its join has ended without one."""
+    _driver_wait: Deadline | None = None
     _reported: set[tuple[str, str]] = field(default_factory=set)
 
     def await_join(self, within: float) -> None:
@@ -129,18 +131,24 @@ class VirtualClient:
 
     def _joined(self, joining: Joining) -> Verdict:
         booted = self._booted()
-        if isinstance(booted, Broken) or self.host is None:
+        if isinstance(booted, Broken) or self.host is None or not (joining.hosts or self.progress.has_sshd):
             return booted
-        if self.host not in joining.hosts:
+        # Before the boot is over: its user data may wait for what `joining` delivers.
+        if not joining.hosts:
             joining.add(self.host)
-        # Its user data may wait for what `joining` delivers, and a failed agent ends the wait before the boot is over.
         verdict = joining.verdict()
-        if isinstance(verdict, Broken) or isinstance(booted, Ok):
-            return verdict
-        return booted
+        if isinstance(booted, Pending) and not isinstance(verdict, Broken):
+            return booted
+        if isinstance(verdict, Pending) and any(cause.kind == DRIVER_MISSING for cause in verdict.causes):
+            self._driver_wait = self._driver_wait or Deadline.after(self.slowness * _FINGERPRINT_SECONDS)
+            if self._driver_wait.passed:
+                lacking = [cause.subject for cause in verdict.causes]
+                states = driver_states(once_started(lambda: node_of(self.cluster, joining.hosts[0])), lacking)
+                return Broken(f"unlike a container of its AMI, it {states}", verdict.causes)
+        return verdict
 
     def _booted(self) -> Verdict:
-        """Return Ok once systemd has tried all units, and sshd answers."""
+        """Return Ok once systemd has tried all units, and sshd listens."""
         name = self.progress.instance_id
         facts = find_instances(as_target(self.cluster.target).client("ec2"), ids=[name])[name]
         state = facts["State"]["Name"]
@@ -156,8 +164,8 @@ class VirtualClient:
             self.host = next(host for host in self.cluster.hosts if host.instance_id == name)
         if not self.progress.is_over:
             return Pending(f"its boot is not over; the console ends with: {self.progress.last_line()}")
-        if isinstance(ssh := sshd_answers(self.host), Pending):
-            return Pending(f"its boot is over, but SSH does not answer: {ssh.seen}", Cause("host-silent"))
+        if not self.progress.has_sshd:
+            return Pending("its boot is over, but it has no address or no sshd yet")
         return Ok("it has booted")
 
     def new_findings(self) -> list[Finding]:

@@ -13,7 +13,8 @@ from nomad_testkit.wait import Broken
 MOST_BOOTS = 5
 """User data may reboot a host, and so may its first boot. More boots than these are a loop."""
 _MOST_CLUES = 6
-_MOVES_TO_A_LINE = re.compile(r"\x1b\[\d*;?\d*H")
+_MOVES_TO_A_LINE = re.compile(r"\x1b\[\d*(;0*1)?H")
+"""Only to its first column: the BIOS also places the cursor in the middle of a word."""
 _ESCAPES = re.compile(r"\x1b(\[[0-9;?=!]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[()].|.)|[\x00-\x08\x0b-\x1f\x7f]")
 _TIME = re.compile(r"^\[\s*\d+\.\d+\] ")
 _WITHOUT_INITRAMFS = "attempting initrdless boot"
@@ -42,7 +43,7 @@ STAGES = (
         "the boot code of the disk, which grub-install writes, or /boot/efi/EFI/BOOT",
     ),
     Stage("GRUB", r"grub rescue>", r"error: ", "/boot/grub, which does not fit the boot code: run grub-install"),
-    Stage("GRUB", r"Enter username:", r"error: ", f"/{MENU}, whose default entry needs a password: add --unrestricted"),
+    Stage("GRUB", r"Enter username:", r"error: ", f"/{MENU}, whose default entry is locked, and lacks --unrestricted"),
     Stage(
         "GRUB",
         r"(^|\s)grub>|you need to load the kernel first|Failed to boot both default and fallback",
@@ -74,7 +75,7 @@ STAGES = (
 def plain(output: str) -> str:
     r"""Return a terminal's output without its control sequences.
 
-    >>> plain("\x1b[0;1;31mFAILED\x1b[0m\r\n\x1b[5;1Herror")
+    >>> plain("\x1b[0;1;31mFAILED\x1b[0m\r\n\x1b[5;1Her\x1b[05;03Hror")
     'FAILED\nerror'
     """
     lines = _ESCAPES.sub("", _MOVES_TO_A_LINE.sub("\n", output).replace("\r", "\n")).splitlines()

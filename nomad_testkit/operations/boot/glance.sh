@@ -5,3 +5,4 @@ for unit in network.target systemd-networkd.service NetworkManager.service; do
     [ ! -L "/run/systemd/units/invocation:$unit" ] || echo has-network-manager
 done
 grep -qF -- "-- $ADDRESS" /proc/net/fib_trie && echo has-address
+grep -qE ":$PORT [0:]+ 0A " /proc/net/tcp /proc/net/tcp6 && echo has-sshd
