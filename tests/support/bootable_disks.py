@@ -24,7 +24,7 @@ def vendor_root(archive: Path) -> Path:
 
 def vendor_disk(layout: str, archive: Path, disk: Path) -> Path:
     """Make the raw disk of ``debian`` or ``ubuntu``."""
-    command = ["unshare", "--mount", "bash", SCRIPTS / "vendor_disk.sh", layout, archive, disk]
+    command = ["unshare", "--mount", "bash", str(SCRIPTS / "vendor_disk.sh"), layout, str(archive), str(disk)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-2000:]
     return disk

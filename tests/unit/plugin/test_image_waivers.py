@@ -11,6 +11,7 @@ from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY, RULES,
 from nomad_testkit.amis.inspection.remedies import template_lines
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.suite import test_ami as suite
+from nomad_testkit.suite import test_boot
 
 # A plugin, since the fixtures of a conftest.py need not apply to tests outside of its folder.
 FIXTURES = """
@@ -118,7 +119,7 @@ def test_each_rule_belongs_to_a_test() -> None:
     tests = {name: test for name, test in vars(suite).items() if name.startswith("test_")}
     agents = [{"agent": "consul"}, {"agent": "nomad"}]
     declared = {rule for test in tests.values() for agent in agents for rule in rules_of(test, agent)}
-    assert declared == set(RULES)
+    assert declared | set(rules_of(test_boot.test_its_settings_are_in_effect, {})) == set(RULES)
     assert [name for name, test in tests.items() if not rules_of(test, {"agent": "nomad"})] == ["test_audit_warnings"]
 
 
