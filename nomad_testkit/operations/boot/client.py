@@ -11,7 +11,7 @@ from typing import cast
 from nomad_testkit import setup, substitutions
 from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.checks import Verdict
-from nomad_testkit.checks.actions.calls import has_bridge, try_calls
+from nomad_testkit.checks.actions.calls import has_bridge, http_probes, try_calls
 from nomad_testkit.checks.actions.results import Result, Trial
 from nomad_testkit.checks.actions.tasks import STARTS, drivers_of, started
 from nomad_testkit.checks.host_state import node_of
@@ -33,6 +33,7 @@ from nomad_testkit.errors import (
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.jobs.probes import Probe, driver_states
 from nomad_testkit.operations.boot import NO_KVM, NOT_BOOTED, in_effect
+from nomad_testkit.operations.boot.console import STOPPED
 from nomad_testkit.operations.boot.in_effect import Finding
 from nomad_testkit.operations.boot.launch import virtual_twin
 from nomad_testkit.operations.boot.observation import Observation, observe
@@ -188,16 +189,20 @@ class VirtualClient:
         return in_effect.findings(seen, needs_ena=self.progress.machine["nitro"])
 
     def run_jobs(self) -> None:
-        """Require that a task of each driver completes, and that one in each kind of network answers."""
+        """Require that a task of each driver runs, and that one in each kind of network answers."""
         cluster, host, within = self.cluster, self._joined_host(), self.slowness * STARTS
         node = once_started(lambda: node_of(cluster, host))
+        # No driver gets a second task: on an emulated host, one of exec takes a minute.
+        serving = {probe.driver for probe in http_probes(node)} if drivers_of(node) else set()
+        others = [(host, Probe(node, name)) for name in drivers_of(node) if name not in serving]
         with self._explained("cannot run jobs"):
-            trial = Trial(cluster, "a task of each driver completes in a virtual machine")
-            with started(cluster, "batch", [(host, Probe(node, name)) for name in drivers_of(node)], within) as tasks:
-                results = [Result(host, f"{one.probe.driver} task", one.outcome) for one in tasks]
-                trial.conclude(results, needs="a driver for a probe job")
-            with suppress(NothingLookedAt):  # the security groups admit no caller, as the report says
+            with suppress(NothingLookedAt):  # its tasks run, but the security groups admit no caller
                 try_calls(cluster, within=within, only=host)
+            if others or not serving:
+                trial = Trial(cluster, "a task of each driver completes in a virtual machine")
+                with started(cluster, "batch", others, within) as tasks:
+                    results = [Result(host, f"{one.probe.driver} task", one.outcome) for one in tasks]
+                    trial.conclude(results, needs="a driver for a probe job")
         if not has_bridge(node):
             not_tried(cluster, f"bridge network on {host.name}", "needs the CNI plugins")
 
@@ -232,8 +237,10 @@ class VirtualClient:
             if unsupported := self._unsupported(seen, error.causes):
                 raise NotBooted(unsupported) from None
             reason = error.seen if isinstance(error, BrokenError | WaitTimeout) else str(error)
-            lines = [f"{self.host or self.progress.instance_id} {what} as a virtual machine: {reason}"]
-            lines += self._explanations(seen, error.causes) if seen else []
+            lines = reason.splitlines()
+            if seen:
+                lines = self._with_explanations(lines, seen, error.causes)
+            lines[0] = f"{self.host or self.progress.instance_id} {what} as a virtual machine: {lines[0]}"
             lines.append(f"its whole console: {self.keep_console()}")
             raise CheckFailed(redact("\n".join(lines)), causes=error.causes) from None
 
@@ -250,14 +257,17 @@ class VirtualClient:
         # It explains nothing that has happened before the root was mounted.
         return "; ".join(self.progress.machine["unsupported"]) if seen else ""
 
-    def _explanations(self, seen: Observation, causes: Sequence[Cause]) -> list[str]:
-        lines = []
-        if seen.lines("network") and any(cause.kind == NO_ADDRESS for cause in causes):
-            lines.append(f"these name a MAC address or turn the configuration off: {', '.join(seen.lines('network'))}")
-        lines += [one.found for one in self._findings(seen) if one.rule != in_effect.NOT_TESTED]
+    def _with_explanations(self, lines: list[str], seen: Observation, causes: Sequence[Cause]) -> list[str]:
+        found = [one.found for one in self._findings(seen) if one.rule != in_effect.NOT_TESTED]
+        kinds = {cause.kind for cause in causes}
+        if STOPPED in kinds and found:  # the console also has errors that the boot would have survived
+            return [found[0], *lines, *found[1:]]
+        if NO_ADDRESS in kinds and seen.lines("network"):
+            files = ", ".join(seen.lines("network"))
+            found.insert(0, f"these name a MAC address or turn the configuration off: {files}")
         if awaited := in_effect.awaited(seen):
-            lines.append(f"its boot waits for {', '.join(awaited)}")
-        return lines
+            found.append(f"its boot waits for {', '.join(awaited)}")
+        return [*lines, *found]
 
     def keep_console(self) -> Path:
         """Write the whole console to the evidence, and return the file."""

@@ -10,6 +10,8 @@ from nomad_testkit.ec2.machines.spec import POWERED_ON
 from nomad_testkit.errors import Cause, stable
 from nomad_testkit.wait import Broken
 
+STOPPED = "boot-stopped"
+"""The kind of cause for a boot that has given up."""
 MOST_BOOTS = 5
 """User data may reboot a host, and so may its first boot. More boots than these are a loop."""
 _MOST_CLUES = 6
@@ -117,7 +119,7 @@ def _described(stage: Stage, line: str, before: list[str], kernel: str) -> Broke
     reason = [f"the boot stops in {stage.name}: {shown[0]}", *(f"    {one}" for one in shown[1:])]
     if stage.behind:
         reason.append(f"look at {stage.behind.format(kernel=kernel or '*')}")
-    return Broken("\n".join(reason), Cause("boot-stopped", f"{stage.name}: {stable(shown[0])}"))
+    return Broken("\n".join(reason), Cause(STOPPED, f"{stage.name}: {stable(shown[0])}"))
 
 
 def waits_at_menu(console: str, screen: str) -> bool:

@@ -54,7 +54,7 @@ class BootProgress:
         self._at_menu = self._at_menu + 1 if console.waits_at_menu(serial, screen) else 0
         if self._at_menu >= _LOOKS_AT_MENU:
             reason = f"GRUB waits for a key in its menu; look at the timeout in /{MENU}, and at /boot/grub/grubenv"
-            return Broken(reason, Cause("boot-stopped", "GRUB: menu"))
+            return Broken(reason, Cause(console.STOPPED, "GRUB: menu"))
         if self.machine["takes_commands"] and self._next_glance.passed:
             return self._glance(address)
         return None
@@ -68,7 +68,7 @@ class BootProgress:
         finally:
             self._next_glance = Deadline.after(_GLANCE_SECONDS)
         if "maintenance" in facts:
-            return Broken("the boot stops in systemd's emergency mode", Cause("boot-stopped", "systemd"))
+            return Broken("the boot stops in systemd's emergency mode", Cause(console.STOPPED, "systemd"))
         self.is_over = any(state in facts for state in _OVER)
         self.has_sshd = "has-sshd" in facts and "has-address" in facts
         if "has-address" in facts:
