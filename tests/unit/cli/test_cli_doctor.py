@@ -101,7 +101,7 @@ def test_doctor_looks_for_what_applies_terraforms_examples(tmp_path: Path, monke
     [
         ("", set()),
         ("nomad_egress = true", {"slirp4netns"}),
-        ("nomad_template = node.pkr.hcl", {"packer", "bsdtar", "sfdisk", "qemu-img"}),
+        ("nomad_template = node.pkr.hcl", {"packer", "bsdtar", "sfdisk", "qemu-img", "mcopy"}),
         ("nomad_example = plain", {"tofu"}),
         ("nomad_example = balanced", {"tofu", "haproxy"}),
         ("nomad_jobs = web.nomad.hcl", {"docker-registry", "skopeo"}),
