@@ -224,7 +224,8 @@ def _content(described: dict[str, Any], *, names: bool = False) -> str:
     content = {kind: described[key] for kind, key in kinds.items() if described[key]}
     if names:
         return ", ".join(f"{kind} {name}" for kind, each in content.items() for name in each) or "nothing"
-    return ", ".join(f"{len(each)} {kind}{'s' * (len(each) > 1)}" for kind, each in content.items()) or "nothing"
+    counts = [f"{len(each)} {kind}s" if len(each) > 1 else f"1 {kind}" for kind, each in content.items()]
+    return ", ".join(counts) or "nothing"
 
 
 def _environment(ec2: EmbeddedEc2) -> ShellEnvironment:

@@ -84,7 +84,8 @@ def _destroy(run: Run, say: Progress, *, force: bool) -> str:
         return f"{run.run_id} had created nothing"
     if is_connected(description):
         called = str(run)
-        with suppress(*[TestkitError] * force), attach_target(description["target"]) as source:
+        tolerated = [TestkitError] if force else []
+        with suppress(*tolerated), attach_target(description["target"]) as source:
             provisioner_of(run)(run, source).destroy(say)
         run.forget()
         return f"forgot {called}; the cluster itself runs on: nothing was destroyed"

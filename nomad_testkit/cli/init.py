@@ -94,7 +94,8 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
         text += [f"{key}: {facts[key]}" for key in ("example", "template") if facts[key]]
-        text += [f"jobs: {', '.join(found.jobs)}"] * bool(found.jobs)
+        if found.jobs:
+            text.append(f"jobs: {', '.join(found.jobs)}")
         text += [f"note: {note}" for note in found.notes]
     if names and "requirements.txt" not in names:
         text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
@@ -136,10 +137,12 @@ def _shown(review: Review) -> list[str]:
         return [*lines, "the other checks passed, but the night may still stop at what was not validated or checked"]
     if not obstacles:
         return [*lines, "found no obstacle to the night"]
-    lines += ["", f"{len(obstacles)} obstacle{'s' * (len(obstacles) > 1)} to the night:", ""]
+    noun = "obstacles" if len(obstacles) > 1 else "obstacle"
+    lines += ["", f"{len(obstacles)} {noun} to the night:", ""]
     for number, one in enumerate(obstacles, 1):
         lines += one.shown(number)
-        lines += [""] * bool(lines[-1])
+        if lines[-1]:
+            lines.append("")
     return [*lines, "`nomad-testkit init` lists those that remain."]
 
 

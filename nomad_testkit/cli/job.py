@@ -437,7 +437,9 @@ def find_job(nomad: NomadClient, job_id: str, namespace: str | None, *, to_chang
 def stop_command(job_id: str, name: str | None, namespace: str | None) -> str:
     """Return the shell command that stops a job, whose id may contain any character."""
     options = [word for pair in (("--name", name), ("--namespace", namespace)) if pair[1] for word in pair]
-    return shlex.join(["nomad-testkit", "job", "stop", *map(str, options), *["--"] * job_id.startswith("-"), job_id])
+    if job_id.startswith("-"):  # it would be read as an option
+        options.append("--")
+    return shlex.join(["nomad-testkit", "job", "stop", *map(str, options), job_id])
 
 
 def job_to_run(nomad: NomadClient, spec: dict[str, Any], namespace: str | None, *, force: bool) -> Job:

@@ -37,8 +37,12 @@ def job_lines(events: Iterable[JobEvent]) -> list[str]:
         changed = bool(rows[0].change)
         cells = [["JOB", *(("BEFORE", "AFTER") if changed else ("RESULT",)), "CAUSE"]]
         for row in rows:
-            cells.append([row.job, *[row.before] * changed, row.after, row.cause])
-            cells += [[*[""] * (2 + changed), f"{'new ' * changed}warning: {text}"] for text in row.warnings]
+            if changed:
+                cells.append([row.job, row.before, row.after, row.cause])
+                cells += [["", "", "", f"new warning: {text}"] for text in row.warnings]
+            else:
+                cells.append([row.job, row.after, row.cause])
+                cells += [["", "", f"warning: {text}"] for text in row.warnings]
         widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
         lines += [f"{title}:", *(f"  {'  '.join(map(str.ljust, line, widths))}".rstrip() for line in cells)]
         lines.append(f"  {judged_line(rows)}")

@@ -110,7 +110,9 @@ class IniFiles:
         if texts:
             return f"add to {key} in {file.name}", lines
         header = [] if file.is_file() else ["[pytest]"]
-        return f"add to {file.name}", [*header, f"{key} ={' [' * toml}", *lines, *["]"] * toml]
+        if toml:
+            return f"add to {file.name}", [*header, f"{key} = [", *lines, "]"]
+        return f"add to {file.name}", [*header, f"{key} =", *lines]
 
     def settings(self, options: Mapping[str, Any], environ: Mapping[str, str], skip: Collection[str] = ()) -> Settings:
         """Combine options, the environment and these files, whose settings in `skip` are not read."""

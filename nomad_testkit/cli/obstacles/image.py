@@ -55,12 +55,15 @@ def check_image(review: Review, read: ReadTemplate, build: Build, settings: Sett
         found = " and ".join(_FOUND[rule] for rule in rules)
         review.note(f"{template} runs a script that cannot be read; unless it cleans up, {found}, and the night fails")
         return
-    remedies = [
-        Remedy(f"in {template}, {place}" + f" ({build.blocks[0].place})" * (rule == PACKER_KEY), [line])
-        for rule in rules
-        for place, line in template_lines(rule, read.outline.argument)
-    ]
-    remedies += [Remedy("add a provisioner that installs an agent")] * (_NO_AGENT in rules)
+    remedies = []
+    for rule in rules:
+        for place, line in template_lines(rule, read.outline.argument):
+            action = f"in {template}, {place}"
+            if rule == PACKER_KEY:
+                action += f" ({build.blocks[0].place})"
+            remedies.append(Remedy(action, [line]))
+    if _NO_AGENT in rules:
+        remedies.append(Remedy("add a provisioner that installs an agent"))
     waivers = waiver_lines(Defect(rule, "").finding() for rule in rules)
     remedies.append(review.setting(WAIVERS, *waivers, action="or, to accept the image as it is, {}"))
     listed = "".join(f"\n- {rule}: {_FOUND[rule]}" for rule in rules)
@@ -108,7 +111,9 @@ def _commands(read: ReadTemplate, build: Build) -> Iterator[str | None]:
         if step.type == "shell-local":
             continue
         inline = block.value("inline")
-        for item in inline if isinstance(inline, list) else [inline] * bool(inline):
+        if not isinstance(inline, list):
+            inline = [inline] if inline else []
+        for item in inline:
             run += [text or str(item) for text in read.texts(item)]
         for key in ("script", "scripts", "playbook_file", "playbook_files"):
             for text in read.texts(block.value(key)):
@@ -120,7 +125,8 @@ def _commands(read: ReadTemplate, build: Build) -> Iterator[str | None]:
             if (read.cwd / text).name not in (renamed := str(block.value("destination"))) and renamed[-1] != "/":
                 # It is run under its new name.
                 is_run = any(Path(renamed).name in one.text("inline") for _, one in read.steps(build))
-                run += [_script(read.cwd / text)] * (is_run and os.path.isfile(read.cwd / text))  # noqa: PTH113
+                if is_run and os.path.isfile(read.cwd / text):  # noqa: PTH113
+                    run.append(_script(read.cwd / text))
     while run:
         yield (text := run.pop())
         words = set(re.findall(r"[\w.-]+", text or ""))

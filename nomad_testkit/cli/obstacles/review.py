@@ -54,7 +54,9 @@ class Obstacle:
         """Yield its lines. Those to paste are not indented, since an ini file would read them as part of a value."""
         yield from textwrap.indent(f"{number}. {safe(self.what)}", "   ").lstrip().splitlines()
         for one in self.remedies:
-            text = safe(one.action) + ":" * bool(one.lines)
+            text = safe(one.action)
+            if one.lines:
+                text += ":"
             yield from (
                 f"   {line}" for line in textwrap.wrap(text, _WIDTH, break_long_words=False, break_on_hyphens=False)
             )

@@ -36,4 +36,8 @@ def ini_path(path: Path, root: Path) -> str:
     text = os.path.relpath(path, root)
     if not text.isprintable():
         raise UsageError(f"found {text!r}, expected a path without control characters; nothing was written")
-    return text if text == "." else f"./{text}" + "/" * text.endswith((" ", "\\"))
+    if text == ".":
+        return text
+    if text.endswith((" ", "\\")):  # an ini file would drop the space, or join the next line
+        text += "/"
+    return f"./{text}"

@@ -115,7 +115,9 @@ class RepositorySettings:
         self.lines += ["# The AMI.", f"nomad_template = {self.template}"]
         self._suggest("nomad_template", [other.path for other in templates[1:]])
         if len(builds := template.builds) > 1:
-            self.lines += [f"{'# ' * bool(n)}nomad_template_only = {build}" for n, build in enumerate(builds)]
+            first, *others = builds
+            self.lines.append(f"nomad_template_only = {first}")
+            self.lines += [f"# nomad_template_only = {build}" for build in others]
         if template.runs_in_folder(self.root):
             self.lines.append(f"nomad_template_cwd = {self._path(template.folder)}")
         files = var_files.find_var_files(template.folder, self.root, var_files.PACKER)
