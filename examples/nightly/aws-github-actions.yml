@@ -42,7 +42,7 @@ jobs:
       NOMAD_TESTKIT_TIMEOUT: "900"
       # A deployment that is estimated to cost more is refused. Remove this line for an example in Terraform.
       NOMAD_TESTKIT_AWS_BUDGET: "5"
-      # An instance or a cluster that lives longer (seconds) is destroyed.
+      # An instance or a cluster that lives longer is destroyed.
       NOMAD_TESTKIT_AWS_MAX_TIME: "7200"
     steps:
       - uses: actions/checkout@v7

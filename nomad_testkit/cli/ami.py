@@ -12,7 +12,7 @@ import click
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import FAILED, answer, columns, completing, json_option, main, progress, say
 from nomad_testkit.cli.lookup import opened_target
-from nomad_testkit.cli.options import Seconds, SettingValue, not_empty, repository_files, settings_of, settings_options
+from nomad_testkit.cli.options import Duration, SettingValue, not_empty, repository_files, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
@@ -194,7 +194,7 @@ def diff(old: str, new: str, whole: bool, user: str, old_user: str | None, as_js
 @click.option(
     "--suite", "suites", multiple=True, metavar="MARK", callback=not_empty, help="Run only this suite; can be repeated."
 )
-@click.option("--time-limit", type=Seconds(), metavar="SECONDS", help="The time limit of the search (default: 600).")
+@click.option("--time-limit", type=Duration(may_be_zero=False), help="The time limit of the search (default: 10m).")
 @settings_options(*(name for name in DEPLOYING if name not in _NOT_FOR_BISECT), "example", "timeout", every_aws=False)
 @json_option
 def bisect(
@@ -214,8 +214,6 @@ def bisect(
     from nomad_testkit.nightly.culprit.of_amis import bisect_amis
     from nomad_testkit.nightly.request import Request
 
-    if time_limit == 0:
-        raise click.BadParameter("found 0, expected more seconds", param_hint="'--time-limit'")
     request = Request(suites=suites, settings=given, pytest_options=pytest_options, culprit_seconds=time_limit)
     found = bisect_amis(request, old, new, say)
     answer(found.describe(), "\n".join(found.lines()), as_json=as_json)

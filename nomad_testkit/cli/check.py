@@ -13,7 +13,7 @@ import click
 
 from nomad_testkit.cli.group import FAILED, answer, completing, json_option, main, say, visible_width
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
-from nomad_testkit.cli.options import Seconds
+from nomad_testkit.cli.options import Duration
 from nomad_testkit.cli.watching import show, watch_option
 from nomad_testkit.cluster.check import DEFAULT_WITHIN, NotLookedAt, brief, count_unseen, explained
 from nomad_testkit.cluster.groups import with_names
@@ -42,8 +42,7 @@ def _every_name() -> Sequence[str]:
 @name_option
 @click.option(
     "--within",
-    type=Seconds(),
-    metavar="SECONDS",
+    type=Duration(),
     default=DEFAULT_WITHIN,
     show_default=True,
     help="How long to wait for all checks to pass at the same time; 0 checks once.",

@@ -12,7 +12,7 @@ import click
 
 from nomad_testkit.cli.group import answer, json_option, main, say, visible_width
 from nomad_testkit.cli.lookup import GONE, chosen_run, every_host, named_run, opened_cluster
-from nomad_testkit.cli.options import Age
+from nomad_testkit.cli.options import AGE
 from nomad_testkit.cli.watching import LOOK_SECONDS
 from nomad_testkit.cluster.groups import group_activities, with_names
 from nomad_testkit.errors import AgentApiError
@@ -36,7 +36,7 @@ class LoggedEvent(NamedTuple):
 
 @main.command(short_help="Show what happened to the cluster.")
 @named_run
-@click.option("--since", type=Age(), metavar="AGE", help="Show only events newer than AGE, such as 10m or 2h.")
+@click.option("--since", type=AGE, help="Show only events newer than this, such as 10m or 2h.")
 @click.option("-f", "--follow", is_flag=True, help="Follow new events until Ctrl-C.")
 @json_option
 def events(name: str | None, since: float | None, follow: bool, as_json: bool) -> None:

@@ -13,7 +13,7 @@ import click
 
 from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say, say_json
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
-from nomad_testkit.cli.options import Seconds, Whole, say_ignored
+from nomad_testkit.cli.options import Duration, Whole, say_ignored
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import (
     AgentApiError,
@@ -85,8 +85,7 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
 )
 @click.option(
     "--timeout",
-    type=Seconds(),
-    metavar="SECONDS",
+    type=Duration(),
     default=60.0,
     show_default=True,
     help="How long to wait for the job.",

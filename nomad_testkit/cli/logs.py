@@ -27,7 +27,7 @@ from nomad_testkit.cli.lookup import (
     require_running,
     runs,
 )
-from nomad_testkit.cli.options import Age, Whole
+from nomad_testkit.cli.options import AGE, Whole
 from nomad_testkit.cli.watching import LOOK_SECONDS
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
 from nomad_testkit.cluster.log_stream import new_lines
@@ -57,7 +57,7 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
 @name_option
 @click.option("-f", "--follow", is_flag=True, help="Follow new lines until Ctrl-C.")
 @click.option("-n", "--lines", type=Whole(min=0), default=100, show_default=True, help="Number of lines to show.")
-@click.option("--since", type=Age(), metavar="AGE", help="Show only lines newer than AGE, such as 10m or 2h.")
+@click.option("--since", type=AGE, help="Show only lines newer than this, such as 10m or 2h.")
 @json_option
 def logs(
     words: tuple[str, ...], name: str | None, follow: bool, lines: int, since: float | None, as_json: bool

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from nomad_testkit.cli.group import FAILED, INTERRUPTED, WRONG_USAGE, answer, json_option, main, say, with_own_options
-from nomad_testkit.cli.options import not_empty, settings_options
+from nomad_testkit.cli.options import Duration, not_empty, settings_options
 from nomad_testkit.errors import TestkitError, UsageError, full_message
 from nomad_testkit.redaction import redact
 from nomad_testkit.settings import DEPLOYING
@@ -28,11 +28,10 @@ from nomad_testkit.settings import DEPLOYING
 @click.option(
     "--culprit-time",
     "culprit_seconds",
-    type=click.FloatRange(min=0, max=86400),
-    metavar="SECONDS",
+    type=Duration(longest="1d"),
     envvar="NIGHTLY_CULPRIT_TIME",
     help="How long a red night searches for the change that broke it; 0 turns that off "
-    "(default: 600, and 0 on AWS). Environment: NIGHTLY_CULPRIT_TIME.",
+    "(default: 10m, and 0 on AWS). Environment: NIGHTLY_CULPRIT_TIME.",
 )
 @settings_options(*DEPLOYING, "example", "timeout", "artifacts", "baseline", "accept_losses", "boot")
 @json_option

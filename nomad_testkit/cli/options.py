@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import math
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 import click
 
@@ -25,7 +24,9 @@ from nomad_testkit.settings import (
     empty_variables,
     table,
 )
+from nomad_testkit.settings.durations import FORMS, parse_duration
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
+from nomad_testkit.settings.values import seconds as duration_seconds
 from nomad_testkit.settings.values import shown
 
 _NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
@@ -123,31 +124,24 @@ class Whole(click.IntRange):
         return super().convert(value, param, ctx)
 
 
-class Seconds(click.FloatRange):
-    """A finite number of seconds, 0 or more."""
+class Duration(click.ParamType):  # type: ignore[type-arg]
+    """A duration in seconds, from any form that settings accept."""
 
-    def __init__(self) -> None:
-        super().__init__(min=0)
+    name = "duration"
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Refuse nan, which is within all bounds, and infinity."""
-        seconds = super().convert(value, param, ctx)
-        if not str(value).isascii() or not math.isfinite(seconds):
-            self.fail(f"expected a number of seconds, found {value!r}", param, ctx)
+    def __init__(self, *, may_be_zero: bool = True, longest: str | None = None) -> None:
+        self.may_be_zero, self.longest = may_be_zero, longest
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Read a number of seconds, or numbers with units."""
+        seconds = parse_duration(str(value))
+        if seconds is None or (seconds == 0 and not self.may_be_zero):
+            least = "" if self.may_be_zero else " above 0"
+            self.fail(f"found {value!r}, expected a duration{least}, such as {FORMS}", param, ctx)
+        if self.longest and seconds > duration_seconds(self.longest):
+            self.fail(f"found {value!r}, expected at most {self.longest}", param, ctx)
         return seconds
 
 
-class Age(click.ParamType):  # type: ignore[type-arg]
-    """An age such as 90s, 10m, 6h or 2d, in seconds."""
-
-    name = "age"
-    _UNITS: ClassVar = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Read a number and its unit."""
-        if isinstance(value, float):
-            return value
-        number, unit = str(value)[:-1], str(value)[-1:]
-        if not (unit in self._UNITS and number.isascii() and number.isdecimal() and 0 < int(number) < 1_000_000):
-            self.fail(f"found {value!r}, expected a whole number above 0 with s, m, h or d, such as 10m", param, ctx)
-        return int(number) * self._UNITS[unit]
+AGE = Duration(may_be_zero=False, longest="999999d")
+"""How far a command looks back, or how long it waits."""

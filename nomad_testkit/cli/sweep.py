@@ -12,10 +12,11 @@ import click
 
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import json_option, main, say, say_json
-from nomad_testkit.cli.options import Age, say_ignored
+from nomad_testkit.cli.options import AGE, say_ignored
 from nomad_testkit.errors import TestkitError, WaitTimeout, full_message
 from nomad_testkit.files.scratch import remove_abandoned
 from nomad_testkit.runs.run import Run
+from nomad_testkit.settings.durations import has_units
 from nomad_testkit.targets.source import is_connected
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -23,13 +24,25 @@ if TYPE_CHECKING:
     from nomad_testkit.sweep.lost_runs import LostRun
     from nomad_testkit.sweep.tag_search import Clients
 
+_HOUR = 3600
+
+
+def _minimum_age(ctx: click.Context, param: click.Parameter, text: str | None) -> float | None:
+    """Refuse a small number without a unit: a 6 that means hours would destroy runs that have just begun."""
+    if text is None:
+        return None
+    seconds = AGE.convert(text, param, ctx)
+    if seconds < _HOUR and not has_units(text):
+        raise click.BadParameter(f"found {text!r}, which would be seconds; add the unit, as in {text}h or {text}s")
+    return seconds
+
 
 @main.command(short_help="Destroy all clusters that are not in use.")
 @click.option(
     "--older-than",
-    type=Age(),
-    metavar="AGE",
-    help="Destroy runs in an AWS account that are older than AGE, such as 6h. They are found by the tag "
+    metavar="DURATION",
+    callback=_minimum_age,
+    help="Destroy runs in an AWS account that are older than this, such as 6h. They are found by the tag "
     "nomad-testkit-run.",
 )
 @click.option(
@@ -40,9 +53,8 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--wait",
-    type=Age(),
-    metavar="AGE",
-    help="Wait up to AGE, such as 10m, for runs that are in use on this machine, and destroy what they leave. Exit "
+    type=AGE,
+    help="Wait this long, such as 10m, for runs that are in use on this machine, and destroy what they leave. Exit "
     "with 1 if one is still in use then.",
 )
 @click.option("--dry-run", is_flag=True, help="Only list what would be destroyed.")

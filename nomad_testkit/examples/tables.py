@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from nomad_testkit.errors import ExampleError, near_miss
+from nomad_testkit.settings.durations import FORMS, has_units, parse_duration
 
 T = TypeVar("T")
 
@@ -26,6 +27,10 @@ _EXPECTED: Mapping[Any, str] = {
     Mapping[str, str]: "a table of strings",
     Mapping[str, Any]: "a table",
 }
+
+
+_DURATIONS = ("health_check_grace_period", "heartbeat_timeout", "wait_for_capacity_timeout")
+"""The inputs that are durations. Terraform has some as seconds and some in Go's format; here each takes both."""
 
 
 def example_error(file: Path, key: str, found: str, expected: str) -> ExampleError:
@@ -70,6 +75,8 @@ def read_table(file: Path, key: str, type_: type[T], table: object, *, owner: st
 def _read(file: Path, key: str, hint: Any, value: Any) -> Any:
     if hint is Any:
         return value
+    if key.rpartition(".")[2] in _DURATIONS:
+        value = _as_duration(file, key, hint, value)
     if dataclasses.is_dataclass(hint):
         return read_table(file, key, typing.cast("type[Any]", hint), value)
     if listed := _listed(hint):
@@ -93,6 +100,19 @@ def _read(file: Path, key: str, hint: Any, value: Any) -> Any:
     if not fits:
         raise example_error(file, key, toml_type(value), _expected(hint))
     return tuple(value) if isinstance(value, list) else value
+
+
+def _as_duration(file: Path, key: str, hint: Any, value: Any) -> Any:
+    """Convert a duration to the form of its field: whole seconds, or a string in Go's format."""
+    seconds = parse_duration(str(value))
+    if hint is int and isinstance(value, str):
+        if seconds is None or not seconds.is_integer():
+            raise example_error(file, key, toml_type(value), f"a duration in whole seconds, such as {FORMS}")
+        return int(seconds)
+    if hint is str and seconds is not None:
+        is_go_format = value == "0" or (has_units(str(value)) and "d" not in value)
+        return value if is_go_format else f"{seconds:.3f}s"
+    return value  # the field's own checks report a wrong one
 
 
 def _listed(hint: Any) -> type[Any] | None:

@@ -157,19 +157,21 @@ class Settings:
         {}, read.VARIABLE, "KEY=VALUE", "set an example variable; repeatable", repeatable=True
     )
     timeout: float = setting_field(
-        300.0, read.seconds, "SECONDS", "timeout for a cluster to become ready; Terraform examples default to 900"
+        300.0, read.seconds, "DURATION", "timeout for a cluster to become ready; Terraform examples default to 900"
     )
     election_timeout: float = setting_field(
-        30.0, read.seconds, "SECONDS", "timeout for a leader election in fault tests"
+        30.0, read.seconds, "DURATION", "timeout for a leader election in fault tests"
     )
-    heal_timeout: float = setting_field(120.0, read.seconds, "SECONDS", "timeout for all other recovery in fault tests")
+    heal_timeout: float = setting_field(
+        120.0, read.seconds, "DURATION", "timeout for all other recovery in fault tests"
+    )
     fault_seed: int | None = setting_field(
         None,
         read.number_from(0, digits=18),
         "N",
         "seed for the fault sequence; without it, a random seed is chosen and printed",
     )
-    fault_time: float = setting_field(30.0, read.seconds, "SECONDS", "duration of the fault sequence")
+    fault_time: float = setting_field(30.0, read.seconds, "DURATION", "duration of the fault sequence")
     keep: bool = setting_field(
         False, read.switch, None, "leave clusters running, and print how to access and destroy them"
     )
@@ -220,7 +222,7 @@ class Settings:
         None, read.dollars, "USD", "refuse an AWS deployment whose estimated cost over nomad_aws_max_time is higher"
     )
     aws_max_time: float = setting_field(
-        7200.0, read.seconds, "SECONDS", "maximum lifetime of a cluster on AWS, after which its tests are interrupted"
+        7200.0, read.seconds, "DURATION", "maximum lifetime of a cluster on AWS, after which its tests are interrupted"
     )
     aws_skip_permissions: bool = setting_field(
         False, read.switch, None, "deploy on AWS even if permissions are missing, and list them"
@@ -293,7 +295,7 @@ class Settings:
         (), read.file, "FILE", "variables file for these jobs; repeatable, later files win", repeatable=True
     )
     job_settle_time: float = setting_field(
-        30.0, read.seconds, "SECONDS", "how long a service has to stay healthy without a restart"
+        30.0, read.seconds, "DURATION", "how long a service has to stay healthy without a restart"
     )
     setup: Path | None = setting_field(
         None,

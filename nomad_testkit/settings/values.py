@@ -10,6 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.settings.durations import FORMS, parse_duration
+
 _TRUE, _FALSE = ("1", "true", "yes", "on"), ("0", "false", "no", "off")
 
 
@@ -40,12 +42,10 @@ def switch(text: str) -> bool:
 
 
 def seconds(text: str) -> float:
-    try:
-        value = float(text) if text.isascii() else math.nan
-    except ValueError:
-        value = math.nan
-    if not (math.isfinite(value) and value > 0):
-        raise Wrong("a number of seconds above 0, such as 300")
+    """Read a duration above 0."""
+    value = parse_duration(text)
+    if not value:
+        raise Wrong(f"a duration above 0, such as {FORMS}")
     return value
 
 
@@ -171,9 +171,12 @@ def blocks(text: str) -> tuple[str, ...]:
 
 def dollars(text: str) -> float:
     try:
-        return seconds(text)
-    except Wrong:
-        raise Wrong("a sum in US dollars above 0, such as 2.50") from None
+        value = float(text) if text.isascii() else math.nan
+    except ValueError:
+        value = math.nan
+    if not (math.isfinite(value) and value > 0):
+        raise Wrong("a sum in US dollars above 0, such as 2.50")
+    return value
 
 
 def program(text: str) -> Path:

@@ -8,6 +8,7 @@ from click.testing import CliRunner
 from nomad_testkit.cli import main
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import Settings, table
+from nomad_testkit.settings.durations import FORMS
 
 LONG = "/tmp/" + 300 * "x"  # nothing is made there
 
@@ -68,7 +69,7 @@ def test_everything_wrong_is_listed_at_once_with_its_source() -> None:
     assert lines[1:] == [
         "  - option --nomad-target: found 'gcp', expected one of embedded, aws",
         "  - nomad_ami in pytest.ini: found 'ubuntu', expected an AMI id such as ami-0123456789abcdef0",
-        "  - option --nomad-timeout: found '0', expected a number of seconds above 0, such as 300",
+        f"  - option --nomad-timeout: found '0', expected a duration above 0, such as {FORMS}",
         "  - environment variable NOMAD_TESTKIT_KEEP: found 'maybe', expected true or false",
     ]
 

@@ -291,7 +291,7 @@ def test_commits_and_files_since_the_last_good_night_are_listed(tmp_path: Path) 
     [
         ("OLD ami-0123456789abcdef0", "found no AMI ami-0123456789abcdef0 that was built or imported"),
         ("OLD OLD", "twice, expected two different AMIs"),
-        ("OLD NEW --time-limit 0", "found 0, expected more seconds"),
+        ("OLD NEW --time-limit 0", "found '0', expected a duration above 0"),
     ],
 )
 def test_bisect_refuses_bad_input(night: Night, arguments: str, error: str) -> None:
