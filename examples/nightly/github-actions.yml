@@ -1,5 +1,5 @@
 # .github/workflows/nomad.yml: build the AMI, test it and its cluster, and rehearse the rollout from the last good AMI.
-# It all runs on the runner, without an AWS account. The settings are pytest's: nomad_example and nomad_template.
+# It all runs on the runner, without an AWS account. The settings are pytest's: nomad_infrastructure and nomad_template.
 name: nomad
 
 on:

@@ -75,7 +75,7 @@ def build(
     as_json: bool,
     **given: Any,
 ) -> None:
-    """Build an AMI with Packer, and print its id for `nomad-testkit up EXAMPLE --ami ID`.
+    """Build an AMI with Packer, and print its id for `nomad-testkit up INFRASTRUCTURE --ami ID`.
 
     On the embedded target, the AMI is stored on this machine and is available in every embedded EC2 until
     `nomad-testkit ami delete ID`. With nomad_builds, every build runs and prints NAME=ID for `up --amis`; --only NAME

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from nomad_testkit.cli.group import answer, columns, json_option, main, say
+from nomad_testkit.settings import RENAMED
 from nomad_testkit.settings.ini_files import INI_ONLY
 
 
@@ -33,7 +34,9 @@ def show(with_defaults: bool, as_json: bool) -> None:
     for key, (texts, file) in ((key, ini.get(key)) for key in INI_ONLY):
         rows += [{"name": INI_ONLY[key].name, "value": text, "source": f"{key} in {file.name}"} for text in texts]
     files = [str(file) for file in ini.files if file.exists()]
-    shown = [["SETTING", "VALUE", "SOURCE"], *([row["name"], row["value"], row["source"]] for row in rows)]
+    shown = [["SETTING", "VALUE", "SOURCE"]]
+    # Scripts read the JSON, so a renamed setting keeps its old name there.
+    shown += [[RENAMED.get(row["name"], row["name"]), row["value"], row["source"]] for row in rows]
     nothing = "no setting differs from its default; `nomad-testkit config show --all` lists the defaults"
     lines = [*(f"ini file: {file}" for file in files), columns(shown) if rows else nothing]
     answer({"ini_file": next(iter(files), None), "settings": rows}, "\n".join(lines), as_json=as_json)

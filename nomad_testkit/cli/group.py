@@ -24,7 +24,7 @@ EXIT_CODES = """\b
 Exit codes:
   0    success
   1    a deployment, check or job failed, or a requirement is missing
-  2    usage error: an unknown option or name, or an invalid setting or example
+  2    usage error: an unknown option or name, or an invalid setting or infrastructure
   130  interrupted by Ctrl-C, SIGTERM or a closed terminal; a deployment in progress is destroyed
   141  broken pipe, as after `| head`; a deployment in progress is completed first
 ssh and exec return their command's exit code, or with 255 if the connection fails."""
@@ -41,7 +41,11 @@ def with_own_options(text: str) -> str:
     '--aws-account, --aws-max-time'
     """
     text = re.sub(r"\bnomad_aws_\w+", lambda key: f"--{key[0].replace('_', '-')}", text)
-    return re.sub(r"--nomad-(?=(?:aws-|(?:ami|region|target|var|allow-outside|provider-version)\b))", "--", text)
+    return re.sub(
+        r"--nomad-(?=(?:aws-|(?:ami|(?:from-)?infrastructure|region|target|var|allow-outside|provider-version)\b))",
+        "--",
+        text,
+    )
 
 
 def _shown(error: BaseException, text: str = "") -> str:

@@ -12,7 +12,7 @@ from nomad_testkit.cli.group import main
 @main.command("iam-policy", short_help="Print the IAM policy that deployments need.")
 @click.option("--packer", "besides", flag_value="packer", help="Print the extra permissions for Packer builds.")
 @click.option(
-    "--terraform", "besides", flag_value="terraform", help="Print the extra permissions for Terraform examples."
+    "--terraform", "besides", flag_value="terraform", help="Print the extra permissions for Terraform configurations."
 )
 @click.option("--promote", "besides", flag_value="promote", help="Print the policy of a separate role for `promote`.")
 def iam_policy(besides: Literal["packer", "terraform", "promote"] | None) -> None:

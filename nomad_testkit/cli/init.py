@@ -28,6 +28,7 @@ CI = {
     "gitlab": ("gitlab-ci.yml", ".gitlab-ci.yml"),
 }
 """Each workflow's file in the bundled folders own-tests and nightly, and its place in a repository."""
+_INFRASTRUCTURE_KEYS = ("nomad_infrastructure", "nomad_example")
 _NIGHTLY = "nomad-testkit nightly"
 _INCLUDED = ".gitlab/nomad.yml"
 """The place of GitLab's job, if the usual one is taken."""
@@ -35,7 +36,7 @@ _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
 
 
-@main.command(short_help="Set up your own tests and a CI workflow.")
+@main.command(short_help="Write the settings and a CI workflow for this repository.")
 @click.argument("folder", type=click.Path(path_type=Path, file_okay=False), default=Path())
 @click.option(
     "--example",
@@ -73,7 +74,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     source, root = click.get_current_context().get_parameter_source, folder.resolve()
     chosen = source("example") != click.core.ParameterSource.DEFAULT
     found = None if chosen else RepositorySettings.find(root)
-    configured = None if chosen else _configured(folder, () if found else ("nomad_example",))
+    configured = None if chosen else _configured(folder, () if found else _INFRASTRUCTURE_KEYS)
     if configured:
         found = RepositorySettings.existing(root, configured)
         if source("ci") == click.core.ParameterSource.DEFAULT and _is_set_up(folder):
@@ -93,7 +94,10 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     review = _review(found) if is_nightly else None
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
-        text += [f"{key}: {facts[key]}" for key in ("example", "template") if facts[key]]
+        if found.example:
+            text.append(f"infrastructure: {found.example}")
+        if found.template:
+            text.append(f"template: {found.template}")
         if found.jobs:
             text.append(f"jobs: {', '.join(found.jobs)}")
         text += [f"note: {note}" for note in found.notes]
@@ -148,7 +152,7 @@ def _shown(review: Review) -> list[str]:
 
 def _configured(folder: Path, ignored: Collection[str]) -> Path | None:
     """Return the folder's file that has the settings of a night already."""
-    keys = {"nomad_example", "nomad_template", "nomad_builds"} - {*ignored}
+    keys = {*_INFRASTRUCTURE_KEYS, "nomad_template", "nomad_builds"} - {*ignored}
     files = [file for file in (pytest_file(folder), folder / OWN_INI) if file and os.path.isfile(file)]  # noqa: PTH113
     return next((file for file in files if keys & (read_keys(file) or {}).keys()), None)
 

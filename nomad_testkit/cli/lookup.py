@@ -83,7 +83,8 @@ def the_only(runs: Sequence[Run]) -> Run:
     """Return the only run. Raises TestkitError without a run, and UsageError with several."""
     if not runs:
         raise TestkitError(
-            "no cluster is up; `nomad-testkit up EXAMPLE` deploys one, and `nomad-testkit connect NAME` finds yours"
+            "no cluster is up; `nomad-testkit up INFRASTRUCTURE` deploys one, "
+            "and `nomad-testkit connect NAME` finds yours"
         )
     if len(runs) > 1:
         raise UsageError(f"found {len(runs)} runs, expected the name of one of them: {', '.join(map(str, runs))}")

@@ -46,7 +46,7 @@ def nightly(
 ) -> None:
     """Build the project's AMIs, test them, compare their cluster with the last good night's, and write one verdict.
 
-    Settings such as nomad_example and nomad_template come from pytest's configuration and nomad-testkit.ini. Without a
+    Settings such as nomad_infrastructure and nomad_template come from pytest's configuration and nomad-testkit.ini. Without a
     template, the hosts boot the images that the Terraform configuration asks for. The rollout starts from the last
     night that passed; the first night has none. Only that night's AMIs and tonight's are kept. With --ami, nothing is
     built, kept or deleted.

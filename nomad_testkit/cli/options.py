@@ -17,11 +17,14 @@ from nomad_testkit.settings import AGENTS as AGENTS
 from nomad_testkit.settings import (
     ENV_PREFIX,
     OF_EXAMPLE,
+    RENAMED,
     SUBJECTS,
     Setting,
     Settings,
     empty_subject,
     empty_variables,
+    every_spelling,
+    one_spelling,
     table,
 )
 from nomad_testkit.settings.durations import FORMS, parse_duration
@@ -29,7 +32,7 @@ from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
 from nomad_testkit.settings.values import seconds as duration_seconds
 from nomad_testkit.settings.values import shown
 
-_NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
+_NOT_HERE = ("attach", "keep", "pause", "example")
 """Settings whose environment variables and ini keys are only for pytest."""
 
 
@@ -65,8 +68,44 @@ def settings_options(*names: str, every_aws: bool = True) -> Callable[[Callable[
             kind: dict[str, Any] = {"metavar": setting.metavar, "type": SettingValue(setting)}
             kind = {**kind, "multiple": setting.repeatable} if setting.metavar else {"is_flag": True}
             help = f"{setting.help[0].upper()}{with_own_options(setting.help[1:])}. Environment: {setting.variable}."
-            function = click.option(f"--{setting.name.replace('_', '-')}", setting.name, help=help, **kind)(function)
+            if setting.name in RENAMED:
+                function = renamed_option(setting.name, help=help, **kind)(function)
+            else:
+                function = click.option(option_of(setting), setting.name, help=help, **kind)(function)
         return function
+
+    return decorate
+
+
+def option_of(setting: Setting) -> str:
+    """Return a setting's option on this command line, which is pytest's without the prefix."""
+    return "--" + setting.word.replace("_", "-")
+
+
+def renamed_option(name: str, **attributes: Any) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add the option of a renamed setting, and its old name as a hidden option with the same effect."""
+    setting, old = KEYS[f"nomad_{name}"].spellings
+
+    def remember(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+        ctx.meta[old.key] = value
+
+    def merge(ctx: click.Context, param: click.Parameter, value: str | None) -> object:
+        if ctx.resilient_parsing:  # the shell asks for completions
+            return value
+        return one_spelling(setting, {option_of(setting): value, option_of(old): ctx.meta.get(old.key)})[1]
+
+    def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
+        # An eager option is read first, so `merge` has its value.
+        hidden = click.option(
+            option_of(old),
+            f"old_{name}",
+            hidden=True,
+            is_eager=True,
+            expose_value=False,
+            callback=remember,
+            **attributes,
+        )
+        return click.option(option_of(setting), name, callback=merge, **attributes)(hidden(function))
 
     return decorate
 
@@ -93,11 +132,14 @@ def say_ignored(keys: Iterable[str], instead: str) -> None:
 def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFiles | None = None) -> Settings:
     """Load the settings from a command's options, the environment and the ini files. Raise SettingsError."""
     ini = ini or repository_files()
-    named, file = ini.get("nomad_example")
+    named, file = ini.get("nomad_infrastructure")
     fits = example and all(one == example or (file.parent / one).resolve() == Path(example).resolve() for one in named)
-    options = {f"nomad_{name}": "true" if value is True else value or None for name, value in given.items()}
-    options["nomad_example"] = example
-    environ = {name: value for name, value in os.environ.items() if name.removeprefix(ENV_PREFIX) not in _NOT_HERE}
+    options = {
+        f"nomad_{RENAMED.get(name, name)}": "true" if value is True else value or None for name, value in given.items()
+    }
+    options["nomad_infrastructure"] = example
+    unread = {setting.variable for setting in every_spelling() if setting.name in _NOT_HERE}
+    environ = {name: value for name, value in os.environ.items() if name not in unread}
     for line in empty_variables(environ):
         say(line)
     # A file alone never sends a command to an AWS account, and its settings for one do not fit the embedded target.
@@ -105,13 +147,13 @@ def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFi
     if "aws" in targets and (given.get("target") or environ.get(f"{ENV_PREFIX}TARGET")) != "aws":
         say(f"the settings in {file} are for AWS, and apply only with --target aws")
         ini = IniFiles({})
-    settings = ini.settings(options, environ, skip=[*map(str.lower, _NOT_HERE), *(() if fits else OF_EXAMPLE)])
+    settings = ini.settings(options, environ, skip=[*_NOT_HERE, *(() if fits else OF_EXAMPLE)])
     if settings.amis and fits:
         from nomad_testkit.amis.sets import with_ami_labels
 
         settings = with_ami_labels(settings, ini)
     sources = {name: source.replace("option --nomad-", "option --") for name, source in settings.sources.items()}
-    return replace(settings, sources=sources | ({"example": "EXAMPLE"} if example else {}))
+    return replace(settings, sources=sources | ({"example": "INFRASTRUCTURE"} if example else {}))
 
 
 class Whole(click.IntRange):

@@ -69,11 +69,11 @@ def _for_ansible(path: Path) -> list[Requirement]:
 
 
 def _configuration(ini: IniFiles) -> Path | None:
-    """Return the directory of the project's example if it is in Terraform."""
+    """Return the directory of the project's infrastructure if it is in Terraform."""
     from nomad_testkit.provision.terraform.example import TerraformExample
 
-    named, file = ini.get("nomad_example")
-    given = os.environ.get(f"{ENV_PREFIX}EXAMPLE")
+    named, file = ini.get("nomad_infrastructure")
+    given = os.environ.get(f"{ENV_PREFIX}INFRASTRUCTURE") or os.environ.get(f"{ENV_PREFIX}EXAMPLE")
     folders = [Path(given)] if given else [file.parent / one for one in named]
     return next((folder for folder in folders if folder.is_dir() and TerraformExample.files_in(folder)), None)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import answer, columns, json_option, main
-from nomad_testkit.cli.options import Whole
+from nomad_testkit.cli.options import Whole, renamed_option
 from nomad_testkit.errors import UsageError
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     metavar="N",
     help="Maximum number of runs to include.",
 )
-@click.option("--example", metavar="NAME", help="Include only runs of this example.")
+@renamed_option("example", metavar="NAME", help="Include only runs of the directory or bundled example of this name.")
 @json_option
 def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
     """Show the last pytest run on this machine that deployed a cluster, compared with the previous one.
@@ -46,7 +46,7 @@ def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
     if not runs and example is not None:
         known = sorted({run.example for run in RunHistory(path).last()})
         if known:
-            raise UsageError(f"found no run of example {example!r} in {path}; {near_miss(example, known)}")
+            raise UsageError(f"found no run of {example!r} in {path}; {near_miss(example, known)}")
     if runs and not trend:
         _show_last(runs, as_json=as_json)
         return

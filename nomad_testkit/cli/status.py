@@ -52,7 +52,7 @@ def status(ctx: click.Context, name: str | None, watch: bool, as_json: bool) -> 
         is_down = any(run["down"] for run in described)
         if as_json:
             return json.dumps({"runs": described}, indent=2), is_down
-        nothing = "nothing is up; `nomad-testkit up EXAMPLE` deploys a cluster"
+        nothing = "nothing is up; `nomad-testkit up INFRASTRUCTURE` deploys a cluster"
         return "\n\n".join(map(_text, described)) or nothing, is_down
 
     if show(look, watch=watch):

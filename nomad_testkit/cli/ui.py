@@ -28,7 +28,7 @@ def ui(name: str | None, as_json: bool) -> None:
     lines = [f"{agent.capitalize():7}{url}" for agent, url in facts["urls"].items()]
     if facts["without_pages"]:
         lines += ["This Nomad was built from its Go module, which lacks the pages of the web interface."]
-        lines += ["`nomad-testkit up EXAMPLE --nomad-binary FILE` deploys a released one, which has them."]
+        lines += ["`nomad-testkit up INFRASTRUCTURE --nomad-binary FILE` deploys a released one, which has them."]
     lines += ["", "From another machine:", f"  {facts['ssh']}"]
     lines += [f"  {agent.capitalize():7}{url}" for agent, url in facts["desk_urls"].items()]
     if facts["ca"]:

@@ -1,4 +1,4 @@
-"""Deploy an example and leave it up."""
+"""Deploy a cluster and leave it up."""
 
 from __future__ import annotations
 
@@ -43,16 +43,17 @@ def checked_name(ctx: click.Context, param: click.Parameter, value: str | None) 
     return value
 
 
-@main.command(short_help="Deploy an example and leave it running.")
-@click.argument("example", shell_complete=complete_examples)
+@main.command(short_help="Deploy your Terraform or an example, and leave it running.")
+@click.argument("example", metavar="INFRASTRUCTURE", shell_complete=complete_examples)
 @click.option("--name", metavar="NAME", callback=checked_name, help="Name the run, for use in other commands.")
 @settings_options(*DEPLOYING, "timeout", "artifacts")
 @json_option
 def up(example: str, name: str | None, as_json: bool, **given: Any) -> None:
-    """Deploy EXAMPLE and leave it running.
+    """Deploy INFRASTRUCTURE and leave it running.
 
-    EXAMPLE is a bundled example's name, or a directory with an example.toml or Terraform files. A failed or interrupted
-    deployment is destroyed. --ami also accepts AMIs from `nomad-testkit ami build` and `nomad-testkit ami import`.
+    INFRASTRUCTURE is a directory with Terraform files or an example.toml, or a bundled example's name. A failed or
+    interrupted deployment is destroyed. --ami also accepts AMIs from `nomad-testkit ami build` and
+    `nomad-testkit ami import`.
     """
     from nomad_testkit.cli.status import describe_run
     from nomad_testkit.deployment.lifecycle import deployed

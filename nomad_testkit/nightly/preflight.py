@@ -49,7 +49,7 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     given = {"": settings.ami} if settings.ami else dict(settings.amis)
     recipes = {} if given else project.recipes
     if project.has_template and not (settings.example or project.overrides_example):
-        progress("only the AMI is tested: the bundled cluster may not fit it, and nomad_example names no other")
+        progress("only the AMI is tested: the bundled cluster may not fit it, and nomad_infrastructure names no other")
         return Plan(None, suites or ["ami"], recipes, given)
 
     example = chosen_example(settings, TOPOLOGIES[DEFAULT])

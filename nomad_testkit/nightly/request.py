@@ -51,6 +51,11 @@ class Request:
         return [*options, *self.pytest_options]
 
 
+def infrastructure_options(folder: Path) -> list[str]:
+    """Return the options that deploy this directory in place of the user's, whichever name the user's option has."""
+    return [f"--nomad-infrastructure={folder}", f"--nomad-example={folder}"]
+
+
 @dataclass(frozen=True)
 class Places:
     """The files of a verdict."""

@@ -20,7 +20,7 @@ from nomad_testkit.interrupts import interruptible_children
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import SUITE, Project
-from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.request import Request, infrastructure_options
 from nomad_testkit.operations.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.runs.substituted import store_substitutions
@@ -73,7 +73,7 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
     if not start.is_given:
         options += ami_options("from-ami", start.amis)
         if start.example:
-            options.append(f"--nomad-from-example={start.example}")
+            options.append(f"--nomad-from-infrastructure={start.example}")
         if not request.suites:  # nobody asked for it, and a single server cannot be rolled
             options.append("--nomad-may-skip=rollout")
     # With one server the rollout is skipped, and a worker for it would only cost its start.
@@ -103,7 +103,7 @@ def record_start(request: Request, project: Project, plan: Plan, built: Built, f
     options = replace(request, settings={**request.settings, **without}).session_options()
     options += ami_options("ami", start.amis or built.amis)
     if start.example:
-        options.append(f"--nomad-example={start.example}")
+        options += infrastructure_options(start.example)
     if plan.boots_vendor_images:
         options.append("--nomad-source-required")
     # These come last, in place of the user's. The night's session writes its own JUnit XML afterwards.

@@ -5,6 +5,7 @@ Heavy modules are imported when a fixture is used: every pytest run on the machi
 
 from __future__ import annotations
 
+import argparse
 import os
 import sys
 from collections.abc import Generator, Sequence
@@ -26,7 +27,7 @@ from nomad_testkit.plugin.session import (
     load_settings,
     usable_settings,
 )
-from nomad_testkit.settings import Settings, empty_variables, mistyped_variables, table
+from nomad_testkit.settings import Settings, empty_variables, every_spelling, mistyped_variables
 from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
 
 _FIXTURES = "nomad_testkit.plugin.fixtures"
@@ -75,14 +76,18 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     for name in PARTS:
         pluginmanager.import_plugin(name)
     group = parser.getgroup("nomad_testkit", "nomad_testkit: Nomad and Consul clusters")
-    for setting in table():
+    for setting in every_spelling():
         how: dict[str, Any] = {"metavar": setting.metavar, "action": "append" if setting.repeatable else "store"}
         if setting.metavar is None:
             how = {"action": "store_const", "const": "true"}
-        group.addoption(setting.option, dest=setting.key, default=None, help=setting.description, **how)
+        help = argparse.SUPPRESS if setting.is_old_spelling else setting.description
+        group.addoption(setting.option, dest=setting.key, default=None, help=help, **how)
     for key, setting in KEYS.items():
         kind: Literal["linelist", "string"] = "linelist" if setting.repeatable else "string"
-        parser.addini(key, setting.help if key in INI_ONLY else setting.description, type=kind)
+        help = setting.help if key in INI_ONLY else setting.description
+        if setting.is_old_spelling:
+            help = f"another name of {setting.spellings[0].key}"
+        parser.addini(key, help, type=kind)
 
 
 def pytest_configure(config: pytest.Config) -> None:

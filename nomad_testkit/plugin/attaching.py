@@ -63,7 +63,7 @@ def attached_example(settings: Settings) -> Example:
     try:
         return Example.from_description(run.description()["example"])
     except UsageError as error:
-        raise SettingsError(f"{settings.source('attach')}: the example of {run} has changed: {error}") from error
+        raise SettingsError(f"{settings.source('attach')}: the infrastructure of {run} has changed: {error}") from error
 
 
 def refuse_topology(settings: Settings, asked: tuple[str, ...], topology: str) -> None:

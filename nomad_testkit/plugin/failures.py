@@ -34,7 +34,7 @@ from nomad_testkit.plugin.session import FINDINGS, redacted
 
 LACKING = {
     "nomad_settings": "no settings",
-    "nomad_example": "no example",
+    "nomad_example": "no infrastructure",
     "nomad_target": "no cluster",
     "nomad_cluster": "no cluster",
     "nomad_ami": "no AMI",

@@ -8,14 +8,15 @@ import sys
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
 import pytest
 
 from nomad_testkit.errors import SettingsError
-from nomad_testkit.settings import Settings
-from nomad_testkit.settings.ini_files import IniFiles, own_ini, read_keys
+from nomad_testkit.settings import Settings, table
+from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
 
 if TYPE_CHECKING:
     from nomad_testkit.amis.recipe import Recipe
@@ -41,11 +42,21 @@ LINES = "nomad_testkit"
 
 def ini_files_of(config: pytest.Config, *, with_own: bool = True) -> IniFiles:
     """Return pytest's file as pytest has read it, and nomad-testkit.ini unless -c names a file. Raise SettingsError."""
-    files: dict[Path, Callable[[str], object]] = {config.inipath or Path.cwd() / "the ini file": config.getini}
+    files: dict[Path, Callable[[str], object]] = {
+        config.inipath or Path.cwd() / "the ini file": partial(_ini_value, config)
+    }
     here = start if (start := config.invocation_params.dir).is_relative_to(config.rootpath) else config.rootpath
     if with_own and not config.option.inifilename and (own := own_ini(here, config.inipath)):
         files[own] = (read_keys(own) or {}).get
     return IniFiles(files)
+
+
+def _ini_value(config: pytest.Config, key: str) -> object:
+    """Return the value of an ini key. pytest's -o overrides the file, also if the two use different names."""
+    overridden = {text.partition("=")[0] for text in config.getoption("override_ini", None) or ()}
+    if key not in overridden and any(one.key in overridden for one in KEYS[key].spellings):
+        return None
+    return config.getini(key)
 
 
 def ini_mistakes(config: pytest.Config) -> list[str]:
@@ -56,7 +67,7 @@ def ini_mistakes(config: pytest.Config) -> list[str]:
 def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ, *, with_own: bool = True) -> Settings:
     """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
     ini = ini_files_of(config, with_own=with_own)
-    settings = ini.settings(vars(config.option), environ)
+    settings = ini.settings(_options_of(config), environ)
     if settings.amis or settings.from_amis:
         from nomad_testkit.amis.sets import with_ami_labels
 
@@ -66,6 +77,16 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
 
         return with_region(with_sensitive(settings))
     return settings
+
+
+def _options_of(config: pytest.Config) -> dict[str, Any]:
+    """Return the options. The command line overrides addopts, also if the two use different names of a setting."""
+    options = dict(vars(config.option))
+    typed = {str(word).partition("=")[0] for word in config.invocation_params.args}
+    for setting in table():
+        if any(one.option in typed for one in setting.spellings):
+            options |= {one.key: None for one in setting.spellings if one.option not in typed}
+    return options
 
 
 def recipe_of(config: pytest.Config) -> Recipe:

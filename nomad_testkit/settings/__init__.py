@@ -6,9 +6,10 @@ A repeatable setting, such as ``--nomad-var``, has one value a line in ini, and 
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import KW_ONLY, MISSING, dataclass, field, fields
+from dataclasses import KW_ONLY, MISSING, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -17,11 +18,14 @@ from nomad_testkit.settings import values as read
 
 TARGETS = ("embedded", "aws")
 T = TypeVar("T")
+_Given = str | Sequence[str] | None
 ENV_PREFIX = "NOMAD_TESTKIT_"
 SEPARATOR = ";"
 """Separates the values of a repeatable setting in its environment variable."""
 NO_DOWNLOADS = "off"
 """The value of `source_mirror` with which no site is asked for an image."""
+RENAMED = {"example": "infrastructure", "from_example": "from_infrastructure"}
+"""What users call these fields. The field's own name was the setting's name up to 0.5, and works too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +33,7 @@ class Setting:
     """One row of the table."""
 
     name: str
-    """The name of the field; users write it with the prefix ``nomad_``."""
+    """The name of the field."""
     default: Any
     parse: read.Parse
     metavar: str | None
@@ -41,6 +45,20 @@ class Setting:
     """Whether the embedded EC2 starts with it; `CloudConfig` then needs a field of the same name."""
     whole: bool = False
     """Whether a `listed` setting takes its values from one source only, that of the highest precedence."""
+    is_old_spelling: bool = False
+    """Whether `key`, `option` and `variable` are those from before the setting was renamed."""
+
+    @property
+    def word(self) -> str:
+        """The name that users write, without a prefix."""
+        return self.name if self.is_old_spelling else RENAMED.get(self.name, self.name)
+
+    @property
+    def spellings(self) -> tuple[Setting, ...]:
+        """The setting under its name, and then under its old name if it has one."""
+        if self.name not in RENAMED:
+            return (self,)
+        return replace(self, is_old_spelling=False), replace(self, is_old_spelling=True)
 
     @property
     def listed(self) -> bool:
@@ -50,7 +68,7 @@ class Setting:
     @property
     def key(self) -> str:
         """The ini key."""
-        return f"nomad_{self.name}"
+        return f"nomad_{self.word}"
 
     @property
     def option(self) -> str:
@@ -60,7 +78,7 @@ class Setting:
     @property
     def variable(self) -> str:
         """The environment variable."""
-        return ENV_PREFIX + self.name.upper()
+        return ENV_PREFIX + self.word.upper()
 
     @property
     def description(self) -> str:
@@ -119,10 +137,10 @@ class Settings:
         None,
         read.folder_or_name,
         "FOLDER",
-        "example to deploy: a bundled example's name, or a directory with example.toml or *.tf files",
+        "what to deploy: a directory with *.tf files or an example.toml, or a bundled example's name",
     )
     ami: str | None = setting_field(
-        None, read.AMI, "AMI", "AMI for all hosts; overrides the example's and the target's default"
+        None, read.AMI, "AMI", "AMI for all hosts; overrides the infrastructure's and the target's default"
     )
     users: tuple[int, ...] | None = setting_field(
         None,
@@ -148,16 +166,16 @@ class Settings:
         False, read.switch, None, "do not limit embedded hosts to the memory and CPUs of their instance types", ec2=True
     )
     servers: int | None = setting_field(
-        None, read.number_from(1), "N", "number of Nomad servers; overrides the example"
+        None, read.number_from(1), "N", "number of Nomad servers; overrides the infrastructure"
     )
     clients: int | None = setting_field(
-        None, read.number_from(0), "N", "number of Nomad clients; overrides the example"
+        None, read.number_from(0), "N", "number of Nomad clients; overrides the infrastructure"
     )
     var: Mapping[str, str] = setting_field(
-        {}, read.VARIABLE, "KEY=VALUE", "set an example variable; repeatable", repeatable=True
+        {}, read.VARIABLE, "KEY=VALUE", "set a variable of the infrastructure; repeatable", repeatable=True
     )
     timeout: float = setting_field(
-        300.0, read.seconds, "DURATION", "timeout for a cluster to become ready; Terraform examples default to 900"
+        300.0, read.seconds, "DURATION", "timeout for a cluster to become ready; with Terraform, the default is 15m"
     )
     election_timeout: float = setting_field(
         30.0, read.seconds, "DURATION", "timeout for a leader election in fault tests"
@@ -262,16 +280,16 @@ class Settings:
         False, read.switch, None, "bootstrap a Terraform cluster's ACLs if its user data does not"
     )
     other_hosts: tuple[str, ...] | None = setting_field(
-        None, read.groups, "GROUP,...", "groups in a Terraform example whose hosts are not part of the cluster"
+        None, read.groups, "GROUP,...", "groups in a Terraform configuration whose hosts are not part of the cluster"
     )
     var_file: tuple[Path, ...] = setting_field(
-        (), read.file, "FILE", "tfvars file for a Terraform example; repeatable, later files win", repeatable=True
+        (), read.file, "FILE", "tfvars file for a Terraform configuration; repeatable, later files win", repeatable=True
     )
     provider_version: Mapping[str, str] = setting_field(
         {},
         read.PROVIDER_VERSION,
         "NAME=VERSION",
-        "provider version for a Terraform example, such as aws=4.67.0; repeatable",
+        "provider version for a Terraform configuration, such as aws=4.67.0; repeatable",
         repeatable=True,
     )
     allow_outside: tuple[str, ...] | None = setting_field(
@@ -301,13 +319,13 @@ class Settings:
         None,
         read.folder,
         "FOLDER",
-        "Terraform configuration that the embedded target applies first, to create what the example looks up",
+        "Terraform configuration that the embedded target applies first, to create what the infrastructure looks up",
     )
     apply_first: tuple[str, ...] = setting_field(
         (),
         read.matching(r"[A-Za-z_]\S*\.\S.*", "the address of a resource or module, such as aws_s3_bucket.scripts"),
         "ADDRESS",
-        "resource or module of a Terraform example to apply with -target before the rest; repeatable",
+        "resource or module of a Terraform configuration to apply with -target before the rest; repeatable",
         repeatable=True,
         whole=True,
     )
@@ -327,13 +345,13 @@ class Settings:
         False,
         read.switch,
         None,
-        "never boot the kit's image with agents for a vendor's image that a Terraform example looks up",
+        "never boot the kit's image with agents for a vendor's image that a Terraform configuration looks up",
     )
     workspace: str | None = setting_field(
         None,
         read.matching(r"\w[\w.-]*", "the name of a Terraform workspace, such as dev"),
         "NAME",
-        "value of terraform.workspace in a Terraform example; the state stays the run's own",
+        "value of terraform.workspace in a Terraform configuration; the state stays the run's own",
     )
     amis: Mapping[str, str] = setting_field(
         {},
@@ -346,7 +364,7 @@ class Settings:
         {}, read.NAMED_AMI, "NAME=AMI", "one of several AMIs that rollout tests start from; repeatable", repeatable=True
     )
     from_example: Path | None = setting_field(
-        None, read.folder, "FOLDER", "earlier version of the Terraform example, which rollout tests start from"
+        None, read.folder, "FOLDER", "earlier version of the Terraform configuration, which rollout tests start from"
     )
     ami_for: Mapping[str, str] = setting_field(
         {},
@@ -413,18 +431,24 @@ class Settings:
         wrong: list[str] = []
         for setting in table():
             file = Path(ini_file(setting.key) if callable(ini_file) else ini_file)
-            given = (
-                (f"option {setting.option}", (options or {}).get(setting.key)),
-                (f"environment variable {setting.variable}", (environ or {}).get(setting.variable)),
-                (f"{setting.key} in {file.name}", (ini or {}).get(setting.key)),
+            names = setting.spellings
+            levels = (
+                {f"option {one.option}": (options or {}).get(one.key) for one in names},
+                {f"environment variable {one.variable}": (environ or {}).get(one.variable) for one in names},
+                {f"{one.key} in {file.name}": (ini or {}).get(one.key) for one in names},
             )
-            for rank, (source, texts) in enumerate(given):
+            for rank, level in enumerate(levels):
+                try:
+                    source, texts = one_spelling(setting, level)
+                except SettingsError as error:
+                    wrong.append(str(error))
+                    continue
                 parsed: dict[str, Any] = {}
-                if rank == 0 and setting.name in SUBJECTS and _has_empty(texts):
+                if rank == 0 and setting.name in SUBJECTS and has_empty(texts):
                     wrong.append(f"{source}: {empty_subject(setting.metavar)}")
                 for text in setting.texts(texts):
                     try:
-                        if source == given[-1][0]:
+                        if level is levels[-1]:
                             text = _seen_from(file.parent, setting, text)
                         value = setting.parse(text)
                     except read.Wrong as right:
@@ -496,7 +520,7 @@ class Settings:
         chosen, defaults = [], []
         of_binaries = {name.replace("binary", "version") for name in self.sources if name.endswith("_binary")}
         for row in self.described():
-            text = f"{row['name']}={row['value']}"
+            text = f"{RENAMED.get(row['name'], row['name'])}={row['value']}"
             if row["source"] != "default":
                 chosen.append(f"{text} ({row['source']})")
             elif row["name"] in (*of_binaries, *_RARELY_USED, *(() if self.jobs else JOBS)):
@@ -533,7 +557,22 @@ class Settings:
         return HIDDEN if self.is_secret(name) else value
 
 
-def _has_empty(given: str | Sequence[str] | None) -> bool:
+def one_spelling(setting: Setting, given: Mapping[str, _Given]) -> tuple[str, _Given]:
+    """Return the source and value of whichever of a setting's names is used, from those of one level.
+
+    Raise SettingsError if the old and the new name have different values.
+    """
+    used = {source: texts for source, value in given.items() if (texts := setting.texts(value))}
+    if len({tuple(map(os.path.normpath, texts)) for texts in used.values()}) > 1:
+        both = " and ".join(f"{source} is {read.shown(texts[-1])}" for source, texts in used.items())
+        raise SettingsError(f"{both}, but these are two names of one setting; keep only the first")
+    present = [source for source, value in given.items() if value is not None]
+    source = [*used, *present, *given][0]
+    return source, given[source]
+
+
+def has_empty(given: _Given) -> bool:
+    """Return whether a value, or one of several, is given but empty."""
     texts = [given] if isinstance(given, str) else given or ()
     return any(not text.strip() for text in texts)
 
@@ -567,6 +606,11 @@ def table() -> tuple[Setting, ...]:
         for item in fields(Settings)
         if item.metadata
     )
+
+
+def every_spelling() -> list[Setting]:
+    """List every setting under each of its names."""
+    return [one for setting in table() for one in setting.spellings]
 
 
 EC2_OPTIONS = tuple(setting.name for setting in table() if setting.ec2)
@@ -617,7 +661,7 @@ def mistyped_variables(names: Iterable[str]) -> Iterator[str]:
     >>> list(mistyped_variables([ENV_PREFIX + "CLIENT", ENV_PREFIX + "CLIENTS", "NOMAD_ADDR"]))
     ['found NOMAD_TESTKIT_CLIENT, which is ignored; did you mean NOMAD_TESTKIT_CLIENTS?']
     """
-    known = OTHERS.union(setting.variable.removeprefix(ENV_PREFIX) for setting in table())
+    known = OTHERS.union(setting.variable.removeprefix(ENV_PREFIX) for setting in every_spelling())
     for name in sorted(names):
         if name.startswith(ENV_PREFIX) and (rest := name.removeprefix(ENV_PREFIX)) not in known:
             hint = re.sub(" mean | or ", rf"\g<0>{ENV_PREFIX}", did_you_mean(rest, known))
@@ -626,6 +670,6 @@ def mistyped_variables(names: Iterable[str]) -> Iterator[str]:
 
 def empty_variables(environ: Mapping[str, str]) -> Iterator[str]:
     """Report the environment variables of SUBJECTS that are empty. CI systems leave them so on purpose, too."""
-    for setting in table():
-        if setting.name in SUBJECTS and _has_empty(environ.get(setting.variable)):
+    for setting in every_spelling():
+        if setting.name in SUBJECTS and has_empty(environ.get(setting.variable)):
             yield f"found {setting.variable} without a value, which is ignored"

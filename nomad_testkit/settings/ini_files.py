@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import SettingsError, did_you_mean
-from nomad_testkit.settings import Setting, Settings, table
+from nomad_testkit.settings import Setting, Settings, every_spelling, one_spelling, table
 
 logger = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ INI_ONLY = {
     }.items()
 }
 """The keys without an option or environment variable: they are reviewed with the project's code."""
-KEYS = {setting.key: setting for setting in table()} | INI_ONLY
+KEYS = {setting.key: setting for setting in every_spelling()} | INI_ONLY
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,16 +77,31 @@ class IniFiles:
         return lines
 
     def get(self, key: str) -> tuple[list[str], Path]:
-        """Return the values of a key and their file; no values if it is not set. Raise SettingsError."""
-        for file, value_of in self.files.items():
-            value = value_of(key) or []
-            if isinstance(value, str):
-                value = value.splitlines() if KEYS[key].repeatable else [value]
-            if not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
-                raise SettingsError(f"{key} in {file.name}: expected a string or a list of strings")
-            if texts := KEYS[key].texts(value):
-                return texts, file
-        return [], Path("the ini file")
+        """Return the values of a key and their file; no values if it is not set. Raise SettingsError.
+
+        Either name of a renamed setting finds both.
+        """
+        _, texts, file = self._written(key)
+        return texts, file
+
+    def _written(self, key: str) -> tuple[str, list[str], Path]:
+        """Return a key as its file spells it, its values, and that file."""
+        setting = KEYS[key]
+        for file in self.files:
+            found = {one.key: self._texts(one.key, file) for one in setting.spellings}
+            one_spelling(setting, {f"{name} in {file.name}": texts for name, texts in found.items()})
+            for name, texts in found.items():
+                if texts:
+                    return name, texts, file
+        return key, [], Path("the ini file")
+
+    def _texts(self, key: str, file: Path) -> list[str]:
+        value = self.files[file](key) or []
+        if isinstance(value, str):
+            value = value.splitlines() if KEYS[key].repeatable else [value]
+        if not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
+            raise SettingsError(f"{key} in {file.name}: expected a string or a list of strings")
+        return KEYS[key].texts(value)
 
     def paths(self, key: str, *, folders: bool = False) -> list[Path]:
         """Return the paths of a key, which are relative to its file. Raise SettingsError if one does not exist."""
@@ -116,9 +131,11 @@ class IniFiles:
 
     def settings(self, options: Mapping[str, Any], environ: Mapping[str, str], skip: Collection[str] = ()) -> Settings:
         """Combine options, the environment and these files, whose settings in `skip` are not read."""
-        found = {one.key: ([], Path()) if one.name in skip else self.get(one.key) for one in table()}
-        ini = {key: texts for key, (texts, _) in found.items()}
-        return Settings.load(options=options, environ=environ, ini=ini, ini_file=lambda key: found[key][1])
+        ini, files = {}, {}
+        for setting in table():
+            key, texts, file = (setting.key, [], Path()) if setting.name in skip else self._written(setting.key)
+            ini[key], files[setting.key] = texts, file
+        return Settings.load(options=options, environ=environ, ini=ini, ini_file=files.__getitem__)
 
 
 def pytest_file(folder: Path) -> Path | None:

@@ -421,7 +421,7 @@ def test_down_destroys_it_and_its_cloud(shell: Shell) -> None:
     assert not alive(told["warden_pid"])
     with lock_indices():  # another suite's cloud may have taken the folder's name
         assert claimed(Path(told["state_dir"])) or not Path(told["state_dir"]).exists()
-    assert call("status").stdout == "nothing is up; `nomad-testkit up EXAMPLE` deploys a cluster\n"
+    assert call("status").stdout == "nothing is up; `nomad-testkit up INFRASTRUCTURE` deploys a cluster\n"
     result = call("ssh", "servers-0")
     assert result.exit_code == 1
     assert "no cluster is up" in result.stderr

@@ -77,7 +77,7 @@ def plugin() -> Iterator[str]:
     """Yield the settings by all their names, the fixtures and the markers."""
     from nomad_testkit.settings import table
 
-    for setting in table():
+    for setting in (one for row in table() for one in getattr(row, "spellings", [row])):  # not before 0.6
         yield f"setting {setting.option} {setting.key} {setting.variable}"
     text = inspect.getsource(importlib.import_module("nomad_testkit.plugin.fixtures"))
     yield from sorted(f"fixture {name}" for name in re.findall(r"@pytest\.fixture.*\ndef (\w+)", text))

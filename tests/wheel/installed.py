@@ -267,7 +267,7 @@ def test_the_suite_runs_against_an_example_and_an_ami_of_the_users_own(
     assert done.returncode == pytest.ExitCode.OK
     lines = done.stdout.splitlines()
     assert f"rootdir: {folder}" in lines
-    assert "nomad_testkit: example=my-cluster (nomad_example in pytest.ini)" in [
+    assert "nomad_testkit: infrastructure=my-cluster (nomad_example in pytest.ini)" in [
         line.replace(f"{folder}/", "") for line in lines
     ]
     assert "nomad_testkit: servers=1 (nomad_servers in pytest.ini)" in lines

@@ -243,5 +243,7 @@ def _check_ami(review: Review, values: Values) -> None:
     if any(map(_absent_modules, values.root.walk())):
         review.note(f"{what}, unless a downloaded module has one")
         return
-    action = "set nomad_example to the configuration that starts the hosts, or give them their AMI from a variable"
+    action = (
+        "set nomad_infrastructure to the configuration that starts the hosts, or give them their AMI from a variable"
+    )
     review.add("ami-unused", what, Remedy(action))

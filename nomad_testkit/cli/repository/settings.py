@@ -48,7 +48,7 @@ class RepositorySettings:
         if clusters:
             found._add_cluster(clusters)
         else:
-            found.notes.append("found no Terraform for AWS: only the AMI is tested until you set nomad_example")
+            found.notes.append("found no Terraform for AWS: only the AMI is tested until you set nomad_infrastructure")
         if not templates:
             found.notes.append(
                 "found no Packer template for AWS: nothing is built, and the hosts boot the image that the "
@@ -69,7 +69,7 @@ class RepositorySettings:
     def existing(cls, root: Path, file: Path) -> RepositorySettings:
         """Return what the settings of a repository name already. Raise SettingsError."""
         ini = IniFiles({file: (read_keys(file) or {}).get})
-        example, template = (next(iter(ini.get(key)[0]), None) for key in ("nomad_example", "nomad_template"))
+        example, template = (next(iter(ini.get(key)[0]), None) for key in ("nomad_infrastructure", "nomad_template"))
         note = f"{file.name} has settings already, which apply"
         return cls(root, example, template, notes=[note], jobs=ini.get("nomad_jobs")[0])
 
@@ -96,8 +96,8 @@ class RepositorySettings:
     def _add_cluster(self, clusters: Sequence[Path]) -> None:
         folder = clusters[0]
         self.example = self._path(folder)
-        self.lines += ["# The cluster.", f"nomad_example = {self.example}"]
-        self._suggest("nomad_example", clusters[1:])
+        self.lines += ["# The cluster.", f"nomad_infrastructure = {self.example}"]
+        self._suggest("nomad_infrastructure", clusters[1:])
         if environment_of_cluster(folder, self.root) == Environment.PRODUCTION:
             self.notes.append(
                 f"{self.example} seems to be production. A night deploys a separate copy with its own state; "

@@ -83,7 +83,10 @@ def _start_options(built: Built) -> list[str]:
     start = built.start
     if start.is_given:
         return []
-    return [*ami_options("from-ami", start.amis), *([f"--nomad-from-example={start.example}"] if start.example else [])]
+    options = ami_options("from-ami", start.amis)
+    if start.example:
+        options.append(f"--nomad-from-infrastructure={start.example}")
+    return options
 
 
 def _versions(project: Project, built: Built) -> Versions | None:

@@ -16,6 +16,7 @@ from nomad_testkit.errors import ImageError
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
 from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
 from nomad_testkit.nightly.culprit.symptom import Key, Symptom, failed_in_setup, keys_of
+from nomad_testkit.nightly.request import infrastructure_options
 from nomad_testkit.nightly.suites import ami_options
 from nomad_testkit.report.words import format_duration
 from nomad_testkit.targets.embedded import imported
@@ -107,7 +108,7 @@ class Bench:
         if self.symptom.is_rollout and versions.old and self.trials.workspace.is_embedded:
             tried = self._mixed(versions.old_name, (), is_added=True)  # a rollout needs another id to go to
         elif versions.old_example:
-            tried = self._run(versions.old_name, [f"--nomad-example={versions.old_example}"])
+            tried = self._run(versions.old_name, infrastructure_options(versions.old_example))
         else:
             tried = self._run(versions.old_name, ami_options("ami", versions.old))
         if tried.keys is not None:

@@ -130,13 +130,13 @@ def test_exit_codes_are_told_and_kept(monkeypatch: pytest.MonkeyPatch) -> None:
         ("ami biuld", "there is no command 'biuld' in main ami; did you mean build"),
         ("xyz", "expected one of ami, audit, bench, check"),
         ("check node-ready", "there is no check 'node-ready'; did you mean nodes-ready"),
-        ("check --within nan", "expected a number of seconds, found 'nan'"),
-        ("check --within \u0663", "expected a number of seconds"),  # as int() and \d would take it
+        ("check --within nan", "found 'nan', expected a duration, such as 300"),
+        ("check --within \u0663", "expected a duration"),  # as int() and \d would take it
         ("bench deploy --runs 0", "0 is not in the range x>=1"),
         ("bench deploy --scale 9,x", "'x' is not a valid integer"),
         ("bench deploy --scale 2", "found 2, expected at least the 3 servers"),
         ("bench deploy --compare /none", "found /none, expected a file that --save wrote"),
-        ("up", "Missing argument 'EXAMPLE'"),
+        ("up", "Missing argument 'INFRASTRUCTURE'"),
         ("up nomad-consul-colocated-clustre", "did you mean nomad-consul-colocated-cluster"),
         (f"up {EXAMPLE} --servers none", "--servers': found 'none', expected a whole number, 1 or more"),
         (f"up {EXAMPLE} --var num_client=1", "option --var: "),
@@ -147,7 +147,7 @@ def test_exit_codes_are_told_and_kept(monkeypatch: pytest.MonkeyPatch) -> None:
         ("ssh servers-7", "there is no host 'servers-7' in dev (nt-"),
         ("cp a b", "expected"),
         ("cp servers-0:/etc/hosts", "expected"),
-        ("logs --since 10", "found '10', expected a whole number above 0 with s, m, h or d"),
+        ("logs --since 0m", "found '0m', expected a duration above 0"),
         ("logs servers-0 console --since 10m", "--since: found the log console"),
         ("logs servers-0 --json -f", "--json: found --follow"),
         *(

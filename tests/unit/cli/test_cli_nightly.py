@@ -91,7 +91,9 @@ class Nights:
         if only_records:
             self.recorded += self.given("--nomad-ami")
             return suites.Tested(0, RunReport("passed", 0, 1))
-        self.old_user_data = [Path(folder, "boot.sh").read_text() for folder in self.given("--nomad-from-example")]
+        self.old_user_data = [
+            Path(folder, "boot.sh").read_text() for folder in self.given("--nomad-from-infrastructure")
+        ]
         if isinstance(self.verdict, BaseException):
             raise self.verdict
         outcome: Any = "passed" if self.verdict else "failed"
@@ -494,7 +496,7 @@ def test_without_a_template_the_rollout_starts_from_the_last_good_configuration(
     assert (first["amis"], nights.amis()) == ({}, nights.others)
     assert "rollout or compare or audit or colocated or basics or reboot" in nights.options
     assert "--nomad-source-required" in nights.options
-    assert nights.given("--nomad-ami") == nights.given("--nomad-from-example") == []
+    assert nights.given("--nomad-ami") == nights.given("--nomad-from-infrastructure") == []
     for text, passes, start in (("red", False, "first"), ("second", True, "first"), ("third", False, "second")):
         without_template.write_text(text)
         nights.night(passes)

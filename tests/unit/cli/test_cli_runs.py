@@ -14,7 +14,7 @@ from nomad_testkit.ec2.access_key import AccessKey
 def test_a_name_can_be_left_out_where_one_run_is_up() -> None:
     result = call("env")
     assert result.exit_code == 1
-    assert result.stderr.startswith("Error: no cluster is up; `nomad-testkit up EXAMPLE` deploys one")
+    assert result.stderr.startswith("Error: no cluster is up; `nomad-testkit up INFRASTRUCTURE` deploys one")
     first = left_up("dev")
     assert f"there is no host 'servers-9' in {first}" in call("logs", "servers-9").stderr
     second = left_up("test")

@@ -212,4 +212,4 @@ def test_the_command_shows_the_trend_or_the_last_run(history: RunHistory) -> Non
     for expected in ("nt-12 at ", ": failed; colocated", "1 of 2 tests passed", "FAILED a.py::a", "Newly failing"):
         assert expected in shown
     unknown = call("report", "--trend", "--example", "colocatd")
-    assert (unknown.exit_code, "no run of example 'colocatd'" in unknown.output) == (2, True)
+    assert (unknown.exit_code, "no run of 'colocatd'" in unknown.output) == (2, True)
