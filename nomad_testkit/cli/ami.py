@@ -17,7 +17,7 @@ from nomad_testkit.cli.up import left_up
 from nomad_testkit.errors import Ec2Error, TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings import AGENTS, DEPLOYING, EC2_OPTIONS, SOURCES
+from nomad_testkit.settings import AGENTS, DEPLOYING, EC2_OPTIONS, JOBS, SOURCES
 from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.targets.embedded.imported import built_amis
 
@@ -195,7 +195,9 @@ def diff(old: str, new: str, whole: bool, user: str, old_user: str | None, as_js
     "--suite", "suites", multiple=True, metavar="MARK", callback=not_empty, help="Run only this suite; can be repeated."
 )
 @click.option("--time-limit", type=Duration(may_be_zero=False), help="The time limit of the search (default: 10m).")
-@settings_options(*(name for name in DEPLOYING if name not in _NOT_FOR_BISECT), "example", "timeout", every_aws=False)
+@settings_options(
+    *(name for name in DEPLOYING if name not in _NOT_FOR_BISECT), "example", "timeout", *JOBS, every_aws=False
+)
 @json_option
 def bisect(
     old: str,

@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.errors import TestkitError, UsageError, near_miss
+from nomad_testkit.cli.purposes import write_commands
+from nomad_testkit.cli.usage import Command, unknown_command
+from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.redaction import redact
 
@@ -55,6 +57,7 @@ def _shown(error: BaseException, text: str = "") -> str:
 class CommandGroup(click.Group):
     """Shows a TestkitError as a message without a traceback, and suggests the nearest command for an unknown one."""
 
+    command_class = Command
     group_class = type  # groups in this group are of the same class
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -75,9 +78,14 @@ class CommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if not ctx.resilient_parsing and self.get_command(ctx, name) is None and name[:1].isalnum():
-            hint = near_miss(name, self.list_commands(ctx))
-            ctx.fail(f"there is no command {name!r} in {ctx.command_path}; {hint}")
+            ctx.fail(unknown_command(ctx, self, name))
         return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if self is main:
+            write_commands(self, formatter)
+        else:
+            super().format_commands(ctx, formatter)
 
 
 @click.group(
@@ -87,15 +95,11 @@ class CommandGroup(click.Group):
 )
 @click.version_option(package_name="nomad-testkit")
 def main() -> None:
-    """Deploy, inspect, test and destroy Nomad and Consul clusters.
+    """Test the AMI, the Terraform and the jobs of a Nomad cluster, on this machine or on AWS.
 
     \b
-    nomad-testkit doctor                                 show what is missing on this machine
-    nomad-testkit up nomad-consul-colocated-cluster      deploy an example
-    nomad-testkit connect NAME                           or use the existing cluster at NOMAD_ADDR
-    eval "$(nomad-testkit env)"                          point nomad, consul and aws at the cluster
-    pytest --nomad-attach NAME                           run tests on it
-    nomad-testkit down                                   destroy it
+    nomad-testkit init       write the settings and a CI workflow for this repository
+    nomad-testkit nightly    build the AMI, test its cluster, and rehearse the rollout
     """
 
 

@@ -7,14 +7,22 @@ from typing import Any
 import click
 
 from nomad_testkit.cli.group import FAILED, INTERRUPTED, WRONG_USAGE, answer, json_option, main, say, with_own_options
-from nomad_testkit.cli.options import Duration, not_empty, settings_options
+from nomad_testkit.cli.options import Duration, not_empty, settings_options, template_options
 from nomad_testkit.errors import TestkitError, UsageError, full_message
 from nomad_testkit.redaction import redact
-from nomad_testkit.settings import DEPLOYING
+from nomad_testkit.settings import JOBS, table
+
+_REFUSED = ("attach", "keep")
+"""A night deploys and destroys its clusters."""
+_OTHER_SETTINGS = [setting.name for setting in table() if setting.name not in ("example", *JOBS, *_REFUSED)]
+"""The help lists them after those that say what is tested."""
 
 
 @main.command(short_help="Build the AMI, test it, and rehearse its rollout.")
 @click.argument("pytest_options", nargs=-1, metavar="[-- PYTEST_OPTION...]")
+@settings_options("example", every_aws=False)
+@template_options
+@settings_options(*JOBS, every_aws=False)
 @click.option("--name", help="The name under which AMIs are kept (default: the current directory's name).")
 @click.option(
     "--suite", "suites", multiple=True, metavar="MARK", callback=not_empty, help="Run only this suite; can be repeated."
@@ -33,7 +41,7 @@ from nomad_testkit.settings import DEPLOYING
     help="How long a red night searches for the change that broke it; 0 turns that off "
     "(default: 10m, and 0 on AWS). Environment: NIGHTLY_CULPRIT_TIME.",
 )
-@settings_options(*DEPLOYING, "example", "timeout", "artifacts", "baseline", "accept_losses", "boot")
+@settings_options(*_OTHER_SETTINGS)
 @json_option
 def nightly(
     pytest_options: tuple[str, ...],
@@ -46,10 +54,12 @@ def nightly(
 ) -> None:
     """Build the project's AMIs, test them, compare their cluster with the last good night's, and write one verdict.
 
-    Settings such as nomad_infrastructure and nomad_template come from pytest's configuration and nomad-testkit.ini. Without a
-    template, the hosts boot the images that the Terraform configuration asks for. The rollout starts from the last
-    night that passed; the first night has none. Only that night's AMIs and tonight's are kept. With --ami, nothing is
-    built, kept or deleted.
+    An option overrides the setting in pytest's configuration or nomad-testkit.ini: --template overrides nomad_template.
+    A duration is written as 300 (seconds), 90s, 10m or 1h30m.
+
+    Without a template, the hosts boot the images that the Terraform configuration asks for. The rollout starts from the
+    last night that passed; the first night has none. Only that night's AMIs and tonight's are kept. With --ami, nothing
+    is built, kept or deleted.
     """
     from nomad_testkit.nightly import summary
     from nomad_testkit.nightly.request import Request

@@ -29,6 +29,7 @@ from nomad_testkit.settings import (
 )
 from nomad_testkit.settings.durations import FORMS, parse_duration
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
+from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 from nomad_testkit.settings.values import seconds as duration_seconds
 from nomad_testkit.settings.values import shown
 
@@ -48,7 +49,7 @@ class SettingValue(click.ParamType):  # type: ignore[type-arg]
         try:
             self.setting.parse(str(value))
         except ValueError as expected:
-            self.fail(f"found {shown(str(value))}, expected {expected}", param, ctx)
+            self.fail(f"found {shown(str(value))}, expected {with_own_options(str(expected))}", param, ctx)
         return str(value)
 
 
@@ -75,6 +76,23 @@ def settings_options(*names: str, every_aws: bool = True) -> Callable[[Callable[
         return function
 
     return decorate
+
+
+def template_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that say how the AMI is built."""
+    for setting in reversed(TEMPLATE_SETTINGS):
+        help = f"{setting.help[0].upper()}{setting.help[1:].rstrip('.')}. Ini key: {setting.key}."
+        kind = click.Path(exists=True) if setting.metavar in ("PATH", "FILE", "FOLDER") else None
+        option = click.option(
+            option_of(setting),
+            metavar=setting.metavar,
+            type=kind,
+            multiple=setting.repeatable,
+            callback=not_empty,
+            help=help,
+        )
+        function = option(function)
+    return function
 
 
 def option_of(setting: Setting) -> str:

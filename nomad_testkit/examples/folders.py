@@ -9,6 +9,7 @@ from nomad_testkit.extensions import EXAMPLES, load
 from nomad_testkit.modules.bundle import examples_dir
 
 FILE = "example.toml"
+_PACKER = "*.pkr.*"
 
 
 def find_folder(name_or_path: str | Path) -> Path:
@@ -25,15 +26,27 @@ def find_folder(name_or_path: str | Path) -> Path:
         )
     if configured or (folder / FILE).is_file():
         return folder
+    if folder.is_file():
+        raise ExampleError(f"{folder}: found a file, expected a directory; {_instead_of_file(path)}")
     if folder.is_dir():
         files = files_in(folder)
         seen = ", ".join(files[:8]) + (f" and {len(files) - 8} more" if len(files) > 8 else "")
         expected = f"a folder with one, or a bundled example: {', '.join(bundled)}"
+        if any(folder.glob(_PACKER)):
+            expected += "; a Packer template goes in --template"
+        elif below := sorted({file.parent for file in folder.glob("*/*.tf")}):
+            expected += f"; did you mean {' or '.join(str(path / one.name) for one in below[:3])}?"
         raise ExampleError(
             f"{folder}: found a folder without {FILE} or *.tf (it has {seen or 'no file'}); expected {expected}"
         )
     hint = near_miss(str(name_or_path), bundled)
-    raise ExampleError(f"there is no example at {folder}, and no bundled one is called {path}; {hint}")
+    raise ExampleError(f"there is no directory {folder}, and no bundled example is called {path}; {hint}")
+
+
+def _instead_of_file(path: Path) -> str:
+    if path.match(_PACKER):
+        return "a Packer template goes in --template"
+    return f"give the directory of the configuration, such as {path.parent}"
 
 
 def files_in(folder: Path) -> list[str]:

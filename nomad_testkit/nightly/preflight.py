@@ -45,6 +45,8 @@ class Plan:
 
 def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Plan:
     """Check the example, and return the plan; `suites` replaces those that fit it. Raise TestkitError."""
+    for line in project.mistakes:  # the session would report them only after the build and the tests
+        progress(line)
     settings = project.settings
     given = {"": settings.ami} if settings.ami else dict(settings.amis)
     recipes = {} if given else project.recipes

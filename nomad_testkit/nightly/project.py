@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,6 +37,8 @@ class Project:
     """Whether only some of a night's tests run."""
     allows_workers: bool
     """Whether the night may choose pytest-xdist's workers."""
+    mistakes: Sequence[str] = ()
+    """What the ini files and the command line say in vain."""
 
     @property
     def has_template(self) -> bool:
@@ -50,7 +52,8 @@ def read_project(request: Request) -> Project:
     config = _configuration(request)
     # After pytest has loaded them as plugins.
     from nomad_testkit.plugin.audit_hooks import waivers_of
-    from nomad_testkit.plugin.session import ini_files_of, load_settings
+    from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings
+    from nomad_testkit.plugin.usage_hooks import mistyped_suites
 
     settings = load_settings(config)
     # Wrong ones are refused before the build.
@@ -71,7 +74,25 @@ def read_project(request: Request) -> Project:
         overrides_example=any(hasattr(conftest, "nomad_example") for conftest in conftests),
         is_partial=bool(request.suites) or is_narrowed or has_marks,
         allows_workers=_allows_workers(config, settings),
+        mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config), *_misplaced_paths(request)],
     )
+
+
+def _misplaced_paths(request: Request) -> list[str]:
+    """Report `nightly DIRECTORY`, as one would call `up`: pytest would look for tests in that directory."""
+    if not request.pytest_options:
+        return []
+    first = request.pytest_options[0]
+    if not os.path.isdir(first):  # noqa: PTH112 - never raises
+        return []
+    for pattern, option in (
+        ("*.tf", "--infrastructure"),
+        ("example.toml", "--infrastructure"),
+        ("*.pkr.*", "--template"),
+    ):
+        if any(Path(first).glob(pattern)):
+            return [f"{first} is only searched for tests; did you mean {option} {first}?"]
+    return []
 
 
 def _configuration(request: Request) -> Any:

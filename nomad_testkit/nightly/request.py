@@ -10,6 +10,7 @@ from pathlib import Path
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.settings import ENV_PREFIX, Settings, table
+from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
 _NAME = re.compile(r"[\w .:/=+@-]{1,128}")
 """What the value of a tag may have in every service of AWS."""
@@ -41,7 +42,7 @@ class Request:
     def session_options(self) -> list[str]:
         """Return the options of a pytest session with these settings; reports show them to repeat a test."""
         options = []
-        for setting in table():
+        for setting in (*table(), *TEMPLATE_SETTINGS):
             given = self.settings.get(setting.name)
             if given is True:
                 options.append(setting.option)

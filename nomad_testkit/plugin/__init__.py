@@ -29,6 +29,7 @@ from nomad_testkit.plugin.session import (
 )
 from nomad_testkit.settings import Settings, empty_variables, every_spelling, mistyped_variables
 from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
+from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
@@ -46,6 +47,7 @@ PARTS = (
     "nomad_testkit.plugin.substitution_hooks",
     "nomad_testkit.plugin.suites",
     "nomad_testkit.plugin.trial_hooks",
+    "nomad_testkit.plugin.usage_hooks",
     "nomad_testkit.plugin.xdist_hooks",
 )
 """Modules that are plugins too. For each name in `pytest_plugins` pytest would read the entry points of all installed
@@ -82,6 +84,10 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
             how = {"action": "store_const", "const": "true"}
         help = argparse.SUPPRESS if setting.is_old_spelling else setting.description
         group.addoption(setting.option, dest=setting.key, default=None, help=help, **how)
+    for setting in TEMPLATE_SETTINGS:
+        action = "append" if setting.repeatable else "store"
+        help = f"{setting.help} (ini {setting.key})"
+        group.addoption(setting.option, dest=setting.key, metavar=setting.metavar, action=action, help=help)
     for key, setting in KEYS.items():
         kind: Literal["linelist", "string"] = "linelist" if setting.repeatable else "string"
         help = setting.help if key in INI_ONLY else setting.description

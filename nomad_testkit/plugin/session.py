@@ -17,6 +17,7 @@ import pytest
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import Settings, table
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
+from nomad_testkit.settings.template_options import with_template_options
 
 if TYPE_CHECKING:
     from nomad_testkit.amis.recipe import Recipe
@@ -45,10 +46,11 @@ def ini_files_of(config: pytest.Config, *, with_own: bool = True) -> IniFiles:
     files: dict[Path, Callable[[str], object]] = {
         config.inipath or Path.cwd() / "the ini file": partial(_ini_value, config)
     }
-    here = start if (start := config.invocation_params.dir).is_relative_to(config.rootpath) else config.rootpath
+    start = config.invocation_params.dir
+    here = start if start.is_relative_to(config.rootpath) else config.rootpath
     if with_own and not config.option.inifilename and (own := own_ini(here, config.inipath)):
         files[own] = (read_keys(own) or {}).get
-    return IniFiles(files)
+    return with_template_options(IniFiles(files), vars(config.option), start)
 
 
 def _ini_value(config: pytest.Config, key: str) -> object:

@@ -219,7 +219,7 @@ class Settings:
         None, read.program, "FILE", "Nomad binary to use instead of downloading or building one"
     )
     terraform: Path | None = setting_field(
-        None, read.program, "FILE", "Terraform or OpenTofu binary to use instead of the one in PATH"
+        None, read.terraform_program, "FILE", "Terraform or OpenTofu binary to use instead of the one in PATH"
     )
     aws_account: str | None = setting_field(
         None, read.ACCOUNT, "ID", "the only AWS account that the aws target may deploy to"
@@ -432,7 +432,7 @@ class Settings:
         for setting in table():
             file = Path(ini_file(setting.key) if callable(ini_file) else ini_file)
             names = setting.spellings
-            levels = (
+            levels: tuple[dict[str, _Given], ...] = (
                 {f"option {one.option}": (options or {}).get(one.key) for one in names},
                 {f"environment variable {one.variable}": (environ or {}).get(one.variable) for one in names},
                 {f"{one.key} in {file.name}": (ini or {}).get(one.key) for one in names},
@@ -588,9 +588,8 @@ def _seen_from(folder: Path, setting: Setting, text: str) -> str:
         job, _, script = text.partition("=")
         return f"{job}={folder / Path(script.strip()).expanduser()}"
     path = folder / Path(text).expanduser()
-    if setting.parse in (read.folder, read.page, read.program, read.file, read.jobs, read.baseline) or (
-        setting.parse is read.folder_or_name and path.exists()
-    ):
+    of_paths = (read.folder, read.page, read.program, read.terraform_program, read.file, read.jobs, read.baseline)
+    if setting.parse in of_paths or (setting.parse is read.folder_or_name and path.exists()):
         return str(path)
     return text
 

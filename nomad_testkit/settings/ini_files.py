@@ -19,6 +19,8 @@ logger = logging.getLogger(__name__)
 WAIVERS = "nomad_audit_waivers"
 _LINE = re.compile(r"""^[ \t]*\[(?P<section>[^\n"']+)\][ \t]*(?:[#;].*)?$|^(?P<key>[\w-]+)\s*[=:]""", re.MULTILINE)
 _WAIVER_KEY = re.compile(r"(nomad|audit)[\w-]*waivers?|waivers")
+_OWN_SECTION = re.compile(r"(tool[.:])?nomad[-_]testkit")
+"""Where users expect the settings, by the habit of other tools."""
 _COMMENT = re.compile(r"\s[#;]")
 _QUOTED = re.compile(r"""(["']).*\1""")
 OWN_INI = "nomad-testkit.ini"
@@ -26,19 +28,28 @@ _ALWAYS = ("pytest.toml", ".pytest.toml", "pytest.ini", ".pytest.ini")
 """The files that pytest chooses even if they have no section for it."""
 _PYTEST = (*_ALWAYS, "pyproject.toml", "tox.ini", "setup.cfg")
 
-_REPEATABLE = ("template_var_file", "builds", "audit_waivers")
+_BUILD = "NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]..."
+_WAIVER = "RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
 INI_ONLY = {
-    f"nomad_{name}": Setting(name, None, str, "TEXT", help, repeatable=name in _REPEATABLE)
-    for name, help in {
-        "template": "Packer template of the project's AMI: a file or directory",
-        "template_only": "glob that selects the build, if nomad_template has several",
-        "template_var_file": "variable files for nomad_template, one per line",
-        "template_cwd": "directory in which Packer runs, if nomad_template has paths relative to it",
-        "builds": "an AMI for each role, one per line: NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]...",
-        "audit_waivers": "accepted audit findings, one per line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON",
-    }.items()
+    setting.key: setting
+    for setting in (
+        Setting("template", None, str, "PATH", "Packer template of the project's AMI: a file or directory"),
+        Setting("template_only", None, str, "GLOB", "glob that selects the build, if the template has several"),
+        Setting("template_var_file", None, str, "FILE", "variable file for the template; repeatable", repeatable=True),
+        Setting(
+            "template_cwd",
+            None,
+            str,
+            "FOLDER",
+            "directory in which Packer runs, if the template has paths relative to it",
+        ),
+        Setting("builds", None, str, "BUILD", f"an AMI for each role; repeatable: {_BUILD}", repeatable=True),
+        Setting(
+            "audit_waivers", None, str, "TEXT", f"accepted audit findings, one per line: {_WAIVER}", repeatable=True
+        ),
+    )
 }
-"""The keys without an option or environment variable: they are reviewed with the project's code."""
+"""The keys that are no fields of `Settings` and have no environment variable; see also `template_options`."""
 KEYS = {setting.key: setting for setting in every_spelling()} | INI_ONLY
 
 
@@ -48,6 +59,8 @@ class IniFiles:
 
     files: Mapping[Path, Callable[[str], object]]
     """For each file, the function that returns the value of a key."""
+    set_aside: tuple[str, ...] = ()
+    """A line for each key of the files that does not fit the options."""
 
     @classmethod
     def find(cls, folder: Path) -> IniFiles:
@@ -63,7 +76,7 @@ class IniFiles:
 
         With a `folder`, files that pytest does not choose are searched too: those in it, and beside the chosen ones.
         """
-        lines: list[str] = []
+        lines = list(self.set_aside)
         chosen = list(filter(os.path.isfile, self.files))
         for file in chosen:
             keys = read_keys(file) or {}
@@ -195,12 +208,24 @@ def _unread_keys(file: Path, instead: Path | None) -> Iterator[str]:
     section, read = "", _sections_of(file)
     for line in _LINE.finditer(text):
         section, key = (line["section"] or section).strip(), line["key"]
-        if key and (key in KEYS or _WAIVER_KEY.fullmatch(key)):
+        if key and (meant := _meant_key(key, section)):
             found = f"found {key} in {file.name}, which is ignored"
             if instead:
                 yield f"{found}; pytest reads only {instead}"
             elif section not in read:
-                yield f"{found}; expected {key if key in KEYS else WAIVERS} in [{read[0]}], not in [{section}]"
+                yield f"{found}; expected {meant} in [{read[0]}], not in [{section}]"
+
+
+def _meant_key(key: str, section: str) -> str | None:
+    """Return the setting that a key in any section stands for, or None if it belongs to another tool."""
+    if key in KEYS:
+        return key
+    if _WAIVER_KEY.fullmatch(key):
+        return WAIVERS
+    if not _OWN_SECTION.fullmatch(section):
+        return None
+    prefixed = "nomad_" + key.replace("-", "_").removeprefix("nomad_")
+    return KEYS[prefixed].spellings[0].key if prefixed in KEYS else "settings"
 
 
 def _odd_values(keys: Mapping[str, object], file: Path) -> Iterator[str]:

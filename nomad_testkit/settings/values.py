@@ -186,6 +186,14 @@ def program(text: str) -> Path:
     return path
 
 
+def terraform_program(text: str) -> Path:
+    """Read the path of Terraform itself, which is easily mistaken for that of the configuration."""
+    path = Path(text).expanduser()
+    if path.is_dir() or path.suffix == ".tf":
+        raise Wrong("the Terraform or OpenTofu binary; give the directory of a configuration as --nomad-infrastructure")
+    return program(text)
+
+
 def file(text: str) -> Path:
     """Read the path of an existing file, and make it absolute."""
     path = Path(text).expanduser().absolute()

@@ -29,9 +29,9 @@ def own(tmp_path: Path) -> Path:
 def test_the_example_can_be_a_folder_or_a_name(own: Path) -> None:
     assert chosen_example(given(example=str(own)), COLOCATED).folder == own
     assert chosen_example(given(example=SEPARATE), COLOCATED).name == SEPARATE
-    with pytest.raises(SettingsError, match=r"^option --nomad-example: there is no example at .*/nowhere"):
+    with pytest.raises(SettingsError, match=r"^option --nomad-example: there is no directory .*/nowhere"):
         chosen_example(given(example="nowhere"), COLOCATED)
-    with pytest.raises(ExampleError, match=r"^there is no example"):
+    with pytest.raises(ExampleError, match=r"^there is no directory"):
         chosen_example(given(), "nowhere")
 
 

@@ -209,7 +209,7 @@ def test_what_is_no_example_is_refused_with_a_hint(folder: Path) -> None:
         Example.load(folder)
     with pytest.raises(ExampleError, match=f"did you mean {COLOCATED}"):
         Example.load("nomad-consul-collocated-cluster")
-    with pytest.raises(ExampleError, match=f"there is no example at {folder}/none, and no bundled one is called"):
+    with pytest.raises(ExampleError, match=f"there is no directory {folder}/none, and no bundled example is called"):
         Example.load(folder / "none")
     (folder / "example.toml").rename(folder / "exmaple.toml")
     bundled = sorted(path.parent.name for path in Example.load(COLOCATED).folder.parent.glob("*/example.toml"))

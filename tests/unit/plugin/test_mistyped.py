@@ -49,6 +49,8 @@ def test_a_misspelled_or_misplaced_waiver_key_is_reported(
         ({"pytest.ini": "[tool:pytest]\nnomad_example = a"}, "nomad_example in [pytest], not in [tool:pytest]"),
         ({"tox.ini": "[tool:pytest]\nnomad_template = a"}, "found nomad_template in tox.ini, which is ignored"),
         ({"pyproject.toml": "[tool.nomad]\nnomad_clients = 1"}, "in [tool.pytest.ini_options], not in [tool.nomad]"),
+        ({"pyproject.toml": "[tool.nomad-testkit]\nexample = 1"}, "expected nomad_infrastructure in [tool.pytest.ini"),
+        ({"pyproject.toml": "[tool.other]\nexample = 1"}, None),
         ({"pytest.ini": "", "tox.ini": "[pytest]\nnomad_clients = 1"}, "in tox.ini, which is ignored; pytest reads"),
         ({"pytest.ini": "[pytest]\nnomad_var =\n  owner=hunter2  # as in staging"}, "comment after owner of nomad_var"),
         ({"pytest.ini": '[pytest]\nnomad_var = team="hunter2 team"'}, "quotes around team of nomad_var in pytest.ini"),

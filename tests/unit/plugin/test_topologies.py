@@ -240,7 +240,7 @@ def test_a_usage_error_of_workers_is_reported_once(project: pytest.Pytester) -> 
     ran = run(project, "-n", "2", "--nomad-example", "nowhere")
     assert ran.ret == pytest.ExitCode.USAGE_ERROR
     said = ran.stdout.str() + ran.stderr.str()
-    assert said.count("there is no example at ") == 1
+    assert said.count("there is no directory ") == 1
     assert "crashed" not in said
     assert "INTERNALERROR" not in said
     assert "Traceback" not in said
