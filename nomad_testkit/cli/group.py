@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.errors import TestkitError, UsageError, near_miss
+from nomad_testkit.cli.purposes import write_commands
+from nomad_testkit.cli.usage import Command, unknown_command
+from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.redaction import redact
 
@@ -24,7 +26,7 @@ EXIT_CODES = """\b
 Exit codes:
   0    success
   1    a deployment, check or job failed, or a requirement is missing
-  2    usage error: an unknown option or name, or an invalid setting or example
+  2    usage error: an unknown option or name, or an invalid setting or infrastructure
   130  interrupted by Ctrl-C, SIGTERM or a closed terminal; a deployment in progress is destroyed
   141  broken pipe, as after `| head`; a deployment in progress is completed first
 ssh and exec return their command's exit code, or with 255 if the connection fails."""
@@ -41,7 +43,11 @@ def with_own_options(text: str) -> str:
     '--aws-account, --aws-max-time'
     """
     text = re.sub(r"\bnomad_aws_\w+", lambda key: f"--{key[0].replace('_', '-')}", text)
-    return re.sub(r"--nomad-(?=(?:aws-|(?:ami|region|target|var|allow-outside|provider-version)\b))", "--", text)
+    return re.sub(
+        r"--nomad-(?=(?:aws-|(?:ami|(?:from-)?infrastructure|region|target|var|allow-outside|provider-version)\b))",
+        "--",
+        text,
+    )
 
 
 def _shown(error: BaseException, text: str = "") -> str:
@@ -51,6 +57,7 @@ def _shown(error: BaseException, text: str = "") -> str:
 class CommandGroup(click.Group):
     """Shows a TestkitError as a message without a traceback, and suggests the nearest command for an unknown one."""
 
+    command_class = Command
     group_class = type  # groups in this group are of the same class
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -71,9 +78,14 @@ class CommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if not ctx.resilient_parsing and self.get_command(ctx, name) is None and name[:1].isalnum():
-            hint = near_miss(name, self.list_commands(ctx))
-            ctx.fail(f"there is no command {name!r} in {ctx.command_path}; {hint}")
+            ctx.fail(unknown_command(ctx, self, name))
         return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if self is main:
+            write_commands(self, formatter)
+        else:
+            super().format_commands(ctx, formatter)
 
 
 @click.group(
@@ -83,15 +95,11 @@ class CommandGroup(click.Group):
 )
 @click.version_option(package_name="nomad-testkit")
 def main() -> None:
-    """Deploy, inspect, test and destroy Nomad and Consul clusters.
+    """Test the AMI, the Terraform and the jobs of a Nomad cluster, on this machine or on AWS.
 
     \b
-    nomad-testkit doctor                                 show what is missing on this machine
-    nomad-testkit up nomad-consul-colocated-cluster      deploy an example
-    nomad-testkit connect NAME                           or use the existing cluster at NOMAD_ADDR
-    eval "$(nomad-testkit env)"                          point nomad, consul and aws at the cluster
-    pytest --nomad-attach NAME                           run tests on it
-    nomad-testkit down                                   destroy it
+    nomad-testkit init       write the settings and a CI workflow for this repository
+    nomad-testkit nightly    build the AMI, test its cluster, and rehearse the rollout
     """
 
 

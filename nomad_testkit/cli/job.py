@@ -13,7 +13,7 @@ import click
 
 from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say, say_json
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
-from nomad_testkit.cli.options import Seconds, Whole, say_ignored
+from nomad_testkit.cli.options import Duration, Whole, say_ignored
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import (
     AgentApiError,
@@ -85,8 +85,7 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
 )
 @click.option(
     "--timeout",
-    type=Seconds(),
-    metavar="SECONDS",
+    type=Duration(),
     default=60.0,
     show_default=True,
     help="How long to wait for the job.",
@@ -437,7 +436,9 @@ def find_job(nomad: NomadClient, job_id: str, namespace: str | None, *, to_chang
 def stop_command(job_id: str, name: str | None, namespace: str | None) -> str:
     """Return the shell command that stops a job, whose id may contain any character."""
     options = [word for pair in (("--name", name), ("--namespace", namespace)) if pair[1] for word in pair]
-    return shlex.join(["nomad-testkit", "job", "stop", *map(str, options), *["--"] * job_id.startswith("-"), job_id])
+    if job_id.startswith("-"):  # it would be read as an option
+        options.append("--")
+    return shlex.join(["nomad-testkit", "job", "stop", *map(str, options), job_id])
 
 
 def job_to_run(nomad: NomadClient, spec: dict[str, Any], namespace: str | None, *, force: bool) -> Job:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import math
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 import click
 
@@ -18,17 +17,23 @@ from nomad_testkit.settings import AGENTS as AGENTS
 from nomad_testkit.settings import (
     ENV_PREFIX,
     OF_EXAMPLE,
+    RENAMED,
     SUBJECTS,
     Setting,
     Settings,
     empty_subject,
     empty_variables,
+    every_spelling,
+    one_spelling,
     table,
 )
+from nomad_testkit.settings.durations import FORMS, parse_duration
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, refuse_foreign
+from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
+from nomad_testkit.settings.values import seconds as duration_seconds
 from nomad_testkit.settings.values import shown
 
-_NOT_HERE = ("ATTACH", "KEEP", "PAUSE", "EXAMPLE")
+_NOT_HERE = ("attach", "keep", "pause", "example")
 """Settings whose environment variables and ini keys are only for pytest."""
 
 
@@ -44,7 +49,7 @@ class SettingValue(click.ParamType):  # type: ignore[type-arg]
         try:
             self.setting.parse(str(value))
         except ValueError as expected:
-            self.fail(f"found {shown(str(value))}, expected {expected}", param, ctx)
+            self.fail(f"found {shown(str(value))}, expected {with_own_options(str(expected))}", param, ctx)
         return str(value)
 
 
@@ -64,8 +69,61 @@ def settings_options(*names: str, every_aws: bool = True) -> Callable[[Callable[
             kind: dict[str, Any] = {"metavar": setting.metavar, "type": SettingValue(setting)}
             kind = {**kind, "multiple": setting.repeatable} if setting.metavar else {"is_flag": True}
             help = f"{setting.help[0].upper()}{with_own_options(setting.help[1:])}. Environment: {setting.variable}."
-            function = click.option(f"--{setting.name.replace('_', '-')}", setting.name, help=help, **kind)(function)
+            if setting.name in RENAMED:
+                function = renamed_option(setting.name, help=help, **kind)(function)
+            else:
+                function = click.option(option_of(setting), setting.name, help=help, **kind)(function)
         return function
+
+    return decorate
+
+
+def template_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that say how the AMI is built."""
+    for setting in reversed(TEMPLATE_SETTINGS):
+        help = f"{setting.help[0].upper()}{setting.help[1:].rstrip('.')}. Ini key: {setting.key}."
+        kind = click.Path(exists=True) if setting.metavar in ("PATH", "FILE", "FOLDER") else None
+        option = click.option(
+            option_of(setting),
+            metavar=setting.metavar,
+            type=kind,
+            multiple=setting.repeatable,
+            callback=not_empty,
+            help=help,
+        )
+        function = option(function)
+    return function
+
+
+def option_of(setting: Setting) -> str:
+    """Return a setting's option on this command line, which is pytest's without the prefix."""
+    return "--" + setting.word.replace("_", "-")
+
+
+def renamed_option(name: str, **attributes: Any) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add the option of a renamed setting, and its old name as a hidden option with the same effect."""
+    setting, old = KEYS[f"nomad_{name}"].spellings
+
+    def remember(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+        ctx.meta[old.key] = value
+
+    def merge(ctx: click.Context, param: click.Parameter, value: str | None) -> object:
+        if ctx.resilient_parsing:  # the shell asks for completions
+            return value
+        return one_spelling(setting, {option_of(setting): value, option_of(old): ctx.meta.get(old.key)})[1]
+
+    def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
+        # An eager option is read first, so `merge` has its value.
+        hidden = click.option(
+            option_of(old),
+            f"old_{name}",
+            hidden=True,
+            is_eager=True,
+            expose_value=False,
+            callback=remember,
+            **attributes,
+        )
+        return click.option(option_of(setting), name, callback=merge, **attributes)(hidden(function))
 
     return decorate
 
@@ -92,11 +150,14 @@ def say_ignored(keys: Iterable[str], instead: str) -> None:
 def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFiles | None = None) -> Settings:
     """Load the settings from a command's options, the environment and the ini files. Raise SettingsError."""
     ini = ini or repository_files()
-    named, file = ini.get("nomad_example")
+    named, file = ini.get("nomad_infrastructure")
     fits = example and all(one == example or (file.parent / one).resolve() == Path(example).resolve() for one in named)
-    options = {f"nomad_{name}": "true" if value is True else value or None for name, value in given.items()}
-    options["nomad_example"] = example
-    environ = {name: value for name, value in os.environ.items() if name.removeprefix(ENV_PREFIX) not in _NOT_HERE}
+    options = {
+        f"nomad_{RENAMED.get(name, name)}": "true" if value is True else value or None for name, value in given.items()
+    }
+    options["nomad_infrastructure"] = example
+    unread = {setting.variable for setting in every_spelling() if setting.name in _NOT_HERE}
+    environ = {name: value for name, value in os.environ.items() if name not in unread}
     for line in empty_variables(environ):
         say(line)
     # A file alone never sends a command to an AWS account, and its settings for one do not fit the embedded target.
@@ -104,13 +165,13 @@ def settings_of(given: dict[str, Any], *, example: str | None = None, ini: IniFi
     if "aws" in targets and (given.get("target") or environ.get(f"{ENV_PREFIX}TARGET")) != "aws":
         say(f"the settings in {file} are for AWS, and apply only with --target aws")
         ini = IniFiles({})
-    settings = ini.settings(options, environ, skip=[*map(str.lower, _NOT_HERE), *(() if fits else OF_EXAMPLE)])
+    settings = ini.settings(options, environ, skip=[*_NOT_HERE, *(() if fits else OF_EXAMPLE)])
     if settings.amis and fits:
         from nomad_testkit.amis.sets import with_ami_labels
 
         settings = with_ami_labels(settings, ini)
     sources = {name: source.replace("option --nomad-", "option --") for name, source in settings.sources.items()}
-    return replace(settings, sources=sources | ({"example": "EXAMPLE"} if example else {}))
+    return replace(settings, sources=sources | ({"example": "INFRASTRUCTURE"} if example else {}))
 
 
 class Whole(click.IntRange):
@@ -123,31 +184,24 @@ class Whole(click.IntRange):
         return super().convert(value, param, ctx)
 
 
-class Seconds(click.FloatRange):
-    """A finite number of seconds, 0 or more."""
+class Duration(click.ParamType):  # type: ignore[type-arg]
+    """A duration in seconds, from any form that settings accept."""
 
-    def __init__(self) -> None:
-        super().__init__(min=0)
+    name = "duration"
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Refuse nan, which is within all bounds, and infinity."""
-        seconds = super().convert(value, param, ctx)
-        if not str(value).isascii() or not math.isfinite(seconds):
-            self.fail(f"expected a number of seconds, found {value!r}", param, ctx)
+    def __init__(self, *, may_be_zero: bool = True, longest: str | None = None) -> None:
+        self.may_be_zero, self.longest = may_be_zero, longest
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Read a number of seconds, or numbers with units."""
+        seconds = parse_duration(str(value))
+        if seconds is None or (seconds == 0 and not self.may_be_zero):
+            least = "" if self.may_be_zero else " above 0"
+            self.fail(f"found {value!r}, expected a duration{least}, such as {FORMS}", param, ctx)
+        if self.longest and seconds > duration_seconds(self.longest):
+            self.fail(f"found {value!r}, expected at most {self.longest}", param, ctx)
         return seconds
 
 
-class Age(click.ParamType):  # type: ignore[type-arg]
-    """An age such as 90s, 10m, 6h or 2d, in seconds."""
-
-    name = "age"
-    _UNITS: ClassVar = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Read a number and its unit."""
-        if isinstance(value, float):
-            return value
-        number, unit = str(value)[:-1], str(value)[-1:]
-        if not (unit in self._UNITS and number.isascii() and number.isdecimal() and 0 < int(number) < 1_000_000):
-            self.fail(f"found {value!r}, expected a whole number above 0 with s, m, h or d, such as 10m", param, ctx)
-        return int(number) * self._UNITS[unit]
+AGE = Duration(may_be_zero=False, longest="999999d")
+"""How far a command looks back, or how long it waits."""

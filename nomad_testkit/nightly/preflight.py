@@ -45,11 +45,13 @@ class Plan:
 
 def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Plan:
     """Check the example, and return the plan; `suites` replaces those that fit it. Raise TestkitError."""
+    for line in project.mistakes:  # the session would report them only after the build and the tests
+        progress(line)
     settings = project.settings
     given = {"": settings.ami} if settings.ami else dict(settings.amis)
     recipes = {} if given else project.recipes
     if project.has_template and not (settings.example or project.overrides_example):
-        progress("only the AMI is tested: the bundled cluster may not fit it, and nomad_example names no other")
+        progress("only the AMI is tested: the bundled cluster may not fit it, and nomad_infrastructure names no other")
         return Plan(None, suites or ["ami"], recipes, given)
 
     example = chosen_example(settings, TOPOLOGIES[DEFAULT])

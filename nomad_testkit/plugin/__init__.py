@@ -5,6 +5,7 @@ Heavy modules are imported when a fixture is used: every pytest run on the machi
 
 from __future__ import annotations
 
+import argparse
 import os
 import sys
 from collections.abc import Generator, Sequence
@@ -26,8 +27,9 @@ from nomad_testkit.plugin.session import (
     load_settings,
     usable_settings,
 )
-from nomad_testkit.settings import Settings, empty_variables, mistyped_variables, table
+from nomad_testkit.settings import Settings, empty_variables, every_spelling, mistyped_variables
 from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
+from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
@@ -45,6 +47,7 @@ PARTS = (
     "nomad_testkit.plugin.substitution_hooks",
     "nomad_testkit.plugin.suites",
     "nomad_testkit.plugin.trial_hooks",
+    "nomad_testkit.plugin.usage_hooks",
     "nomad_testkit.plugin.xdist_hooks",
 )
 """Modules that are plugins too. For each name in `pytest_plugins` pytest would read the entry points of all installed
@@ -75,14 +78,22 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     for name in PARTS:
         pluginmanager.import_plugin(name)
     group = parser.getgroup("nomad_testkit", "nomad_testkit: Nomad and Consul clusters")
-    for setting in table():
+    for setting in every_spelling():
         how: dict[str, Any] = {"metavar": setting.metavar, "action": "append" if setting.repeatable else "store"}
         if setting.metavar is None:
             how = {"action": "store_const", "const": "true"}
-        group.addoption(setting.option, dest=setting.key, default=None, help=setting.description, **how)
+        help = argparse.SUPPRESS if setting.is_old_spelling else setting.description
+        group.addoption(setting.option, dest=setting.key, default=None, help=help, **how)
+    for setting in TEMPLATE_SETTINGS:
+        action = "append" if setting.repeatable else "store"
+        help = f"{setting.help} (ini {setting.key})"
+        group.addoption(setting.option, dest=setting.key, metavar=setting.metavar, action=action, help=help)
     for key, setting in KEYS.items():
         kind: Literal["linelist", "string"] = "linelist" if setting.repeatable else "string"
-        parser.addini(key, setting.help if key in INI_ONLY else setting.description, type=kind)
+        help = setting.help if key in INI_ONLY else setting.description
+        if setting.is_old_spelling:
+            help = f"another name of {setting.spellings[0].key}"
+        parser.addini(key, help, type=kind)
 
 
 def pytest_configure(config: pytest.Config) -> None:

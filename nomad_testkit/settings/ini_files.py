@@ -12,13 +12,15 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import SettingsError, did_you_mean
-from nomad_testkit.settings import Setting, Settings, table
+from nomad_testkit.settings import Setting, Settings, every_spelling, one_spelling, table
 
 logger = logging.getLogger(__name__)
 
 WAIVERS = "nomad_audit_waivers"
 _LINE = re.compile(r"""^[ \t]*\[(?P<section>[^\n"']+)\][ \t]*(?:[#;].*)?$|^(?P<key>[\w-]+)\s*[=:]""", re.MULTILINE)
 _WAIVER_KEY = re.compile(r"(nomad|audit)[\w-]*waivers?|waivers")
+_OWN_SECTION = re.compile(r"(tool[.:])?nomad[-_]testkit")
+"""Where users expect the settings, by the habit of other tools."""
 _COMMENT = re.compile(r"\s[#;]")
 _QUOTED = re.compile(r"""(["']).*\1""")
 OWN_INI = "nomad-testkit.ini"
@@ -26,20 +28,29 @@ _ALWAYS = ("pytest.toml", ".pytest.toml", "pytest.ini", ".pytest.ini")
 """The files that pytest chooses even if they have no section for it."""
 _PYTEST = (*_ALWAYS, "pyproject.toml", "tox.ini", "setup.cfg")
 
-_REPEATABLE = ("template_var_file", "builds", "audit_waivers")
+_BUILD = "NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]..."
+_WAIVER = "RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
 INI_ONLY = {
-    f"nomad_{name}": Setting(name, None, str, "TEXT", help, repeatable=name in _REPEATABLE)
-    for name, help in {
-        "template": "Packer template of the project's AMI: a file or directory",
-        "template_only": "glob that selects the build, if nomad_template has several",
-        "template_var_file": "variable files for nomad_template, one per line",
-        "template_cwd": "directory in which Packer runs, if nomad_template has paths relative to it",
-        "builds": "an AMI for each role, one per line: NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]...",
-        "audit_waivers": "accepted audit findings, one per line: RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON",
-    }.items()
+    setting.key: setting
+    for setting in (
+        Setting("template", None, str, "PATH", "Packer template of the project's AMI: a file or directory"),
+        Setting("template_only", None, str, "GLOB", "glob that selects the build, if the template has several"),
+        Setting("template_var_file", None, str, "FILE", "variable file for the template; repeatable", repeatable=True),
+        Setting(
+            "template_cwd",
+            None,
+            str,
+            "FOLDER",
+            "directory in which Packer runs, if the template has paths relative to it",
+        ),
+        Setting("builds", None, str, "BUILD", f"an AMI for each role; repeatable: {_BUILD}", repeatable=True),
+        Setting(
+            "audit_waivers", None, str, "TEXT", f"accepted audit findings, one per line: {_WAIVER}", repeatable=True
+        ),
+    )
 }
-"""The keys without an option or environment variable: they are reviewed with the project's code."""
-KEYS = {setting.key: setting for setting in table()} | INI_ONLY
+"""The keys that are no fields of `Settings` and have no environment variable; see also `template_options`."""
+KEYS = {setting.key: setting for setting in every_spelling()} | INI_ONLY
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +59,8 @@ class IniFiles:
 
     files: Mapping[Path, Callable[[str], object]]
     """For each file, the function that returns the value of a key."""
+    set_aside: tuple[str, ...] = ()
+    """A line for each key of the files that does not fit the options."""
 
     @classmethod
     def find(cls, folder: Path) -> IniFiles:
@@ -63,7 +76,7 @@ class IniFiles:
 
         With a `folder`, files that pytest does not choose are searched too: those in it, and beside the chosen ones.
         """
-        lines: list[str] = []
+        lines = list(self.set_aside)
         chosen = list(filter(os.path.isfile, self.files))
         for file in chosen:
             keys = read_keys(file) or {}
@@ -77,16 +90,31 @@ class IniFiles:
         return lines
 
     def get(self, key: str) -> tuple[list[str], Path]:
-        """Return the values of a key and their file; no values if it is not set. Raise SettingsError."""
-        for file, value_of in self.files.items():
-            value = value_of(key) or []
-            if isinstance(value, str):
-                value = value.splitlines() if KEYS[key].repeatable else [value]
-            if not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
-                raise SettingsError(f"{key} in {file.name}: expected a string or a list of strings")
-            if texts := KEYS[key].texts(value):
-                return texts, file
-        return [], Path("the ini file")
+        """Return the values of a key and their file; no values if it is not set. Raise SettingsError.
+
+        Either name of a renamed setting finds both.
+        """
+        _, texts, file = self._written(key)
+        return texts, file
+
+    def _written(self, key: str) -> tuple[str, list[str], Path]:
+        """Return a key as its file spells it, its values, and that file."""
+        setting = KEYS[key]
+        for file in self.files:
+            found = {one.key: self._texts(one.key, file) for one in setting.spellings}
+            one_spelling(setting, {f"{name} in {file.name}": texts for name, texts in found.items()})
+            for name, texts in found.items():
+                if texts:
+                    return name, texts, file
+        return key, [], Path("the ini file")
+
+    def _texts(self, key: str, file: Path) -> list[str]:
+        value = self.files[file](key) or []
+        if isinstance(value, str):
+            value = value.splitlines() if KEYS[key].repeatable else [value]
+        if not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
+            raise SettingsError(f"{key} in {file.name}: expected a string or a list of strings")
+        return KEYS[key].texts(value)
 
     def paths(self, key: str, *, folders: bool = False) -> list[Path]:
         """Return the paths of a key, which are relative to its file. Raise SettingsError if one does not exist."""
@@ -110,13 +138,17 @@ class IniFiles:
         if texts:
             return f"add to {key} in {file.name}", lines
         header = [] if file.is_file() else ["[pytest]"]
-        return f"add to {file.name}", [*header, f"{key} ={' [' * toml}", *lines, *["]"] * toml]
+        if toml:
+            return f"add to {file.name}", [*header, f"{key} = [", *lines, "]"]
+        return f"add to {file.name}", [*header, f"{key} =", *lines]
 
     def settings(self, options: Mapping[str, Any], environ: Mapping[str, str], skip: Collection[str] = ()) -> Settings:
         """Combine options, the environment and these files, whose settings in `skip` are not read."""
-        found = {one.key: ([], Path()) if one.name in skip else self.get(one.key) for one in table()}
-        ini = {key: texts for key, (texts, _) in found.items()}
-        return Settings.load(options=options, environ=environ, ini=ini, ini_file=lambda key: found[key][1])
+        ini, files = {}, {}
+        for setting in table():
+            key, texts, file = (setting.key, [], Path()) if setting.name in skip else self._written(setting.key)
+            ini[key], files[setting.key] = texts, file
+        return Settings.load(options=options, environ=environ, ini=ini, ini_file=files.__getitem__)
 
 
 def pytest_file(folder: Path) -> Path | None:
@@ -176,12 +208,24 @@ def _unread_keys(file: Path, instead: Path | None) -> Iterator[str]:
     section, read = "", _sections_of(file)
     for line in _LINE.finditer(text):
         section, key = (line["section"] or section).strip(), line["key"]
-        if key and (key in KEYS or _WAIVER_KEY.fullmatch(key)):
+        if key and (meant := _meant_key(key, section)):
             found = f"found {key} in {file.name}, which is ignored"
             if instead:
                 yield f"{found}; pytest reads only {instead}"
             elif section not in read:
-                yield f"{found}; expected {key if key in KEYS else WAIVERS} in [{read[0]}], not in [{section}]"
+                yield f"{found}; expected {meant} in [{read[0]}], not in [{section}]"
+
+
+def _meant_key(key: str, section: str) -> str | None:
+    """Return the setting that a key in any section stands for, or None if it belongs to another tool."""
+    if key in KEYS:
+        return key
+    if _WAIVER_KEY.fullmatch(key):
+        return WAIVERS
+    if not _OWN_SECTION.fullmatch(section):
+        return None
+    prefixed = "nomad_" + key.replace("-", "_").removeprefix("nomad_")
+    return KEYS[prefixed].spellings[0].key if prefixed in KEYS else "settings"
 
 
 def _odd_values(keys: Mapping[str, object], file: Path) -> Iterator[str]:
