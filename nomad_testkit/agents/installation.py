@@ -88,8 +88,10 @@ def parse(output: str) -> Installation:
         running = sorted(_running(name, records["process"], units), key=lambda agent: (not agent.unit, agent.pid))
         processes += running
         stopped = sorted(_stopped(name, units), key=lambda agent: (not agent.enabled, agent.unit != f"{name}.service"))
+        candidates = [*running, *stopped]
+        if name in in_path:
+            candidates.append(Agent(name))
         # An agent that somebody started by hand does not stand in for the one of a unit that is enabled.
-        candidates = [*running, *stopped, *[Agent(name)] * (name in in_path)]
         candidates.sort(key=lambda agent: not (agent.unit and (agent.pid or agent.enabled)))
         if candidates:
             agents[name] = replace(candidates[0], binary=candidates[0].binary or in_path.get(name, ""))

@@ -53,7 +53,10 @@ class OnDisk:
     def read(cls, ssh: SshConnection, agent: Agent, data_dir: str) -> OnDisk:
         """Read the files of an agent. Raises HostError."""
         keyring = f"{data_dir}/{_KEYRINGS[agent.name]}"
-        texts = read_files(ssh, [*agent.config_paths, *[keyring] * bool(data_dir)])
+        paths = list(agent.config_paths)
+        if data_dir:
+            paths.append(keyring)
+        texts = read_files(ssh, paths)
         keys = texts.pop(keyring, "")
         return cls({path: values_in(text) for path, text in texts.items()}, agent.arguments, keys)
 

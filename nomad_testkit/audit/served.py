@@ -39,8 +39,11 @@ def _listeners(agent: AgentFacts) -> Iterator[tuple[str, bytes]]:
         elif agent.is_server and agent.setting("TLSConfig.EnableRPC", False):  # both ports have one certificate
             yield f"{agent.setting('Addresses.RPC', '')}:{agent.required_setting('Ports.RPC')}", _START_TLS["nomad"]
         return
+    listeners = ["HTTPSAddrs"]
     # Without a file, a server presents a certificate of three days for gRPC, which it renews itself.
-    for name in ("HTTPSAddrs", *["GRPCTLSAddrs"] * bool(agent.setting("TLS.GRPC.CertFile", ""))):
+    if agent.setting("TLS.GRPC.CertFile", ""):
+        listeners.append("GRPCTLSAddrs")
+    for name in listeners:
         yield from [(one, b"") for one in agent.setting(name, ()) if one.startswith("tcp://")][:1]
     if agent.is_server and (agent.setting("TLS.InternalRPC.CertFile", "") or agent.setting("CertFile", "")):
         yield agent.required_setting("RPCBindAddr"), _START_TLS["consul"]

@@ -27,7 +27,11 @@ def ready_clients(nodes: Sequence[Client]) -> tuple[Client, ...]:
 
 def unavailable(client: Client) -> str:
     """Return ``draining`` or ``ineligible`` for a client that the scheduler does not use; else empty."""
-    return "draining" if client.get("Drain") else "ineligible" * (client.get("SchedulingEligibility") == "ineligible")
+    if client.get("Drain"):
+        return "draining"
+    if client.get("SchedulingEligibility") == "ineligible":
+        return "ineligible"
+    return ""
 
 
 def driver_fault(client: Client, driver: str) -> str:

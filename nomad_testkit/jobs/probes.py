@@ -138,7 +138,8 @@ class Probe:
     @property
     def name(self) -> str:
         """The name of its task group."""
-        return f"{self.driver}{'-bridge' * self.bridge}-{self.node['ID'][:13]}"
+        kind = f"{self.driver}-bridge" if self.bridge else self.driver
+        return f"{kind}-{self.node['ID'][:13]}"
 
 
 def pinned_job(cluster: JobCluster, kind: Kind, probes: Sequence[Probe]) -> AbstractContextManager[Job]:

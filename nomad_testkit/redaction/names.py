@@ -151,7 +151,10 @@ def _hidden_value(text: str, match: re.Match[str], found: re.Match[str]) -> str 
         return None if HIDDEN in raw else f'["{HIDDEN}"]'
     if kind == "block":
         indent = re.match(r"[|>][+-]?[ \t]*\n([ \t]+)", raw)
-        return None if HIDDEN in raw or indent is None else f"{indent[0]}{HIDDEN}" + "\n" * raw.endswith("\n")
+        if HIDDEN in raw or indent is None:
+            return None
+        ending = "\n" if raw.endswith("\n") else ""
+        return f"{indent[0]}{HIDDEN}{ending}"
     if not _is_value(match["name"], raw, text[found.end() :], spaced=match["sep"] == ":" or " " in match[0]):
         return None
     return f'"{HIDDEN}"' if match["quote"] in ('"', "'") else HIDDEN

@@ -98,7 +98,8 @@ def _command(words: list[str]) -> Iterator[str]:
     binary = words[0].lstrip("@-:+!")
     yield words[0].removesuffix(binary) + safe_values.value(binary)
     if not (re.search(r"(^|/)(nomad|consul)[\d._-]*$", binary) and words[1:2] == ["agent"]):
-        yield from [HIDDEN] * bool(words[1:])
+        if len(words) > 1:
+            yield HIDDEN
         return
     yield "agent"
     rest = iter(words[2:])

@@ -287,7 +287,9 @@ def instances(client: Callable[[str], Any], run_id: str, *, terminated: bool = F
 
     An instance that was just launched may still lack its tags, and is then missing.
     """
-    states = ["pending", "running", "shutting-down", "stopping", "stopped"] + ["terminated"] * terminated
+    states = ["pending", "running", "shutting-down", "stopping", "stopped"]
+    if terminated:
+        states.append("terminated")
     filters = {f"tag:{RUN_TAG}": [checked_run_id(run_id)], "instance-state-name": states}
     listed = map(_instance, find_instances(client("ec2"), filters).values())
     return sorted(listed, key=lambda instance: (instance.group, instance.instance_id))

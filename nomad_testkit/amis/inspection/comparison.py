@@ -223,7 +223,9 @@ def _attributes(old: File | None, new: File | None) -> list[str]:
         return [f"link to {_target(file)}"] if file.link else [] if file.kind == "file" else [file.kind]
     facts = {"type": (old.kind, new.kind), "mode": (old.mode, new.mode), "owner": (old.owner, new.owner)}
     details = [f"{name} {was} -> {now}" for name, (was, now) in facts.items() if was != now]
-    return details + [f"link {_target(old)} -> {_target(new)}"] * (old.link != new.link)
+    if old.link != new.link:
+        details.append(f"link {_target(old)} -> {_target(new)}")
+    return details
 
 
 def _target(file: File) -> str:

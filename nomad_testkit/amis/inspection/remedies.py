@@ -52,10 +52,11 @@ def waiver_lines(findings: Iterable[Finding]) -> list[str]:
     subjects: dict[str, list[str]] = {}
     for one in findings:
         subjects.setdefault(one.rule, []).extend(one.hosts)
-    return [
-        f"{rule}{' on ' * bool(names)}{','.join(dict.fromkeys(names))}: {_REASONS.get(rule, 'Known and accepted.')}"
-        for rule, names in subjects.items()
-    ]
+    lines = []
+    for rule, names in subjects.items():
+        scope = f" on {','.join(dict.fromkeys(names))}" if names else ""
+        lines.append(f"{rule}{scope}: {_REASONS.get(rule, 'Known and accepted.')}")
+    return lines
 
 
 def _syntax(template: Path) -> str:

@@ -161,7 +161,9 @@ def requirement(what: str, template: Path, progress: Progress, *, optional: bool
         if optional:
             get_tool("packer", PACKER_WITH_PLUGINS, progress=progress)
 
-    remedy = f"downloaded at first use, or by --fix{' --optional' * optional}"
+    remedy = "downloaded at first use, or by --fix"
+    if optional:
+        remedy += " --optional"
     return Requirement(what, remedy, LATER, where, optional=optional, make=make)
 
 

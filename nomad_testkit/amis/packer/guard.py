@@ -148,7 +148,10 @@ def refuse(template: object, found: Iterable[Refusal], allowed: Collection[str])
         return
     # A computed type is no name that the option takes.
     names = {one: one.consent if re.fullmatch(r"[\w-]*", one.consent) else AS_IT_IS for one in left}
-    lines = [f"  - {one.place}: {one.what}" + f" (consent: {name})" * bool(name) for one, name in names.items()]
+    lines = []
+    for one, name in names.items():
+        consent = f" (consent: {name})" if name else ""
+        lines.append(f"  - {one.place}: {one.what}{consent}")
     lines.append("Nothing has been created.")
     if needed := set(filter(None, names.values())):
         lines[-1] += f" Remove these, or give --nomad-allow-outside {','.join(sorted({*needed, *allowed}))}"

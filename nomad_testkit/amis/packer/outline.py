@@ -192,7 +192,8 @@ class Outline:
         values = self.values(Template(self.argument))
         found = {name: values.of(value) for name, value in values.variables.items()}
         texts = {name: one if one is None or isinstance(one, str) else json.dumps(one) for name, one in found.items()}
-        builds = [(f"{'*' * is_hcl(self.argument)}{build.names[0]}", build.type) for build in self.builds]
+        prefix = "*" if is_hcl(self.argument) else ""
+        builds = [(f"{prefix}{build.names[0]}", build.type) for build in self.builds]
         return Declarations(texts, builds, list(self.files), self.sensitive)
 
 

@@ -119,7 +119,8 @@ def _numbered(outline: Outline) -> Iterator[tuple[Build, int]]:
     """Yield each build of an AMI, with the number of its source."""
     sources: list[Block] = []
     for build in (one for one in outline.builds if one.type in AMI_BUILDERS):
-        sources += [build.blocks[0]] * (build.blocks[0] not in sources)
+        if build.blocks[0] not in sources:
+            sources.append(build.blocks[0])
         yield build, sources.index(build.blocks[0]) + 1
 
 

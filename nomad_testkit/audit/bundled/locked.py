@@ -105,9 +105,11 @@ def api_open_to_world(agent: AgentFacts) -> Iterator[Text]:
 def port_open_to_world(agent: AgentFacts) -> Iterator[str]:
     """The agents' ports are not made for the internet, whatever protects them."""
     if agent.name == "nomad":
-        paths = ("Ports.HTTP", "Ports.RPC", "Ports.Serf") if agent.is_server else ("Ports.HTTP",)
+        paths = ["Ports.HTTP", "Ports.RPC", "Ports.Serf"] if agent.is_server else ["Ports.HTTP"]
     else:
-        paths = ("HTTPPort", "HTTPSPort", "SerfPortLAN", *["ServerPort"] * agent.is_server)  # type: ignore[assignment]
+        paths = ["HTTPPort", "HTTPSPort", "SerfPortLAN"]
+        if agent.is_server:
+            paths.append("ServerPort")
     ports = [port for path in paths if (port := agent.setting(path, 0)) > 0 and port not in _exposed(agent)]
     if opened := {port: why for port in ports if (why := _from_anywhere(agent.host, port))}:
         yield f"{next(iter(opened.values()))} to {agent.name}'s ports {', '.join(map(str, opened))}"
@@ -141,7 +143,7 @@ def anonymous_may_write(cluster: ClusterFacts) -> Found:
         if rights.by_default:
             # A default token for a host's own node or services is common.
             is_narrow = all(name or kind == "session" for kind, name in rights.by_default)
-            doubt = "that this is more than the host's programs need" * is_narrow
+            doubt = "that this is more than the host's programs need" if is_narrow else ""
             yield [agent.host], unless(doubt, found.format(_listed(rights.by_default), "the agent's default"))
 
     def judge(name: AgentName) -> Found:
@@ -174,9 +176,9 @@ def _of_nomad(policy: Json) -> Iterator[Text]:
             for one in (block, *at(block, "Variables.Paths", ())):
                 granted = () if "deny" in at(one, "Capabilities", ()) else at(one, "Capabilities", ())
                 what = sorted(filter(_WRITES.fullmatch, granted), key=lambda right: right != "submit-job")
-                rights += [
-                    f"{right}{' of variables' * (one is not block)} in the {noun} {block['Name']}" for right in what[:1]
-                ]
+                if what:
+                    right = what[0] if one is block else f"{what[0]} of variables"
+                    rights.append(f"{right} in the {noun} {block['Name']}")
     if rights:
         yield f"nomad's policy anonymous grants {', '.join(rights)}"
 
@@ -220,7 +222,9 @@ def tls_unverified(agent: AgentFacts) -> Iterator[str]:
     if agent.name == "nomad":
         off = [] if agent.setting("TLSConfig.VerifyServerHostname", None) else ["VerifyServerHostname"]
     else:
-        needed = ("VerifyServerHostname", *["VerifyIncoming"] * agent.is_server)
+        needed = ["VerifyServerHostname"]
+        if agent.is_server:
+            needed.append("VerifyIncoming")
         off = [name for name in needed if not _tls(agent, "InternalRPC", name)]
     if off:
         yield f"{agent.name} uses TLS without {' and '.join(off)}"

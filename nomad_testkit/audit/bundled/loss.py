@@ -238,7 +238,8 @@ def gossip_key_stale(cluster: ClusterFacts) -> Found:
         keyring = agent.on_disk.keyring
         if keyring and (key := agent.on_disk.gossip_key) and key not in keyring:
             others = [host.agents[agent.name].on_disk.gossip_key for host in cluster.hosts if agent.name in host.agents]
-            doubt = "that new hosts get it; some have the current key" * any(one and one in keyring for one in others)
+            some_are_current = any(one and one in keyring for one in others)
+            doubt = "that new hosts get it; some have the current key" if some_are_current else ""
             yield [agent.host], unless(doubt, f"{agent.name}'s configured gossip key is not in its keyring")
 
     return each([agent for host in cluster.hosts for agent in host.agents.values()], judge)

@@ -98,7 +98,9 @@ def no_restart(agent: AgentFacts) -> Iterator[Text]:
         return
     handler = unit.get("OnFailure") or unit.get("FailureAction", "none").replace("none", "")
     doubt = handler and f"that its handler of failures, {handler}, does not start it"
-    excepting = ["RestartPreventExitStatus", *["SuccessExitStatus"] * (unit["Restart"] == "on-failure")]
+    excepting = ["RestartPreventExitStatus"]
+    if unit["Restart"] == "on-failure":
+        excepting.append("SuccessExitStatus")
     if unit["Restart"] not in ("always", "on-failure"):
         yield unless(doubt, f"{unit['Id']} has Restart={unit['Restart']}")
     elif name := next((name for name in excepting if _CRASHES & {*unit.get(name, "").split()}), None):

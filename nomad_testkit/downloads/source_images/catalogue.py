@@ -107,15 +107,20 @@ class Release:
 
 
 def _ubuntu(number: str, code: str, architecture: str, product: str) -> Release:
-    minimal, gp3 = product == "minimal", number >= "23.10"
-    folder = f"https://cloud-images.ubuntu.com/{'minimal/' * minimal}releases/{code}/release"
+    if product == "minimal":
+        title, site, suffix = f"Ubuntu {number} minimal", "https://cloud-images.ubuntu.com/minimal", "-minimal"
+    else:
+        title, site, suffix = f"Ubuntu {number}", "https://cloud-images.ubuntu.com", ""
+    gp3 = number >= "23.10"
+    storage = "hvm-ssd-gp3" if gp3 else "hvm-ssd"
+    folder = f"{site}/releases/{code}/release"
     file = f"ubuntu-{number}-{product}-cloudimg-{architecture}.img"
-    images = f"ubuntu{'-minimal' * minimal}/images/hvm-ssd{'-gp3' * gp3}"
+    images = f"ubuntu{suffix}/images/{storage}"
     parameter = f"stable/{_SERIAL}/{architecture}/hvm/ebs-{'gp3' if gp3 else 'gp2'}/ami-id"
     return Release(
-        *(f"Ubuntu {number}{' minimal' * minimal}", _CANONICAL, architecture, (number, code)),
+        *(title, _CANONICAL, architecture, (number, code)),
         names=(f"{images}/ubuntu-{code}-{number}-{architecture}-{product}-{_SERIAL}",),
-        parameters=tuple(f"canonical/ubuntu/server{'-minimal' * minimal}/{one}/{parameter}" for one in (number, code)),
+        parameters=tuple(f"canonical/ubuntu/server{suffix}/{one}/{parameter}" for one in (number, code)),
         latest=f"{folder}/{file}",
         dated=f"{folder}-{_SERIAL}/{file}",
         serial_file="unpacked/build-info.txt",
@@ -141,7 +146,8 @@ def _debian(number: str, code: str, architecture: str) -> Release:
 def _amazon_linux(architecture: str) -> Release:
     on_ec2, kernels = ON_EC2[architecture], ("6.1", "6.12", "6.18")
     site, products = "https://cdn.amazonlinux.com/al2023/os-images", ("al2023-ami", "al2023-ami-minimal")
-    file = f"kvm{'-arm64' * (architecture == 'arm64')}/al2023-kvm-*-{on_ec2}.xfs.gpt.qcow2"
+    platform = "kvm-arm64" if architecture == "arm64" else "kvm"
+    file = f"{platform}/al2023-kvm-*-{on_ec2}.xfs.gpt.qcow2"
     return Release(
         *("Amazon Linux 2023", _AMAZON, architecture, ("2023",)),
         names=tuple(f"{product}-{_SERIAL}-kernel-{kernel}-{on_ec2}" for product in products for kernel in kernels),

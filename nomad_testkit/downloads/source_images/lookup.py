@@ -94,7 +94,9 @@ class Lookup:
 
     def accepts_owner(self, account: str) -> bool:
         """Whether an image of an account can be found; the cloud's own account is empty."""
-        aliases = [alias for alias, owner in ALIASES.items() if owner == account] + ["amazon"] * (account in AMAZON)
+        aliases = [alias for alias, owner in ALIASES.items() if owner == account]
+        if account in AMAZON:
+            aliases.append("amazon")
         return not self.owners or not {account or "self", *aliases}.isdisjoint(self.owners)
 
     def accepts_name(self, name: str, *, any_digits: bool = False) -> bool:

@@ -90,7 +90,8 @@ class Site:
                     needed = f"{title} needs {_mib(body.total - done)} in {file.parent}"
                     raise SourceUnavailable(f"{needed}, which has {_mib(free)} free")
                 size = f" of {_mib(body.total)}" if body.total else ""
-                progress(f"downloading {title} from {url}: {'resuming at ' * bool(done)}{_mib(done)}{size}")
+                resuming = "resuming at " if done else ""
+                progress(f"downloading {title} from {url}: {resuming}{_mib(done)}{size}")
                 reported = time.monotonic()
                 for chunk in body.chunks:
                     done += opened.write(chunk)
@@ -121,7 +122,8 @@ class Site:
                 if status not in (200, 206):
                     kind = NoSuchFile if status in _ABSENT else SourceUnavailable
                     raise kind(f"{url}: HTTP {status} {response.reason}")
-                start *= status == 206  # a site may ignore the range
+                if status != 206:  # a site may ignore the range
+                    start = 0
                 length = response.headers.get("Content-Length", "")
                 yield _Body(start, start + int(length) if length.isdigit() else 0, response.iter_content(_CHUNK))
         except requests.RequestException as error:

@@ -86,7 +86,8 @@ class ClassicRequests(BalancerRequests, ELBResponse):
         groups = self._security_groups(self._get_param("SecurityGroups", []), vpc.id)
         balancer = _Classic(self.current_account, name, [], [], self._get_param("Scheme"), vpc.id, [], [])
         internal = balancer.scheme == "internal"
-        balancer.dns_name = f"{'internal-' * internal}{name}-{secrets.randbelow(10**9)}.{self.region}.elb.amazonaws.com"
+        prefix = "internal-" if internal else ""
+        balancer.dns_name = f"{prefix}{name}-{secrets.randbelow(10**9)}.{self.region}.elb.amazonaws.com"
         balancer.health_check = FakeHealthCheck(5, 10, 2, 30, f"TCP:{listeners[0]['InstancePort']}")
         balancer.attributes = {
             "CrossZoneLoadBalancing": {"Enabled": False},

@@ -104,7 +104,8 @@ class CurrentRequests(BalancerRequests, ELBV2Response):
         unique, internal = secrets.token_hex(8), scheme == "internal"
         dns_name = f"{name}-{unique}.elb.{self.region}.amazonaws.com"
         if kind == "application":
-            dns_name = f"{'internal-' * internal}{name}-{secrets.randbelow(10**9)}.{self.region}.elb.amazonaws.com"
+            prefix = "internal-" if internal else ""
+            dns_name = f"{prefix}{name}-{secrets.randbelow(10**9)}.{self.region}.elb.amazonaws.com"
             groups = groups or [self._ec2.get_default_security_group(vpc_id).id]
         path = f"{_KINDS[kind]}/{name}/{unique}"
         arn = f"arn:{self.partition}:elasticloadbalancing:{self.region}:{self.current_account}:loadbalancer/{path}"

@@ -225,7 +225,8 @@ def lsblk(_: str, arguments: list[str]) -> int | None:
     long = ["all", "bytes", "nodeps", "fs", "json", "list", "noheadings", "pairs", "paths", "raw", "output=", "ascii"]
     pairs, devices = getopt.gnu_getopt(arguments, "abdfiJlnpPro:e:I:x:", [*long, "exclude=", "include=", "sort="])
     short = dict(zip(long[1:], "bdfJlnPpro"))  # noqa: B905 (not in Python 3.7)
-    given = {short.get(name[2:] + "=" * (name == "--output"), name[1:]): value for name, value in pairs}
+    short["output"] = short.pop("output=")  # getopt reports an option without its "="
+    given = {short.get(name[2:], name[1:]): value for name, value in pairs}
     usual = "NAME,FSTYPE,LABEL,UUID,MOUNTPOINT" if "f" in given else _COLUMNS
     columns = given.get("o", usual).replace("+", f"{usual},").upper().split(",")
     rows = [(names, row) for names, row in _devices("b" in given, "p" in given)]

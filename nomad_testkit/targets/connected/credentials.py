@@ -182,7 +182,9 @@ class Gate:
             if response.status_code >= 500 or (path == _PEERS and response.status_code not in (200, 404)):
                 message = f"{(response.text or response.reason).strip()}{self.explain(response.status_code)}"
                 raise AgentApiError(self._agent, f"{self._probe.address}{path}", response.status_code, message)
-        remedy = f"; if that is right, run `nomad-testkit connect {connection.label}` again" * self._is_entry
+        remedy = ""
+        if self._is_entry:
+            remedy = f"; if that is right, run `nomad-testkit connect {connection.label}` again"
         raise WrongCluster(self._agent, self._probe.address, f"expected {connection.label}, found {found}{remedy}")
 
     def _needs_token(self, peers: requests.Response) -> bool:

@@ -134,8 +134,10 @@ class MemberListing:
         known, source = access.known(agent), self._source
         create = source.nomad_at if agent == "nomad" else source.consul_at
         # A load balancer may end TLS, so the cluster's address does not tell the agent's scheme.
-        ways = [("http", known.http_port, "")] * bool(known.http_port)
-        ways += [("https", known.https_port or known.http_port, _certificate_name(source, member, agent))]
+        ways = []
+        if known.http_port:
+            ways.append(("http", known.http_port, ""))
+        ways.append(("https", known.https_port or known.http_port, _certificate_name(source, member, agent)))
         for scheme, port, name in ways:
             url = f"{scheme}://{with_port(member.address, port)}"
             dial = partial(access.tunnel, agent, port=port)

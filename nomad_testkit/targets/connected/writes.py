@@ -70,8 +70,9 @@ class WritePolicy:
     def require_faults_allowed(self, change: str = "") -> None:
         """Raise WriteRefused unless the user has allowed to disturb the cluster; `change` is what was to be done."""
         if not self.allows_faults:
+            prefix = f"{change}: " if change else ""
             raise WriteRefused(
-                f"{change}{': ' * bool(change)}expected a cluster that may be disturbed, found {self._source}; "
+                f"{prefix}expected a cluster that may be disturbed, found {self._source}; "
                 "`nomad-testkit connect --allow-faults` allows it"
             )
 
@@ -89,7 +90,8 @@ class WritePolicy:
             else:
                 why = self._objection(session, method, path, query, _decoded(request.body))
             if why:
-                self.require_faults_allowed(f"{method} {'/v1/' * (not path.startswith('/'))}{path} {why}")
+                whole_path = path if path.startswith("/") else f"/v1/{path}"
+                self.require_faults_allowed(f"{method} {whole_path} {why}")
 
     def _objection(self, session: AgentSession, method: str, path: str, query: dict[str, str], body: Any) -> str:
         if _HARMLESS.fullmatch(path):
