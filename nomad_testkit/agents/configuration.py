@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from nomad_testkit.agents.agent import Agent
+from nomad_testkit.files.scripts import script
 from nomad_testkit.modules import ports
 from nomad_testkit.redaction import HIDDEN, redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
@@ -126,12 +127,8 @@ def read_files(ssh: SshConnection, paths: Sequence[str], *, timeout: float = COM
     """Read the configuration files at some paths, in the agents' order. They may contain secrets. Raises HostError."""
     if not paths:
         return {}
-    script = (
-        f'for path in {shlex.join(paths)}; do for file in "$path" "$path"/*; do '
-        'case $file in "$path"|*.hcl|*.json) [ -f "$file" ] && printf "\\036%s\\n" "$file" && cat "$file";; esac; '
-        "done; done"
-    )
-    records = ssh.run(script, sudo=True, check=False, timeout=timeout).stdout.split(_RECORD)[1:]
+    command = f"set -- {shlex.join(paths)}\n" + script(__file__, "read_files.sh")
+    records = ssh.run(command, sudo=True, check=False, timeout=timeout).stdout.split(_RECORD)[1:]
     return {path: text for path, _, text in (record.partition("\n") for record in records)}
 
 

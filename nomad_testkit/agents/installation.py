@@ -14,35 +14,12 @@ from dataclasses import dataclass, replace
 from nomad_testkit.agents.agent import AGENTS, Agent, AgentName
 from nomad_testkit.agents.configuration import config_paths, read_files, with_settings
 from nomad_testkit.errors import CommandFailed
+from nomad_testkit.files.scripts import script
 from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
 
 _RECORD, _FIELD = "\x1e", "\x1f"
 """ASCII's separators, which the script prints as \\036 and \\037."""
-SCRIPT = r"""
-units=
-for file in $(grep -lsazx agent /proc/[0-9]*/cmdline); do
-  p=${file%/cmdline}; name=; read -r name < $p/comm
-  case $name in *consul*|*nomad*) ;; *) continue;; esac
-  group=
-  while read -r line; do case $line in 0::*|*name=systemd*) group=${group:-${line#*:*:}};; esac; done < $p/cgroup
-  case $group in *.service) units="$units ${group##*/}";; esac
-  printf '\036process\037%s\037%s\037%s\037' "${p#/proc/}" "$group" "$(stat -c %U $p)"
-  printf '%s\037%s\037' "$(readlink $p/exe)" "$(readlink $p/cwd)"; tr '\0' '\037' < $file
-done 2>/dev/null
-set --
-for root in /etc /run /usr/local/lib /usr/lib /lib; do set -- "$@" $root/systemd/system/*.service; done
-for file in $(grep -lsE '^\s*ExecStart\s*=.*(consul|nomad)' "$@"); do units="$units ${file##*/}"; done
-for file; do case ${file##*/} in *consul*|*nomad*) units="$units ${file##*/}";; esac; done
-set --
-for unit in $units; do case "$unit/ $* " in *@.service/*|*" $unit "*) ;; *) set -- "$@" $unit;; esac; done
-printf '\036units\037'
-[ $# = 0 ] || systemctl show -p Id,MainPID,ExecStart,User,UnitFileState,WorkingDirectory -- "$@"
-PATH=$PATH:/usr/local/sbin:/usr/local/bin
-for name in consul nomad; do
-  path=$(command -v $name) && printf '\036binary\037%s\037%s' $name "$(readlink -f "$path")"
-done
-printf '\036listeners\037'; grep -hs ' 0A ' /proc/net/tcp /proc/net/tcp6; true
-"""
+SCRIPT = script(__file__, "installation.sh")
 _TASK = re.compile(r"/nomad(\.slice)?/|/docker[-/]|/libpod-")
 """The cgroup of a task or a container: an agent that a job runs is not the host's."""
 _NOT_AGENTS = re.compile(r"template|autoscaler|driver|exporter|esm|snapshot|terraform|replicate|envconsul|dataplane")

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
 
 from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.errors import AgentApiError, UsageError, near_miss
+from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs import probe_image
 from nomad_testkit.jobs.job import STOP_WITHIN, Job
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -35,33 +36,13 @@ _FINGERPRINT_SECONDS = 90.0
 """Nomad looks for Consul every 15 s."""
 _NOT_LINUX = re.compile(r"windows|darwin|bsd|solaris", re.IGNORECASE)
 
-# Process 1 of a pid namespace ignores signals that it has no handler for, so a shell stays in front.
-_UNTIL_STOPPED = """
-printf '%s\\n' "$MESSAGE"
-{} &
-trap 'kill $!; exit 0' INT TERM
-wait $!
-"""
-_RESPOND = r"""
-while read -r line; do case $line in ??*) ;; *) break ;; esac; done
-printf 'HTTP/1.0 200 OK\r\n\r\n%s\n' "$MESSAGE"
-"""
-_SERVE = """
-serve() {
-  if command -v systemd-socket-activate >/dev/null; then
-    [ -n "$PROBE_ADDRESS" ] || PROBE_ADDRESS=$NOMAD_ADDR_http
-    exec systemd-socket-activate --listen "$PROBE_ADDRESS" --accept --inetd -E MESSAGE /bin/sh -c "$RESPOND"
-  elif command -v busybox >/dev/null; then
-    exec busybox nc -ll -p "$NOMAD_PORT_http" -e /bin/sh -c "$RESPOND"
-  fi
-  echo "expected systemd-socket-activate or busybox to serve HTTP, found neither in $PATH" >&2
-  exit 127
-}
-"""
+_UNTIL_STOPPED = script(__file__, "probe_until_stopped.sh")
+_RESPOND = script(__file__, "probe_respond.sh")
+_SERVE = script(__file__, "probe_serve.sh")
 _SCRIPTS = {
     "batch": """printf '%s\\n' "$MESSAGE" """,
-    "service": _UNTIL_STOPPED.format("sleep 2000000000"),
-    "http": _SERVE + _UNTIL_STOPPED.format("serve"),
+    "service": "set -- sleep 2000000000\n" + _UNTIL_STOPPED,
+    "http": _SERVE + "set -- serve\n" + _UNTIL_STOPPED,
 }
 
 

@@ -16,6 +16,7 @@ from nomad_testkit.amis.inspection.defects import PACKER_KEY, Defect
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.login_key import public_line
+from nomad_testkit.files.scripts import script
 from nomad_testkit.redaction.formats import IMAGE, SAMPLES, UUID, formats
 
 SEARCH_SECONDS = 300.0
@@ -138,8 +139,9 @@ def _filter(host: Host, paths: Sequence[str], test: str) -> list[str]:
     """Select the paths for which a shell command succeeds, which finds each in $file."""
     if not paths:
         return []
-    script = f'for file in {shlex.join(paths)}; do if {test}; then printf "%s\\n" "$file"; fi; done'
-    return host.run(script, sudo=True, timeout=SEARCH_SECONDS).stdout.splitlines()
+    values = f"test={shlex.quote(test)}\nset -- {shlex.join(paths)}\n"
+    command = values + script(__file__, "select_paths.sh")
+    return host.run(command, sudo=True, timeout=SEARCH_SECONDS).stdout.splitlines()
 
 
 def _in_settings(host: Host, launched: float, what: str) -> list[tuple[str, str]]:

@@ -9,6 +9,7 @@ import shlex
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.configuration import option_values, without_values
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.files.scripts import script
 
 _DEFAULTS = {
     "consul": {"data_dir": '"/nonexistent"', "bind_addr": '"127.0.0.1"'},
@@ -35,8 +36,8 @@ def config_paths(host: Host, agent: Agent) -> list[str]:
     """
     prefix = posixpath.dirname(posixpath.dirname(agent.binary))
     paths = agent.config_paths or (f"/etc/{agent.name}.d", posixpath.join("/", prefix, "config"))
-    script = f'for path in {shlex.join(paths)}; do if [ -e "$path" ]; then printf "%s\\n" "$path"; fi; done'
-    return host.run(script, sudo=True).stdout.splitlines()
+    command = f"set -- {shlex.join(paths)}\n" + script(__file__, "existing_paths.sh")
+    return host.run(command, sudo=True).stdout.splitlines()
 
 
 def config_files(host: Host, agent: Agent) -> list[str]:
@@ -60,11 +61,9 @@ def configuration_error(host: Host, agent: Agent) -> str:
     defaults = "".join(f'"{name}": {value}, ' for name, value in _DEFAULTS[agent.name].items())
     errors = []
     for role in _ROLES[agent.name]:
-        script = (
-            'file=$(mktemp --suffix=.json) && trap \'rm "$file"\' EXIT && chmod 644 "$file" && '
-            f'echo {shlex.quote("{" + defaults + role + "}")} > "$file" && {command} "$file" {paths} 2>&1'
-        )
-        result = host.run(script, sudo=True, check=False)
+        settings = "{" + defaults + role + "}"
+        values = f"validator={shlex.quote(command)}\ndefaults={shlex.quote(settings)}\nset -- {paths}\n"
+        result = host.run(values + script(__file__, "validate.sh"), sudo=True, check=False)
         lines = (result.stdout + result.stderr).splitlines()
         error = "\n".join(line for line in lines if line.strip() and not line.startswith("WARNING"))
         if result.status == 0 or is_incomplete(error):

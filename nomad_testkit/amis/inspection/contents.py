@@ -13,13 +13,10 @@ from nomad_testkit.amis.inspection.baked_in import SEARCH_SECONDS
 from nomad_testkit.amis.inspection.configuration import config_files, config_paths
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
+from nomad_testkit.files.scripts import script
 
 _AMENDED = ("/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow", "/etc/fstab", "/etc/ssh/sshd_config")
 """cloud-init changes these at boot, in the same way on every host."""
-_PACKAGES = r"""
-if command -v dpkg-query >/dev/null; then dpkg-query -W -f '${Status}\t${binary:Package}\t${Version}\n' || exit; fi
-if command -v rpm >/dev/null; then rpm -qa --qf 'installed\t%{NAME}\t%|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\n'; fi
-"""
 _BATCH = 200
 """Files a command: Linux limits its length."""
 
@@ -58,7 +55,7 @@ def agent_versions(host: Host) -> dict[str, str]:
 def packages(host: Host) -> dict[str, str]:
     """Return the versions of the packages of dpkg and rpm; a kernel may have several. Raise HostError."""
     versions: dict[str, list[str]] = {}
-    for line in host.run(_PACKAGES, sudo=True, timeout=SEARCH_SECONDS).stdout.splitlines():
+    for line in host.run(script(__file__, "packages.sh"), sudo=True, timeout=SEARCH_SECONDS).stdout.splitlines():
         status, name, version = line.split("\t")
         if status.split()[-1] not in ("config-files", "not-installed"):
             versions.setdefault(name, []).append(version)
@@ -69,9 +66,9 @@ def package_files(host: Host, names: Sequence[str]) -> set[str]:
     """Return the paths that some packages have installed. Raise HostError."""
     if not names:
         return set()
-    script = "if dpkg-query -W dpkg >/dev/null 2>&1; then xargs dpkg-query -L; else xargs rpm -ql; fi"
+    command = script(__file__, "package_files.sh")
     listed = io.BytesIO("\n".join(names).encode())
-    paths = host.ssh.run(script, sudo=True, check=False, timeout=SEARCH_SECONDS, stdin=listed).stdout.splitlines()
+    paths = host.ssh.run(command, sudo=True, check=False, timeout=SEARCH_SECONDS, stdin=listed).stdout.splitlines()
     # A package may name /bin or /lib, which are links to those in /usr.
     return {*paths, *(f"/usr{path}" for path in paths)}
 
@@ -115,9 +112,9 @@ def texts(host: Host, paths: Sequence[str]) -> dict[str, str]:
     found = {}
     for start in range(0, len(paths), _BATCH):
         batch = paths[start : start + _BATCH]
-        script = f'for file in {shlex.join(batch)}; do base64 -w0 "$file" || printf AA==; echo; done'
+        command = f"set -- {shlex.join(batch)}\n" + script(__file__, "texts.sh")
         # The error of a failed command would include its output.
-        lines = host.run(script, sudo=True, check=False, timeout=SEARCH_SECONDS).stdout.splitlines()
+        lines = host.run(command, sudo=True, check=False, timeout=SEARCH_SECONDS).stdout.splitlines()
         if len(lines) != len(batch):
             raise HostError(f"{host}: expected to read {len(batch)} files as root, found {len(lines)}")
         for path, content in zip(batch, map(base64.b64decode, lines), strict=True):

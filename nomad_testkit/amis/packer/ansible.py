@@ -14,18 +14,10 @@ from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import FIRST_WITHOUT_PLUGINS, Template
 from nomad_testkit.errors import Requirement
 from nomad_testkit.files.scratch import scratch_folder
+from nomad_testkit.files.scripts import script
 from nomad_testkit.hcl.blocks import UNKNOWN, Block
 
 PLAYBOOK = "ansible-playbook"
-_WRAPPER = """\
-#!/bin/sh
-case " $* " in
-*" 127.0.0.1 "* | *"[127.0.0.1]"*) exec {program} {options} "$@" ;;
-esac
-exec {program} "$@"
-"""
-"""Runs a program of OpenSSH, with more options if it connects to Packer's proxy."""
-_SHA1 = "-o HostKeyAlgorithms=+ssh-rsa -o PubkeyAcceptedKeyTypes=+ssh-rsa"
 
 
 @dataclass(frozen=True)
@@ -86,7 +78,8 @@ class Ansible:
             for name in ("ssh", "scp", "sftp"):
                 if program := shutil.which(name, path=path):
                     wrapper = folder / name
-                    wrapper.write_text(_WRAPPER.format(program=shlex.quote(program), options=_SHA1))
+                    head = f"#!/bin/sh\nprogram={shlex.quote(program)}\n"
+                    wrapper.write_text(head + script(__file__, "ssh_wrapper.sh"))
                     wrapper.chmod(0o700)
             yield {"PATH": os.pathsep.join([str(folder), path])}
 

@@ -7,12 +7,12 @@ import shlex
 import stat
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from importlib import resources
 
 from nomad_testkit.baseline.record import AT_TIMES, Facts, Value
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.wording import safe_key, shown
 from nomad_testkit.cluster.container_units import needs_a_machine
+from nomad_testkit.files import scripts
 
 Output = Mapping[str, str]
 """The sections that the script has printed."""
@@ -54,7 +54,7 @@ def script(agents: Iterable[int], allocations: Mapping[str, str], names: Iterabl
         "names": " ".join(names),
     }
     assignments = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
-    return assignments + (resources.files(__package__) / "host.sh").read_text()
+    return assignments + scripts.script(__file__, "host.sh")
 
 
 @dataclass(frozen=True)

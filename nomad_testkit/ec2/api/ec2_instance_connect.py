@@ -16,18 +16,11 @@ from moto.ec2.models import ec2_backends
 from moto.ec2instanceconnect.responses import Ec2InstanceConnectResponse
 
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.files.scripts import script
 
 _SECONDS = 60
 _TIMEOUT = 10.0  # seconds that the host may take to store the key
 _KEY = re.compile(r"ssh-(?:rsa|ed25519) [A-Za-z0-9+/=]+(?: [^\n]*)?\n?")
-_SCRIPT = """
-home=$(getent passwd {user} | cut -d: -f6) && [ -n "$home" ] || exit 1
-install -d -m 700 -o {user} "$home/.ssh"
-printf '%s\\n' {line} >> "$home/.ssh/authorized_keys"
-chown {user} "$home/.ssh/authorized_keys"
-chmod 600 "$home/.ssh/authorized_keys"
-systemd-run --quiet --on-active={seconds} sed -i '/ {mark}$/d' "$home/.ssh/authorized_keys"
-"""
 
 
 def _send_ssh_public_key(response: Any) -> str:
@@ -40,10 +33,11 @@ def _send_ssh_public_key(response: Any) -> str:
     if not _KEY.fullmatch(key):
         raise JsonRESTError("InvalidArgsException", "SSHPublicKey: expected one key of the type ssh-ed25519 or ssh-rsa")
     mark = f"instance-connect-{uuid.uuid4()}"
-    line = shlex.quote(f"{' '.join(key.split()[:2])} {mark}")
-    script = _SCRIPT.format(user=shlex.quote(user), line=line, mark=mark, seconds=_SECONDS)
+    values = {"user": user, "key": " ".join(key.split()[:2]), "mark": mark, "seconds": str(_SECONDS)}
+    assignments = "".join(f"{variable}={shlex.quote(value)}\n" for variable, value in values.items())
+    command = assignments + script(__file__, "ec2_instance_connect.sh")
     try:
-        stored = ec2.hardware.machines.run(name, script, timeout=_TIMEOUT)
+        stored = ec2.hardware.machines.run(name, command, timeout=_TIMEOUT)
     except TestkitError as error:
         raise JsonRESTError("ServiceException", str(error)) from error
     if stored.status:

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.errors import ImageError
+from nomad_testkit.files.scripts import script
 from nomad_testkit.programs import run
 
 STORAGE = ".container-storage"
@@ -32,46 +33,7 @@ _SIGNS = (
 """The subdirectories of the directory of Docker, of Docker with containerd's images, of containerd, and of Podman."""
 _OPAQUE = "trusted.overlay.opaque"
 _SCRIPT = "usr/local/lib/embedded-ec2-storage"
-_TEXT = f"""\
-#!/bin/sh
-# Moves the directories of container runtimes off the root's overlay, on which they could not mount overlays.
-mountpoint -q /{STORAGE} || exit 0
-
-move() {{
-    path=$(realpath -m "$1")
-    new=/{STORAGE}$path
-    above=$path
-    until [ -e "$above" ]; do above=$(dirname "$above"); done
-    # A directory on a volume is fine. One with mounts in it is in use.
-    [ "$(stat -f -c %T "$above")" = overlayfs ] && ! grep -qF -e " $path/" -e " $path " /proc/self/mounts || return 0
-    # The link to an earlier directory was removed, or has moved.
-    [ ! -e "$new" ] || new=$(mktemp -u "$new.XXXXXX")
-    mkdir -p "${{new%/*}}" "${{path%/*}}/" || return
-    if [ -d "$path" ]; then mv "$path" "$new"; else mkdir -m 711 "$new"; fi && ln -s "$new" "$path"
-}}
-
-# Prints the last match of a pattern in a unit and in configuration files.
-configured() {{
-    pattern=$1 unit=$2
-    shift 2
-    {{ systemctl cat "$unit"; cat "$@"; }} 2> /dev/null | sed -En "/^[[:space:]]*#/d; s,$pattern,\\\\2,p" | tail -n 1
-}}
-
-case $1 in
-docker)
-    root=$(configured '.*(--data-root|"data-root")[ =:"]+(/[^" ]+).*' docker.service \\
-        /etc/default/docker /etc/sysconfig/docker /etc/sysconfig/docker-storage /etc/docker/daemon.json)
-    move "${{root:-/var/lib/docker}}" ;;
-containerd)
-    root=$(configured '(^root|.*--root)[^/]+(/[^"'\\'' ]+).*' containerd.service /etc/containerd/config.toml)
-    move "${{root:-/var/lib/containerd}}" ;;
-*)
-    # Most images have the links already, and this test starts no process.
-    for path in {" ".join(_DEFAULTS)}; do
-        [ "/$path" -ef "/{STORAGE}/$path" ] || move "/$path"
-    done ;;
-esac
-"""
+_HEAD = f"#!/bin/sh\nstorage=/{STORAGE}\ndefaults='{' '.join(_DEFAULTS)}'\n"
 _UNITS = "usr/local/lib/systemd/system"
 """Not in /etc, where scripts replace and remove the drop-in directories of these units."""
 _FILES = {
@@ -107,7 +69,7 @@ def create(disk: Path, layers: Iterable[Path], root: ImageRoot, *, owner: int) -
         return
     restore(layers, disk)
     root.make_folder(STORAGE)
-    root.write(_SCRIPT, _TEXT, mode=0o755)
+    root.write(_SCRIPT, _HEAD + script(__file__, "container_storage.sh"), mode=0o755)
     for name, text in _FILES.items():
         root.write(name, text)
 

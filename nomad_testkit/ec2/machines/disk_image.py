@@ -12,20 +12,13 @@ from pathlib import Path
 
 from nomad_testkit.ec2.machines.disk.layout import BOOT_TYPE
 from nomad_testkit.errors import UsageError
+from nomad_testkit.files.scripts import script
 from nomad_testkit.programs import complete
 
 _SECTOR = 512
 _NO_ROOT = (BOOT_TYPE, "82", "0657fd6d-a4ab-43c4-84e5-0933c84b4f4f")
 """The types of partitions for /boot and swap, which may have the root's file system, or an old one."""
 _ROOTS = ("ext2", "ext3", "ext4", "xfs", "btrfs")
-_MOUNT = """
-# A container's /dev may lack the loop devices that the kernel has.
-test -b /dev/loop0 || mount -t devtmpfs devtmpfs /dev
-for how; do
-    mount -o "$how" "$DISK" "$FOLDER" && echo mounted && exec cat
-done
-fuse2fs -o "ro,offset=$OFFSET" "$DISK" "$FOLDER" && echo mounted && exec cat
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +60,9 @@ def _mounted(disk: Path, root: Partition, source: Path, folder: Path) -> Iterato
         f"ro,nodev,nosuid,noexec,loop,offset={root.offset}{limit}{more}" for more in (",noload", ",norecovery", "")
     ]
     namespaces = ("unshare", "--mount", "--pid", "--fork", "--kill-child")
+    mount = script(__file__, "mount_partition.sh")
     with subprocess.Popen(
-        ["setpriv", "--pdeathsig", "KILL", *namespaces, "sh", "-c", _MOUNT, "sh", *tries],
+        ["setpriv", "--pdeathsig", "KILL", *namespaces, "sh", "-c", mount, "sh", *tries],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 from nomad_testkit.ec2.machines.disk import fstab
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.tools import remove_kernel_tools
+from nomad_testkit.files.scripts import script
 
 _SCRIPT = "usr/lib/embedded-ec2-disk-tools"
 _TYPES = ("ext2", "ext3", "ext4", "xfs", "btrfs")
@@ -34,17 +34,12 @@ ExecStart=-/{script}
 """
 
 
-@functools.cache
-def _script() -> str:
-    return Path(__file__).with_name("disk_tools.py").read_text()
-
-
 def install_tools(root: ImageRoot, devices: Iterable[Path]) -> None:
     """Prepare the disk of a host that is about to boot, and has volumes with these devices. Raises OSError.
 
     Every host gets the script, since a volume may come later: the machine's root writes no file of a running host.
     """
-    root.write(_SCRIPT, _script(), mode=0o755)
+    root.write(_SCRIPT, script(__file__, "disk_tools.py"), mode=0o755)
     if attached := " && ".join(f"test -e {device}" for device in devices):
         root.write(_UNIT, _BOOT.format(attached=attached, script=_SCRIPT))
         root.write(_WANTED, f"[Unit]\nWants={Path(_UNIT).name}\n")

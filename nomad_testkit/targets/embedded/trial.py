@@ -17,6 +17,7 @@ from nomad_testkit.ec2.machines import devices, syscalls
 from nomad_testkit.ec2.machines.isolation import missing_isolation
 from nomad_testkit.errors import BrokenError, PreflightError, Requirement, TestkitError
 from nomad_testkit.files.formats import this_release
+from nomad_testkit.files.scripts import script
 from nomad_testkit.programs import run
 from nomad_testkit.targets.embedded.single_host import single_host
 
@@ -34,7 +35,7 @@ _PRIVILEGED = "in a container, run it with --privileged and --cgroupns=private"
 @dataclass(frozen=True, slots=True)
 class _Step:
     what: str
-    script: str
+    file: str
     remedy: str
 
 
@@ -43,63 +44,23 @@ _MODULES = f"{_FOLDER}/nomad_testkit/ec2/machines"
 _STEPS = (
     _Step(
         "cgroups with limits for tasks",
-        """
-        cd /sys/fs/cgroup
-        if [ -e cgroup.controllers ]; then
-            # One by one, since runc does without those that the machine lacks; the limits below need two of them.
-            for name in cpu cpuset memory pids; do echo +$name > cgroup.subtree_control || true; done
-            mkdir -p trial
-            echo 64M > trial/memory.max
-            echo 50 > trial/cpu.weight
-        else
-            mkdir -p cpu/trial cpuset/trial devices/trial memory/trial
-            for file in cpuset.cpus cpuset.mems; do cat cpuset/$file > cpuset/trial/$file; done
-            echo 64M > memory/trial/memory.limit_in_bytes
-            echo 512 > cpu/trial/cpu.shares
-        fi
-        """,
+        "trial_cgroups.sh",
         f"mount the controllers cpu, cpuset, memory and pids at /sys/fs/cgroup, writable; {_PRIVILEGED}",
     ),
     _Step(
         "a filter for the devices of tasks",
-        # In a user namespace, the exec driver does without.
-        f"""
-        grep -q '^ *0 *0 *4294967295$' /proc/self/uid_map || exit 0
-        cd /sys/fs/cgroup
-        if [ -e cgroup.controllers ]; then folder=trial v2=True; else folder=devices/trial v2=False; fi
-        export PYTHONPATH={_FOLDER}
-        python3 -c "from pathlib import Path; from nomad_testkit.ec2.machines.devices import deny_devices
-deny_devices(Path('$folder'), v2=$v2)"
-        """,
+        "trial_devices.sh",
         "let hosts have their own user ids, which need no such filter: Linux 6.3 or newer, and a cache folder "
         "(NOMAD_TESTKIT_CACHE) on ext4, XFS or Btrfs",
     ),
     _Step(
         "mounts of proc and sysfs in the namespaces of a task",
-        """
-        unshare --mount --pid --ipc --uts --fork sh -ec '
-            mount -t proc -o nosuid,nodev,noexec proc /mnt
-            mount -t sysfs -o ro,nosuid,nodev,noexec sysfs /mnt'
-        """,
+        "trial_mounts.sh",
         f"unmount what covers parts of /proc and /sys on this machine (findmnt /proc; findmnt /sys); {_PRIVILEGED}",
     ),
     _Step(
         "a task in a root folder of its own",
-        """
-        for file in /sys/fs/cgroup/trial/cgroup.procs /sys/fs/cgroup/*/trial/cgroup.procs; do
-            [ ! -e $file ] || echo $$ > $file
-        done
-        unshare --mount --pid --ipc --uts --fork sh -ec '
-            mount -t tmpfs task /mnt
-            cd /mnt
-            mkdir usr old proc
-            mount --rbind /usr usr
-            mount -t proc proc proc
-            for folder in bin lib lib64; do ln -s usr/$folder $folder; done
-            pivot_root . old
-            umount --lazy /old
-            exec /bin/true'
-        """,
+        "trial_root.sh",
         _PRIVILEGED,
     ),
 )
@@ -169,7 +130,8 @@ def _first_failure(ssh: SshConnection) -> Requirement | None:
         source = Path(str(module.__file__))
         ssh.put(source, f"{_MODULES}/{source.name}", sudo=True)
     for step in _STEPS:
-        done = ssh.run(f"set -e\n{step.script}", sudo=True, check=False)
+        command = f"set -e\ntrial_folder={_FOLDER}\n" + script(__file__, step.file)
+        done = ssh.run(command, sudo=True, check=False)
         if done.status:
             # mount(8) adds a hint that is of no use here.
             said = [line for line in done.stderr.strip().splitlines() if "dmesg(1)" not in line]
