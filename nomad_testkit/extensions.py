@@ -1,4 +1,4 @@
-"""The provisioners, and what each adds to the layers below it. As with entry points, each is imported on first use."""
+"""What the provisioners and jobs add to the layers below them. As with entry points, each is imported on first use."""
 
 from __future__ import annotations
 
@@ -18,6 +18,9 @@ EXAMPLES = ("nomad_testkit.provision.terraform.example:TerraformExample",)
 
 SECRETS = ("nomad_testkit.provision.terraform.secrets:remember_secrets",)
 """Functions that mask the secrets that a provisioner keeps in a run's folder, in every process that opens the run."""
+
+JOB_SEARCHES = ("nomad_testkit.jobs.search:has_jobs",)
+"""Functions that return whether a path has jobs; the setting `jobs` refuses a path in which none finds any."""
 
 
 def load(names: tuple[str, ...]) -> Iterator[Any]:

@@ -51,8 +51,9 @@ effect, but on the whole machine, and for good if this process were killed."""
 _PACKER = Path("/usr/local/bin/packer")
 _FETCH_PACKER = """
 import sys
-from nomad_testkit.downloads.agents import tools, versions
-print(tools.get_tool("packer", versions.PACKER_WITH_PLUGINS, progress=lambda line: print(line, file=sys.stderr)))
+from nomad_testkit.downloads.agents.tools import get_tool
+from nomad_testkit.downloads.tool_versions import PACKER_WITH_PLUGINS
+print(get_tool("packer", PACKER_WITH_PLUGINS, progress=lambda line: print(line, file=sys.stderr)))
 """
 _APT_STATE = "/var/lib/apt"
 _APT_LOCK_SECONDS = 600

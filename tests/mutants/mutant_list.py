@@ -247,7 +247,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_MetadataHandler.do_GET", "elif view.token_required:", "elif False:"),
         ("_MetadataHandler.do_PUT", "socket.IP_TTL, view.hop_limit", "socket.IP_TTL, 64"),
     ],
-    ("ec2/api/metadata.py", "ec2_metadata"): [
+    ("ec2/imds/metadata.py", "ec2_metadata"): [
         ("Metadata._metadata", 'if instance.metadata_options.instance_metadata_tags == "enabled":', "if True:")
     ],
     ("ec2/vpc/security_groups.py", "ec2_security_groups"): [

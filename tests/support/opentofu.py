@@ -7,8 +7,8 @@ from pathlib import Path
 from nomad_testkit.downloads.agents.binary import machine_architecture
 from nomad_testkit.downloads.agents.conda import install_package
 from nomad_testkit.downloads.agents.tools import get_tool
-from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.downloads.tool_versions import OPENTOFU_VERSION
 from nomad_testkit.events import Progress
 
 OPENTOFU, PROVIDER = OPENTOFU_VERSION, "6.46.0"

@@ -5,7 +5,7 @@ from pathlib import Path
 from nomad_testkit.amis.build import default_template
 from nomad_testkit.amis.packer.choice import choose
 from nomad_testkit.downloads.agents.tools import get_tool
-from nomad_testkit.downloads.agents.versions import PACKER_WITH_PLUGINS
+from nomad_testkit.downloads.tool_versions import PACKER_WITH_PLUGINS
 
 
 def get_packer() -> Path:

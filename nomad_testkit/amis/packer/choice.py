@@ -12,7 +12,8 @@ from nomad_testkit.amis.packer import program
 from nomad_testkit.amis.packer.needs import BUILT_IN, OFFICIAL, Needs, Plugin
 from nomad_testkit.amis.packer.program import FIRST_WITHOUT_PLUGINS, Binary, Template
 from nomad_testkit.downloads.agents.tools import ToolUnavailable, cached_tool, get_tool
-from nomad_testkit.downloads.agents.versions import PACKER_VERSION, PACKER_WITH_PLUGINS, is_newer, named_versions
+from nomad_testkit.downloads.agents.versions import is_newer, named_versions
+from nomad_testkit.downloads.tool_versions import PACKER_VERSION, PACKER_WITH_PLUGINS
 from nomad_testkit.errors import LATER, PackerError, PreflightError, Requirement
 from nomad_testkit.events import Progress
 

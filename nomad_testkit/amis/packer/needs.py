@@ -9,7 +9,8 @@ from pathlib import Path
 
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template, is_hcl
-from nomad_testkit.downloads.agents.versions import PACKER_WITH_PLUGINS, satisfies
+from nomad_testkit.downloads.agents.versions import satisfies
+from nomad_testkit.downloads.tool_versions import PACKER_WITH_PLUGINS
 from nomad_testkit.hcl.blocks import Block
 
 OFFICIAL = "github.com/hashicorp/"

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from nomad_testkit.downloads.agents.binary import reported_version
 from nomad_testkit.downloads.agents.tools import get_tool
-from nomad_testkit.downloads.agents.versions import VAULT_VERSION
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.downloads.tool_versions import VAULT_VERSION
 from nomad_testkit.errors import AgentSourceError
 from nomad_testkit.events import Progress
 

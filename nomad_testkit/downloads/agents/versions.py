@@ -1,7 +1,7 @@
-"""The known versions of Consul, Nomad and the tools: where each comes from, its digests, and its licence.
+"""The known versions of Consul and Nomad: where each comes from, its digests, and its licence.
 
 Nothing else compares version numbers: where agents behave differently, their answers tell. A version that is not in the
-table is used as well.
+table is used as well. The versions of Packer, OpenTofu and Vault are in downloads/tool_versions.py.
 """
 
 from __future__ import annotations
@@ -14,6 +14,11 @@ from packaging.specifiers import Specifier
 from packaging.version import Version
 
 from nomad_testkit.downloads.agents.binary import AgentName, Product
+from nomad_testkit.downloads.tool_versions import OPENTOFU_VERSION as OPENTOFU_VERSION
+from nomad_testkit.downloads.tool_versions import PACKER_VERSION as PACKER_VERSION
+from nomad_testkit.downloads.tool_versions import PACKER_WITH_PLUGINS as PACKER_WITH_PLUGINS
+from nomad_testkit.downloads.tool_versions import TOOL_PACKAGES
+from nomad_testkit.downloads.tool_versions import VAULT_VERSION as VAULT_VERSION
 
 _BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, int]] = {
     "consul": (1, 17),
@@ -53,26 +58,14 @@ KNOWN: dict[AgentName, dict[str, Known]] = {
     },
 }
 """Only versions under the MPL are built; the newer ones come as their makers or conda-forge publish them."""
-VAULT_VERSION = "1.21.4"
-"""The version of the dev server, unless PATH has a Vault."""
-PACKER_VERSION = "1.15.1"
-PACKER_WITH_PLUGINS = "1.9.5"
-"""The last Packer with built-in plugins, so the last that builds an AMI without a download from GitHub."""
-OPENTOFU_VERSION = "1.11.5"
-_TOOLS: dict[tuple[Product, str], str] = {
-    ("vault", VAULT_VERSION): "bf36e0d86fe7df75851955037453084268d7209286ed57fb0f19c5c53b6dc1e4",
-    ("packer", PACKER_VERSION): "ab8e627cab6980a4833d3cb51797674dfe7ef0dd3a0f7268176f75cc75008f8f",
-    ("packer", PACKER_WITH_PLUGINS): "b60e7099e64993dfcc81792ec601f0e3f86702a0ee1dc71ac9d6c75b3ab385a7",
-    ("tofu", OPENTOFU_VERSION): "e960bb0f76a530a78c50a36f9e4cbfc69c64dcf2162382a1d250afa7f8dca27b",
-}
-"""The SHA-256 of each tool's package for amd64 on conda-forge."""
 
 
 def known(name: Product, version: str) -> Known | None:
     """Return what is known of a version; None if it is not tested."""
     if name == "consul" or name == "nomad":
         return KNOWN[name].get(version)
-    return Known(packages={"amd64": _TOOLS[name, version]}) if (name, version) in _TOOLS else None
+    digest = TOOL_PACKAGES.get((name, version))
+    return Known(packages={"amd64": digest}) if digest else None
 
 
 def project(name: Product) -> str:

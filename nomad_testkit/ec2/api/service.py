@@ -86,9 +86,9 @@ class CloudApi:
 
             from nomad_testkit.ec2.api.authorization import Authorizer
             from nomad_testkit.ec2.api.installation import install
-            from nomad_testkit.ec2.api.metadata import Metadata
             from nomad_testkit.ec2.api.principals import Principals
             from nomad_testkit.ec2.api.server import ApiApplication
+            from nomad_testkit.ec2.imds.metadata import Metadata
 
             self._account = DEFAULT_ACCOUNT_ID
             self._undo.enter_context(install(self._hardware))

@@ -19,9 +19,10 @@ from moto.core.serialize import EC2Serializer, XFormedAttributePicker
 from werkzeug.test import Client
 from werkzeug.wrappers import Response
 
-from nomad_testkit.ec2.api import metadata, serialization
+from nomad_testkit.ec2.api import serialization
 from nomad_testkit.ec2.api.resource_tags import ResourceTags
 from nomad_testkit.ec2.api.sites import with_sites
+from nomad_testkit.ec2.imds import metadata
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import Ec2Error
 

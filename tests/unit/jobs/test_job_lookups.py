@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_services, node_facts
+from nomad_testkit.jobs.search import files_among
 from nomad_testkit.jobs.specifications import specifications
-from nomad_testkit.settings.job_files import files_among
 
 
 def with_task(**task: Any) -> dict[str, Any]:

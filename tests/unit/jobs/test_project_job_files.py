@@ -9,8 +9,8 @@ from command_line import json_answer
 from nomad_testkit import Settings
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.jobs.files import shared_variables
+from nomad_testkit.jobs.search import is_job_file, job_files
 from nomad_testkit.settings.ini_files import IniFiles
-from nomad_testkit.settings.job_files import is_job_file, job_files
 
 JOB = 'job "web" {\n}\n'
 TASK = 'job "web" {\n  group "g" {\n  }\n}\n'
