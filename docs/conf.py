@@ -1,21 +1,21 @@
-"""What Sphinx makes the documentation with: ``tox -e docs``. The reference is generated from the code."""
+"""Sphinx's settings for ``tox -e docs``. The pages are written for the repository; this adds what a site needs."""
 
 from __future__ import annotations
 
 import re
-import sys
+import shutil
 from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).parent
-sys.path.insert(0, str(HERE))
-
-import reference_pages  # noqa: E402
+EXAMPLES = "_examples"
+"""A site cannot link to Markdown outside docs/, so the examples' READMEs are copied here."""
+INDEXES = ("index", "reference/index")
 
 project = "nomad_testkit"
 copyright = ""
 html_show_copyright = False
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_click", "sphinx_copybutton"]
+extensions = ["myst_parser", "sphinx_copybutton"]
 exclude_patterns = ["_build"]
 html_theme = "furo"
 html_title = "nomad_testkit"
@@ -25,56 +25,32 @@ smartquotes = False
 
 myst_heading_anchors = 3
 myst_links_external_new_tab = False
-autodoc_typehints = "signature"
-autodoc_member_order = "bysource"
-autodoc_class_signature = "mixed"
-python_use_unqualified_type_hints = True
-python_maximum_signature_line_length = 80
-add_module_names = False
-# A name in single backticks in a docstring is one of the code's.
-default_role = "py:obj"
-# Its heredocs and quotes within $( ) are more than Pygments' lexer knows.
+# Heredocs, and quotes within $( ), are more than Pygments' lexer knows.
 suppress_warnings = ["misc.highlighting_failure"]
-
-_INCLUDE = re.compile(r"^<!-- include -->\n\[[^]]+\]\(([^)#]+)(?:#([\w-]+))?\).*?\n$", re.MULTILINE | re.DOTALL)
-
-reference_pages.write(HERE / reference_pages.FOLDER)
 
 
 def setup(app: Any) -> None:
-    """Let help texts be what they are: a pattern such as ``*.debian-12`` begins no emphasis."""
-    app.connect("source-read", _include_linked)
-    app.connect("sphinx-click-process-options", _escape)
-    app.connect("autodoc-process-signature", _without_internals)
+    """Copy the examples' READMEs, and adapt each page as it is read."""
+    shutil.rmtree(HERE / EXAMPLES, ignore_errors=True)
+    examples = HERE.parent / "examples"
+    for readme in examples.rglob("README.md"):
+        copy = HERE / EXAMPLES / readme.relative_to(examples)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_text(f"---\norphan: true\n---\n\n{readme.read_text()}")
+    app.connect("source-read", _adapt)
 
 
-def _include_linked(app: Any, name: str, source: list[str]) -> None:
-    """Replace the paragraph after ``<!-- include -->`` with the file or section that its opening link leads to.
-
-    The site cannot link to Markdown outside docs/, and a repository browser would show MyST's own directive raw.
-    """
-
-    def linked(match: re.Match[str]) -> str:
-        path = (HERE / name).parent / match[1]
-        app.env.note_dependency(path)
-        text = path.read_text()
-        if not match[2]:
-            return text.partition("\n")[2]
-        sections = (section.split("\n", 1) for section in text.split("\n## ")[1:])
-        return {title.lower().replace(" ", "-"): body for title, body in sections}[match[2]]
-
-    source[0] = _INCLUDE.sub(linked, source[0])
+def _adapt(app: Any, name: str, source: list[str]) -> None:
+    source[0] = source[0].replace("../examples/", f"{EXAMPLES}/")
+    if name in INDEXES:
+        source[0] += _navigation(source[0])
 
 
-def _without_internals(
-    app: Any, what: str, name: str, found: Any, options: Any, signature: str | None, returned: str | None
-) -> tuple[str | None, str | None]:
-    """Show no constructor of what fixtures give, and no default that only the code can read."""
-    if what == "class" and name in reference_pages.GIVEN:
-        return "", returned
-    # `<factory>` and the like are no Python, and Sphinx links no type in a signature that is none.
-    return signature and re.sub(r"<(?:[^<>]|<[^<>]*>)*>", "...", signature), returned
-
-
-def _escape(app: Any, context: Any, lines: list[str]) -> None:
-    lines[:] = [line.replace("*", r"\*") for line in lines]
+def _navigation(index: str) -> str:
+    """Return a toctree for each section of an index; a repository browser would show these directives raw."""
+    trees = []
+    for section in index.split("\n## ")[1:]:
+        if pages := re.findall(r"\]\(([\w/-]+)\.md\)", section):
+            options = [f":caption: {section.splitlines()[0]}", ":hidden:"]
+            trees.append("\n".join(["```{toctree}", *options, "", *pages, "```"]))
+    return "\n" + "\n\n".join(trees) + "\n"

@@ -9,7 +9,6 @@ import json
 import logging
 import os
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -31,10 +30,11 @@ from nomad_testkit.targets.embedded import image_builder
 
 log = logging.getLogger(__name__)
 
-SECONDS = 900.0
-"""For one block, such as a whole suite on a slow machine that runs others beside it; the longest takes two minutes."""
+SECONDS = 1500.0
+"""For one block on a busy machine. The longest is a red night, whose search for the culprit may take ten minutes."""
 REGION = "us-east-1"
 RUN = [page for page in pages() if any(block.runs for block in blocks(page))]
+RUN.sort(key=lambda page: not has_note(page, "wheel"))  # the tutorial takes longest, so it starts first
 CHECKER = doctest.OutputChecker()
 FLAGS = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
 
@@ -112,13 +112,15 @@ def go(name: str) -> str:
         return ""
 
 
-def copy_checkout(folder: Path) -> None:
-    """Copy the repository without what git ignores."""
-    command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    for name in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split("\0"):
-        if (ROOT / name).is_file():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, folder / name)
+def add_wheel(shell: Shell) -> None:
+    """Build the wheel for the page to install, and keep the page's Python from importing the checkout."""
+    folder = shell.folder.parent / "wheel"
+    # The Python of a test environment may have no pip.
+    subprocess.run([sys.executable, "-m", "venv", folder], check=True)
+    subprocess.run([folder / "bin/pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", folder, ROOT], check=True)
+    (wheel,) = folder.glob("*.whl")
+    shell.environment["TESTKIT"] = str(wheel)
+    shell.environment.pop("PYTHONPATH", None)
 
 
 def add_opentofu(shell: Shell) -> None:
@@ -143,8 +145,8 @@ def account(shell: Shell, images: tuple[LocalImage, LocalImage]) -> Iterator[Non
 
 @pytest.mark.parametrize("page", RUN, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_commands_of_a_page(page: Path, shell: Shell, images: tuple[LocalImage, LocalImage]) -> None:
-    if has_note(page, "checkout"):
-        copy_checkout(shell.folder)
+    if has_note(page, "wheel"):
+        add_wheel(shell)
     if has_note(page, "terraform"):
         add_opentofu(shell)
     if has_note(page, "account"):

@@ -11,9 +11,7 @@ An HTML comment before a block tells tests what a reader learns from the text ar
 
 With ``<!-- account -->`` at its top, a page's commands use an embedded EC2 instead of an AWS account.
 With ``<!-- terraform -->``, they find OpenTofu and the AWS provider.
-With ``<!-- checkout -->``, they run in a copy of this repository instead of an empty folder.
-
-``<!-- include -->`` is for the site: docs/conf.py replaces the next paragraph with the text that its link leads to.
+With ``<!-- wheel -->``, the variable TESTKIT has the path of a new wheel, and nothing leads to this repository.
 """
 
 import re
@@ -30,7 +28,7 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 COMMANDS = "bash"
 LANGUAGES = (COMMANDS, "python", "toml", "hcl", "text", "json", "yaml", "ini")
-NOTES = ("file", "prints", "sample", "exit", "part", "not run", "account", "terraform", "checkout", "include")
+NOTES = ("file", "prints", "sample", "exit", "part", "not run", "account", "terraform", "wheel")
 _NOTE = re.compile(r"<!--\s*([a-z ]+?)\s*(?::\s*(.*?))?\s*-->", re.DOTALL)
 _MARKDOWN = MarkdownIt("commonmark", {"html": True}).enable("table")
 
@@ -55,7 +53,8 @@ class Block:
 
 def pages() -> list[Path]:
     """List the pages that are written by hand."""
-    written = [path for path in DOCS.rglob("*.md") if path.relative_to(DOCS).parts[0] not in ("reference", "_build")]
+    folders = (DOCS, DOCS / "how-to", DOCS / "explanation", DOCS / "reference" / "tables")
+    written = [path for folder in folders for path in folder.glob("*.md")]
     return [ROOT / "README.md", *sorted(written), *sorted((ROOT / "examples").rglob("README.md"))]
 
 
@@ -64,7 +63,7 @@ def tokens(page: Path) -> list[Token]:
 
 
 def blocks(page: Path) -> list[Block]:
-    """List the blocks of a page in order, without MyST's directives."""
+    """List the blocks of a page in order."""
     found, notes = [], dict[str, str]()
     for token in tokens(page):
         if token.type == "html_block":
@@ -73,7 +72,7 @@ def blocks(page: Path) -> list[Block]:
                 notes[name] = " ".join(value.split())
         elif token.type == "code_block":
             raise AssertionError(f"{page}:{_line(token)}: an indented block has no language; fence it")
-        elif token.type == "fence" and not token.info.startswith("{"):
+        elif token.type == "fence":
             assert token.info in LANGUAGES, f"{page}:{_line(token)}: {token.info!r} is none of {LANGUAGES}"
             found.append(Block(page, _line(token), token.info, token.content, notes))
             notes = {}

@@ -7,7 +7,6 @@ import importlib
 import inspect
 import json
 import re
-import shutil
 import tomllib
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -19,14 +18,17 @@ from documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, li
 
 import nomad_testkit
 from nomad_testkit import plugin
+from nomad_testkit.amis.inspection import defects
 from nomad_testkit.cli import main
+from nomad_testkit.cluster.needs import NEEDS
 from nomad_testkit.examples.example import Example
 from nomad_testkit.modules.extra_modules import EXTRA_MODULES
 from nomad_testkit.settings import table
 
 PACKAGE = Path(nomad_testkit.__file__).parent
+EVERY_PAGE = [*pages(), *sorted(reference_pages.FOLDER.glob("*.md")), *sorted({*ROOT.glob("*.md")} - {*pages()})]
 ALL = [block for page in pages() for block in blocks(page)]
-VALUES = dict.fromkeys(("$ami", "$OLD", "$NEW"), "ami-0123456789abcdef0")
+VALUES = {"$ami": "ami-0123456789abcdef0"}
 """What a variable of a page's shell holds."""
 
 
@@ -36,18 +38,10 @@ def of(language: str) -> list[Block]:
 
 @pytest.fixture
 def scratch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder with no runs, and with what the guides make in theirs."""
+    """A folder with no runs."""
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
     monkeypatch.chdir(tmp_path)
-    for name, source in {
-        "my-cluster": "examples/nomad-consul-colocated-cluster",
-        "packer": "examples/nomad-consul-ami",
-        "jobs": "tests/soak/jobs",
-        "my-terraform": "tests/terraform/colocated",
-        "terraform": "tests/terraform/colocated",
-    }.items():
-        shutil.copytree(ROOT / source, tmp_path / name)
-    (tmp_path / "test.tfvars").touch()
+    (tmp_path / "disk.raw").touch()
     return tmp_path
 
 
@@ -113,10 +107,30 @@ def test_commands_for_bundled_suites_collect_them_outside_a_checkout(page: Path)
     assert [line for line in lines if "--pyargs nomad_testkit.suite" not in line] == []
 
 
-def test_only_the_index_has_a_directive() -> None:
-    """A repository browser shows MyST's directives raw; the site needs those of the index for its navigation."""
-    raw = {page for page in pages() for token in tokens(page) if token.type == "fence" and token.info.startswith("{")}
-    assert raw == {DOCS / "index.md"}
+def test_no_page_has_a_directive() -> None:
+    """A repository browser shows MyST's directives raw."""
+    fences = [(page, token.info) for page in EVERY_PAGE for token in tokens(page) if token.type == "fence"]
+    assert [page for page, info in fences if info.startswith("{")] == []
+
+
+def test_the_reference_is_current() -> None:
+    files = [path for path in reference_pages.FOLDER.iterdir() if path.is_file()]
+    committed = {path.name: path.read_text(encoding="utf-8") for path in files}
+    made = reference_pages.pages()
+    stale = sorted(name for name in {*committed, *made} if committed.get(name) != made.get(name))
+    assert not stale, f"docs/reference is out of date; run `{reference_pages.COMMAND}`, and commit the result"
+
+
+def test_the_reference_shows_no_object_as_python_prints_it() -> None:
+    """Such text differs between processes, or between versions of Python."""
+    text = "".join(reference_pages.pages().values())
+    assert re.findall(r" at 0x|<class |<factory>|\btyping\.|\bcollections\.abc\.|PosixPath\('/", text) == []
+
+
+def test_the_index_lists_every_page() -> None:
+    listed = {DOCS / link for link in links(DOCS / "index.md")}
+    guides = {page for page in pages() if page.is_relative_to(DOCS) and page.parent != reference_pages.TABLES}
+    assert guides - listed == {DOCS / "index.md"}
 
 
 def test_few_blocks_are_not_run_and_each_says_why() -> None:
@@ -153,33 +167,29 @@ def test_data_is_valid(block: Block) -> None:
     assert (tomllib.loads if block.language == "toml" else json.loads)(block.text)
 
 
-@pytest.mark.parametrize("page", pages(), ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize("page", EVERY_PAGE, ids=lambda page: str(page.relative_to(ROOT)))
 def test_links_lead_somewhere(page: Path) -> None:
-    generated = {DOCS / reference_pages.FOLDER / name for name in reference_pages.pages()}
     for link in links(page):
         url = urlsplit(link)
         if url.scheme:
             continue
         path = (page.parent / url.path).resolve() if url.path else page
-        assert path.exists() or path in generated, link
-        # Sphinx looks at the anchors of what is generated.
-        if url.fragment and path not in generated:
+        assert path.exists(), link
+        if url.fragment:
             assert url.fragment in anchors(path), link
 
 
-@pytest.mark.parametrize(
-    "page", [ROOT / "CONTRIBUTING.md", DOCS / "explanation" / "architecture.md"], ids=lambda page: page.name
-)
-def test_every_file_and_folder_that_developers_are_sent_to_exists(page: Path) -> None:
+def test_every_file_and_folder_that_developers_are_sent_to_exists() -> None:
+    page = ROOT / "CONTRIBUTING.md"
     named = set(re.findall(r"`([\w./*-]+(?:/|\.py))`", page.read_text()))
     assert len(named) > 10
     assert [name for name in named if not any(ROOT.glob(name)) and not any(PACKAGE.glob(f"**/{name}"))] == []
 
 
 def test_every_claim_about_security_names_tests_that_are_there() -> None:
-    lines = (DOCS / "explanation" / "security.md").read_text().splitlines()
+    lines = (reference_pages.TABLES / "security.md").read_text().partition("## What is masked")[0].splitlines()
     rows = [line.strip("| ").split(" | ") for line in lines if line.startswith("| ")]
-    claims = [row for row in rows if len(row) == 2 and row[0] != "claim"]
+    claims = [row for row in rows if row[0] != "claim"]
     assert len(claims) > 20
     for claim, named in claims:
         tests = re.findall(r"`([^`]+)`", named)
@@ -204,7 +214,7 @@ def test_every_setting_variable_fixture_marker_and_type_is_in_the_reference() ->
             *re.findall(r'"(NOMAD_TESTKIT_[A-Z]+[A-Z_]*[A-Z])"', package),
         ],
         "fixtures.md": re.findall(r"^@pytest\.fixture.*\ndef (\w+)", fixtures, re.MULTILINE),
-        "markers.md": list(plugin._MARKERS),
+        "markers.md": [*plugin._MARKERS, *NEEDS],
         "example-files.md": [one.type for one in Example.load("nomad-consul-colocated-cluster").declarations.values()],
     }
     made = reference_pages.pages()
@@ -213,6 +223,26 @@ def test_every_setting_variable_fixture_marker_and_type_is_in_the_reference() ->
         for name in names:
             assert re.search(f"`{re.escape(name)}[ `]", made[page]), f"{page} has no {name}"
     assert "|  |" not in made["fixtures.md"], "a fixture has no docstring"
+
+
+def test_every_command_option_and_public_name_is_in_the_reference() -> None:
+    made = reference_pages.pages()
+    for name, command in reference_pages.commands():
+        section = made["command-line.md"].partition(f"\n## {name}\n")[2].partition("\n## ")[0]
+        assert section, name
+        options = [one.opts[0] for one in command.params if isinstance(one, click.Option) and not one.hidden]
+        assert [option for option in options if f"`{option}" not in section] == [], name
+    headings = set(re.findall(r"^## (\w+)$", "".join(made.values()), re.MULTILINE))
+    assert {name for names in reference_pages.PUBLIC.values() for name in names} - headings == set()
+
+
+def test_the_tables_have_every_cause_obstacle_and_rule_of_an_ami() -> None:
+    package = "\n".join(path.read_text() for path in PACKAGE.rglob("*.py"))
+    names = re.findall(r'(?:\bCause|\breview\.add)\(\s*"([a-z-]+)"', package)
+    assert len(names) > 40
+    names += [rule for rule in defects.RULES if rule not in defects.BOOT_RULES]
+    tables = "".join(path.read_text() for path in reference_pages.TABLES.glob("*.md"))
+    assert [name for name in names if f"`{name}`" not in tables] == []
 
 
 def test_every_check_has_an_example() -> None:
