@@ -194,8 +194,9 @@ def _settings() -> str:
         "usage error, and such an environment variable gets a warning. So does a key in a section or file that pytest "
         "does not read, and an ini value with a comment or quotes, which stay part of it.",
         _table(["option, ini key, environment variable", "default", "description"], rows),
-        "The [keys for templates](../how-to/nightly.md#set-up-a-repository), such as `nomad_template`, have no "
-        "environment variable. [`nomad_audit_waivers`](../how-to/red-night.md#waive-a-finding) is only an ini key.",
+        "The [settings for templates](command-line.md#nomad-testkit-nightly), such as `nomad_template`, are ini keys "
+        "and options, without an environment variable. "
+        "[`nomad_audit_waivers`](../how-to/red-night.md#waive-a-finding) is only an ini key.",
         "## Other environment variables",
         _table(["variable", "description"], others),
     )
