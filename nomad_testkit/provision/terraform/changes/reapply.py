@@ -10,36 +10,28 @@ import json
 import logging
 import shutil
 import tempfile
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import astuple, dataclass, replace
-from datetime import UTC, datetime
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import (
-    BrokenError,
     DeployError,
     Lacking,
     QuorumAtRisk,
     TerraformError,
     TestkitError,
     UsageError,
-    WaitTimeout,
 )
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.login_key import public_line
-from nomad_testkit.examples.roles import Roles
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.interrupts import deferred, termination_raises
-from nomad_testkit.operations.health import WITHIN, require_healthy
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
 from nomad_testkit.provision.terraform.account.first_stage import applied_so_far, may_declare
@@ -56,27 +48,24 @@ from nomad_testkit.provision.terraform.changes.regrouping import (
     state_so_far,
     unfinished,
 )
-from nomad_testkit.provision.terraform.changes.rollout_watch import INTERVAL, RolloutWatch
+from nomad_testkit.provision.terraform.changes.rollout_watch import RolloutWatch
 from nomad_testkit.provision.terraform.changes.second_plan import Change, changes_in
+from nomad_testkit.provision.terraform.changes.settling import settle
 from nomad_testkit.provision.terraform.config.module_tree import Module
-from nomad_testkit.provision.terraform.deploy import guarded_copy, refuse_region, running_again
+from nomad_testkit.provision.terraform.deploy import guarded_copy, running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.adopted import judge_apply
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
 from nomad_testkit.provision.terraform.guards.plan import guard_plan, inherit_adopted
-from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
-from nomad_testkit.provision.terraform.hosts.groups import Group, holders
-from nomad_testkit.provision.terraform.hosts.login import with_login
-from nomad_testkit.provision.terraform.hosts.role_discovery import RoleDiscovery, is_bastion
+from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.stand_in import (
-    report_recorded,
     report_stand_in,
     stand_in_of,
 )
-from nomad_testkit.provision.terraform.state import Applied, State
+from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.state_bucket import state_kept
 from nomad_testkit.provision.terraform.tool import checked
 from nomad_testkit.provision.terraform.variables.choices import next_example, next_settings, with_new_image
@@ -85,18 +74,14 @@ from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_ima
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, probe_aws
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import as_target
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
 
 _LOCK_FILE = ".terraform.lock.hcl"
 _TEMPLATES = ("aws_launch_template.", "aws_launch_configuration.")
-_TOO_FAST = (
-    "Servers went before their replacements could vote. If the new ones are sound, give them more time: a longer "
-    "instance_warmup, or a launch lifecycle hook"
-)
 
 
 @dataclass(frozen=True)
@@ -157,13 +142,11 @@ def reapply(
 
     >>> assert reapply(nomad_cluster, ami="ami-0123456789abcdef0").replaced  # doctest: +SKIP
     """
-    run, target, deadline = Run.find(cluster.run_id), as_target(cluster.target), Deadline.after(within)
+    run = Run.find(cluster.run_id)
+    target = as_target(cluster.target)
+    deadline = Deadline.after(within)
     variables = dict(variables or {})
-    if ami and variables.get("ami_id", ami) != ami:
-        raise UsageError(f"found ami={ami!r} and ami_id={variables['ami_id']!r}; expected only one of them")
-    ami = variables.get("ami_id") or ami
-    if ami and amis:
-        raise UsageError(f"found ami={ami!r} and amis={amis!r}; expected only one of them")
+    ami = _chosen_ami(ami, variables, amis)
 
     def say(line: str) -> None:
         progress(redact(line))
@@ -174,102 +157,198 @@ def reapply(
         )
         folder = Path(directory or earlier.origin).absolute()
         example = next_example(earlier, folder, variables, [Path(file).absolute() for file in var_files], scratch)
-        # The next version of a configuration may have dropped one.
-        first = tuple(one for one in settings.apply_first if may_declare(Module.read(folder), one))
-        settings = replace(settings, apply_first=first)
+        settings = replace(settings, apply_first=_still_declared(settings.apply_first, folder))
         if ami:
             example = with_new_image(example, settings, target, besides=variables)
         context = Context(run, public_line(run.key_path), target, run_tags(cluster), settings, say)
         if not target.is_real_account:
             refuse_tags_in_use(terraform_tags(example), target, run.run_id)
         cluster.refresh()
+
+        next_apply = _NextApply(
+            cluster,
+            earlier,
+            example,
+            folder,
+            context,
+            deadline,
+            is_next_version=bool(directory),
+            allow_quorum_loss=allow_quorum_loss,
+        )
         with step(cluster, f"plan {folder.name}"):
-            workspace, needs_key_pair = guarded_copy(
-                example,
-                checked(earlier.tool),
-                replace(context, run=Run(run.run_id, scratch)),
-                deadline=deadline,
-                progress=logger.debug,
-                stand_in=ami or stand_in_of(earlier),
-                before_init=lambda copy: _inherit(copy, earlier, lock=directory is None and not provider_version),
-            )
-            workspace = replace(workspace, secrets=[*workspace.secrets, *earlier.secrets])
-            with running_again(workspace, run.run_id, target, context.tags) as runner:
-                names = groups_by_address(cluster, state := workspace.state(runner))
-                if directory and not target.is_real_account:  # it may look up other images than the earlier one
-                    fetch_looked_up_images(workspace, runner, example, context, deadline)
-                plan = _plan(workspace, runner, example, context, deadline, first) if first else {}
-                is_staged = bool(changes_in(plan, str))
-                if not is_staged:
-                    plan = _plan(workspace, runner, example, context, deadline)
-
-        def accept(plan: Mapping[str, Any], applied: Sequence[str] = ()) -> list[Change]:
-            changes = changes_in(plan, Output(workspace.secrets).hide)
-            say(f"the plan of {folder}: {', '.join(f'{one.action} {one.address}' for one in changes) or 'no changes'}")
-            if target.is_real_account:
-                guard_plan(plan, workspace, example, context, state, applied=applied)
-                inherit_adopted(workspace, earlier)
-            _guard_quorum(cluster, plan, state, names, say if allow_quorum_loss else None, applied)
-            moves = {one.get("previous_address"): one["address"] for one in plan.get("resource_changes", ())}
-            names.update({moves[address]: name for address, name in names.items() if address in moves})
-            return list(changes)
-
-        changes = accept(plan)
+            keep_providers = directory is None and not provider_version
+            next_apply.copy(scratch, ami=ami, keep_providers=keep_providers)
+            plan = next_apply.first_plan()
+        next_apply.accept(plan)
         if before_apply is not None:
             before_apply()
-        _claim(example, context, deadline, needs_key_pair=needs_key_pair)
-        with RolloutWatch(cluster, lambda: list(named(state, names)), say) as watch:
-            watch.groups = lambda: list(named(state_so_far(workspace), names))
-            with _taken_over(run, watch, workspace, earlier, example, names):
-                with running_again(workspace, run.run_id, target, context.tags) as runner:
-                    if plan:
-                        with step(cluster, f"apply {folder.name}"), watch.in_background():
-                            _apply(workspace, runner, context, deadline)
-                            if is_staged and (plan := _plan(workspace, runner, example, context, deadline)):
-                                state = workspace.state(runner)
-                                changes += accept(plan, first)
-                                _apply(workspace, runner, context, deadline)
-                    state = workspace.state(runner)
-                if directory and not target.is_real_account:
-                    report_stand_in(workspace, target, run.run_id, say)
-                settle(watch, example, state, names, context, deadline, allow_quorum_loss=allow_quorum_loss)
-    now = {host.instance_id for host in cluster.hosts}
-    result = Reapplied(
-        changes,
-        replaced=[host for host in watch.before.values() if host.instance_id not in now],
-        launched=[host for host in cluster.hosts if host.instance_id not in watch.before],
-        kept=[host for host in cluster.hosts if host.instance_id in watch.before],
-        quorum_lost=tuple(watch.quorum_lost),
-    )
-    if result.note and progress == logger.info:  # nobody reads the progress
-        logger.warning("%s", result.note)
-    elif result.note:
-        say(result.note)
-    else:
+        watch = next_apply.apply(plan)
+
+    result = _result(next_apply.changes, watch)
+    if not result.note:
         say(f"{len(result.replaced)} hosts are gone, {len(result.launched)} are new and {len(result.kept)} were kept")
+    elif progress == logger.info:  # nobody reads the progress
+        logger.warning("%s", result.note)
+    else:
+        say(result.note)
     return result
 
 
-def _apply(workspace: Workspace, runner: Runner, context: Context, deadline: Deadline) -> None:
-    with state_kept(workspace, context):
-        apply_plan(workspace, runner, deadline, context.progress)
-    judge_apply(workspace, runner, context.run, context.target, context.progress)
+def _chosen_ami(ami: str | None, variables: Mapping[str, Any], amis: Mapping[str, str] | None) -> str | None:
+    """Return the new AMI of all hosts, if there is one. Raise UsageError for arguments that contradict each other."""
+    if ami and variables.get("ami_id", ami) != ami:
+        raise UsageError(f"found ami={ami!r} and ami_id={variables['ami_id']!r}; expected only one of them")
+    ami = variables.get("ami_id") or ami
+    if ami and amis:
+        raise UsageError(f"found ami={ami!r} and amis={amis!r}; expected only one of them")
+    return ami
 
 
-def _plan(
-    workspace: Workspace,
-    runner: Runner,
-    example: TerraformExample,
-    context: Context,
-    deadline: Deadline,
-    targets: Sequence[str] = (),
-) -> dict[str, Any]:
-    try:
-        return saved_plan(workspace, runner, workspace.folder / PLAN, deadline, targets) or {}
-    except TerraformError as error:
-        if not context.target.is_real_account and runner.failures:
-            explain_failure(error, runner, example, context.settings)
-        raise
+def _still_declared(addresses: Sequence[str], folder: Path) -> tuple[str, ...]:
+    """Leave out the addresses that the next version of a configuration has dropped."""
+    return tuple(address for address in addresses if may_declare(Module.read(folder), address))
+
+
+def _result(changes: Sequence[Change], watch: RolloutWatch) -> Reapplied:
+    hosts = watch.cluster.hosts
+    running = {host.instance_id for host in hosts}
+    return Reapplied(
+        changes,
+        replaced=[host for host in watch.before.values() if host.instance_id not in running],
+        launched=[host for host in hosts if host.instance_id not in watch.before],
+        kept=[host for host in hosts if host.instance_id in watch.before],
+        quorum_lost=tuple(watch.quorum_lost),
+    )
+
+
+@dataclass
+class _NextApply:
+    """The steps of one apply, in this order: `copy`, `first_plan`, `accept` and `apply`."""
+
+    cluster: Cluster
+    earlier: Workspace
+    example: TerraformExample
+    folder: Path
+    context: Context
+    deadline: Deadline
+    is_next_version: bool
+    """Whether the configuration comes from another directory than that of the last apply."""
+    allow_quorum_loss: bool
+    changes: list[Change] = field(default_factory=list)
+    """Those of the plans that were accepted."""
+    _workspace: Workspace = field(init=False)
+    _needs_key_pair: bool = False
+    _state: State = field(init=False)
+    _names: dict[str, str] = field(default_factory=dict)
+    """The name of each group, by its address in the configuration."""
+    _is_staged: bool = False
+    """Whether the first plan has only the resources of the setting `apply_first`, so that a second one follows."""
+
+    def copy(self, scratch: Path, *, ami: str | None, keep_providers: bool) -> None:
+        """Copy the configuration into `scratch`, with the state of the last apply."""
+        workspace, self._needs_key_pair = guarded_copy(
+            self.example,
+            checked(self.earlier.tool),
+            replace(self.context, run=Run(self.context.run.run_id, scratch)),
+            deadline=self.deadline,
+            progress=logger.debug,
+            stand_in=ami or stand_in_of(self.earlier),
+            before_init=lambda copy: _inherit(copy, self.earlier, lock=keep_providers),
+        )
+        self._workspace = replace(workspace, secrets=[*workspace.secrets, *self.earlier.secrets])
+
+    def first_plan(self) -> dict[str, Any]:
+        """Plan the resources that have to be applied first or, if none of them changes, all resources."""
+        with self._runner() as runner:
+            self._state = self._workspace.state(runner)
+            self._names = groups_by_address(self.cluster, self._state)
+            if self._may_look_up_other_images:
+                fetch_looked_up_images(self._workspace, runner, self.example, self.context, self.deadline)
+            if first := self.context.settings.apply_first:
+                plan = self._plan(runner, first)
+                self._is_staged = bool(changes_in(plan, str))
+                if self._is_staged:
+                    return plan
+            return self._plan(runner)
+
+    def accept(self, plan: Mapping[str, Any], applied: Sequence[str] = ()) -> None:
+        """Report a plan, and raise if a guard refuses it; `applied` are the resources of an earlier stage."""
+        changes = changes_in(plan, Output(self._workspace.secrets).hide)
+        listed = ", ".join(f"{change.action} {change.address}" for change in changes)
+        self.context.progress(f"the plan of {self.folder}: {listed or 'no changes'}")
+        if self.context.target.is_real_account:
+            guard_plan(plan, self._workspace, self.example, self.context, self._state, applied=applied)
+            inherit_adopted(self._workspace, self.earlier)
+        self._guard_quorum(plan, applied)
+        self._follow_moves(plan)
+        self.changes += changes
+
+    def apply(self, plan: Mapping[str, Any]) -> RolloutWatch:
+        """Apply an accepted plan, wait until the cluster has settled, and return the watch that has seen it change."""
+        context, workspace, names = self.context, self._workspace, self._names
+        _claim(self.example, context, self.deadline, needs_key_pair=self._needs_key_pair)
+        with RolloutWatch(self.cluster, lambda: list(named(self._state, names)), context.progress) as watch:
+            watch.groups = lambda: list(named(state_so_far(workspace), names))
+            with _taken_over(context.run, watch, workspace, self.earlier, self.example, names):
+                with self._runner() as runner:
+                    if plan:
+                        with step(self.cluster, f"apply {self.folder.name}"), watch.in_background():
+                            self._apply_stages(runner)
+                    state = workspace.state(runner)
+                if self._may_look_up_other_images:
+                    report_stand_in(workspace, context.target, context.run.run_id, context.progress)
+                settle(
+                    watch, self.example, state, names, context, self.deadline, allow_quorum_loss=self.allow_quorum_loss
+                )
+        return watch
+
+    @property
+    def _may_look_up_other_images(self) -> bool:
+        """Whether the embedded EC2 may have to provide images that the earlier version did not look up."""
+        return self.is_next_version and not self.context.target.is_real_account
+
+    def _runner(self) -> AbstractContextManager[Runner]:
+        return running_again(self._workspace, self.context.run.run_id, self.context.target, self.context.tags)
+
+    def _plan(self, runner: Runner, targets: Sequence[str] = ()) -> dict[str, Any]:
+        try:
+            return saved_plan(self._workspace, runner, self._workspace.folder / PLAN, self.deadline, targets) or {}
+        except TerraformError as error:
+            if not self.context.target.is_real_account and runner.failures:
+                explain_failure(error, runner, self.example, self.context.settings)
+            raise
+
+    def _apply_stages(self, runner: Runner) -> None:
+        self._apply_saved_plan(runner)
+        if not self._is_staged:
+            return
+        if rest := self._plan(runner):
+            self._state = self._workspace.state(runner)
+            self.accept(rest, applied=self.context.settings.apply_first)
+            self._apply_saved_plan(runner)
+
+    def _apply_saved_plan(self, runner: Runner) -> None:
+        with state_kept(self._workspace, self.context):
+            apply_plan(self._workspace, runner, self.deadline, self.context.progress)
+        judge_apply(self._workspace, runner, self.context.run, self.context.target, self.context.progress)
+
+    def _guard_quorum(self, plan: Mapping[str, Any], applied: Sequence[str]) -> None:
+        """Raise QuorumAtRisk for a plan that would lose a quorum, or only warn if that is allowed."""
+        servers = _servers_by_address(self.cluster, self._state, self._names)
+        risks = "\n".join(quorum_risks(plan, servers))
+        if not risks:
+            return
+        if not self.allow_quorum_loss:
+            remedy = "To apply it anyway, pass allow_quorum_loss=True"
+            raise QuorumAtRisk(redact(f"{risks}\n{applied_so_far(applied)} {remedy}"))
+        self.context.progress(f"warning: {risks}")
+
+    def _follow_moves(self, plan: Mapping[str, Any]) -> None:
+        """Keep the name of a group whose address changes, as by a `moved` block."""
+        moves = {change.get("previous_address"): change["address"] for change in plan.get("resource_changes", ())}
+        for address, name in list(self._names.items()):
+            if address in moves:
+                self._names[moves[address]] = name
 
 
 @contextmanager
@@ -309,27 +388,17 @@ def _inherit(copy: Workspace, earlier: Workspace, *, lock: bool) -> None:
     shutil.copy(earlier.log, copy.log)
 
 
-def _guard_quorum(
-    cluster: Cluster,
-    plan: Mapping[str, Any],
-    state: State,
-    names: Mapping[str, str],
-    warn: Progress | None,
-    applied: Sequence[str] = (),
-) -> None:
-    """Raise QuorumAtRisk for a plan that would lose a quorum; with `warn`, only report it."""
-    sizes = {address: _size(cluster, one) for address in names for one in named(state, {address: names[address]})}
+def _servers_by_address(cluster: Cluster, state: State, names: Mapping[str, str]) -> dict[str, dict[str, int]]:
+    """For each agent, count the running hosts of the resources that have its servers."""
+    sizes = {}
+    for address, name in names.items():
+        for group in named(state, {address: name}):
+            sizes[address] = _size(cluster, group)
     servers = {}
     for agent in cluster.agents:
-        groups = Counter(host.instance.group for host in servers_of(cluster, agent))
+        groups = {host.instance.group for host in servers_of(cluster, agent)}
         servers[agent.title()] = {address: size for address, size in sizes.items() if names[address] in groups}
-    risks = "\n".join(quorum_risks(plan, servers))
-    if risks and warn is None:
-        raise QuorumAtRisk(
-            redact(f"{risks}\n{applied_so_far(applied)} To apply it anyway, pass allow_quorum_loss=True")
-        )
-    if risks and warn:
-        warn(f"warning: {risks}")
+    return servers
 
 
 def _size(cluster: Cluster, group: Group) -> int:
@@ -380,110 +449,3 @@ def _taken_over(
             cluster.refresh()
             run.amend(cluster.describe())
             unfinished(run).unlink()
-
-
-def settle(
-    watch: RolloutWatch,
-    example: TerraformExample,
-    state: State,
-    names: Mapping[str, str],
-    context: Context,
-    deadline: Deadline,
-    *,
-    allow_quorum_loss: bool,
-) -> None:
-    """Wait until the cluster is what the state says. Raise BrokenError, WaitTimeout, CheckFailed and DeployError."""
-    cluster = watch.cluster
-    report_recorded(state, context.target, context.progress)
-    refuse_region(example, state.public_outputs, context.target)
-    groups = all_groups(example, state, names)
-    refuse_older(groups, state, context.target, datetime.fromtimestamp(context.run.key_path.stat().st_mtime, UTC))
-    watch.groups = lambda: groups
-    new = {group.name for group in groups} - {*cluster.sizes, *cluster.other_groups}
-    reshape(cluster, other_groups=(*cluster.other_groups, *filter(is_bastion, new)))
-
-    def probe() -> Ok[None] | Pending | Broken:
-        verdict = watch.look()
-        if allow_quorum_loss or not watch.quorum_lost:
-            return verdict
-        return Broken(f"{'; '.join(watch.quorum_lost.values())}. {_TOO_FAST}")
-
-    try:
-        with step(cluster, "wait for the groups to settle"):
-            what, report = "the groups to settle", context.progress
-            wait_until(what, lambda: probe_aws(probe), deadline=deadline, interval=INTERVAL, on_pending=report)
-    except (BrokenError, WaitTimeout) as error:
-        with suppress(TestkitError):
-            if explanation := diagnosis(cluster).strip():
-                error.add_note(with_names(explanation, cluster.names))
-        raise
-    # A look passes over a new group or host that AWS does not know yet. Hosts with a tag count as they are.
-    present = [replace(group, size=0) for group in groups]
-    adopt(present, run_id=cluster.run_id, target=context.target, tags=run_tags(cluster), deadline=deadline)
-    await_tags(groups, run_id=cluster.run_id, target=context.target, deadline=deadline)
-    cluster.refresh()
-    _log_in_anew(
-        watch, Applied(example, {}, {}, others=tuple(filter(None, cluster.other_groups)), state=state), context
-    )
-    divisible = [group.name for group in groups if group.instance_ids and group.name in new]
-    _assign_roles(cluster, example, state, groups, divisible, context, deadline.child(WITHIN))
-    cluster.disturbances.touch(cluster.hosts)  # Terraform stops and starts an instance to change it in place
-    require_healthy(cluster, within=deadline.child(WITHIN).remaining())
-
-
-def all_groups(example: TerraformExample, state: State, names: Mapping[str, str]) -> list[Group]:
-    """List what has hosts: under its earlier name if its address had one, else under the name of a first apply."""
-    groups = list(named(state, names))
-    known = {one for group in groups for one in (group.asg_name, *group.instance_ids) if one}
-    for group in find_groups(example, state):
-        ids = tuple(one for one in group.instance_ids if one not in known)
-        if ids or group.tag or (group.asg_name and group.asg_name not in known):
-            groups.append(replace(group, instance_ids=ids))
-    # Where outputs name hosts by a tag, a new auto scaling group has no name, but its refresh has to be awaited.
-    by_tag = {group.tag: group.name for group in groups if group.tag}
-    listed = known | {group.asg_name for group in groups}
-    for resource in state.of_type("aws_autoscaling_group"):
-        group, tags = holders(state)[resource.address], resource.values.get("tag") or ()
-        name = next(filter(None, (by_tag.get((tag["key"], tag["value"])) for tag in tags)), "")
-        if name and group.asg_name not in listed:
-            groups.append(replace(group, name=name))
-    return groups
-
-
-def _log_in_anew(watch: RolloutWatch, applied: Applied, context: Context) -> None:
-    """Find the keys and users of the new hosts, which may differ from those of their predecessors."""
-    cluster = watch.cluster
-    new = [host for host in cluster.hosts if host.instance_id not in watch.before]
-    reshape(cluster, secrets=with_login(applied, context, cluster.secrets))
-    for host in new:
-        host.close()
-    reshape(cluster, hosts=[cluster.make_host(host.instance) if host in new else host for host in cluster.hosts])
-
-
-def _assign_roles(
-    cluster: Cluster,
-    example: TerraformExample,
-    state: State,
-    groups: Sequence[Group],
-    divisible: Sequence[str],
-    context: Context,
-    deadline: Deadline,
-) -> None:
-    """Wait for the user data of the new hosts, and give the cluster the roles, sizes and outputs that it has now."""
-    present = {group.name for group in groups}
-    hints = Roles(*(tuple(name for name in role if name in present) for role in astuple(cluster.roles)))
-    counts = Counter(host.instance.group for host in cluster.hosts)
-    sizes = {name: counts[name] for name in (*cluster.sizes, *sorted(present)) if name in present}
-    sizes = {name: count for name, count in sizes.items() if name not in cluster.other_groups}
-    probe = RoleDiscovery(cluster.hosts, sizes, hints, divisible, deadline)
-    layout = wait_until("the agents of the new hosts", probe, deadline=deadline, interval=INTERVAL)
-    if moved := [Group(name, instance_ids=(instance_id,)) for instance_id, name in layout.moved.items()]:
-        adopt(moved, run_id=cluster.run_id, target=context.target, tags={}, deadline=deadline)
-        await_tags(moved, run_id=cluster.run_id, target=context.target, deadline=deadline)
-    others = [name for name in (*cluster.other_groups, *layout.others) if name != UNGROUPED]
-    reshape(cluster, other_groups=tuple(dict.fromkeys(others)), roles=layout.roles)
-    cluster.refresh()
-    counts = Counter(host.instance.group for host in cluster.hosts)
-    sizes = {name: counts[name] for name in (*sizes, *counts) if counts[name] or not sizes[name]}
-    outputs = {**state.public_outputs, **{f"num_{name}": count for name, count in sizes.items()}}
-    reshape(cluster, sizes=sizes, outputs=outputs, example=example.deployed(outputs, layout.roles))

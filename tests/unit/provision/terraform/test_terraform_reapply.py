@@ -28,8 +28,7 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.changes import reapply as settling
-from nomad_testkit.provision.terraform.changes import rollout_watch
+from nomad_testkit.provision.terraform.changes import rollout_watch, settling
 from nomad_testkit.provision.terraform.changes.regrouping import apply_lock, regroup_after_kill, unfinished
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
