@@ -6,14 +6,12 @@ import dataclasses
 import logging
 import re
 import time
-import types
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import MISSING, dataclass, fields, is_dataclass
-from functools import cache
-from typing import Any, ClassVar, Generic, Literal, Protocol, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.answers import (
@@ -28,6 +26,7 @@ from nomad_testkit.cluster.answers import (
     is_empty,
     merged,
 )
+from nomad_testkit.cluster.check_arguments import check_arguments, is_bundled
 from nomad_testkit.cluster.groups import named, names_alone, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
@@ -41,7 +40,6 @@ from nomad_testkit.errors import (
     NothingLookedAt,
     UsageError,
     WaitTimeout,
-    did_you_mean,
     full_message,
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
@@ -66,7 +64,6 @@ __all__ = [
 ]
 
 ObservationT = TypeVar("ObservationT")
-_SIMPLE = {int: "an integer", str: "a string", float: "a number", bool: "a boolean"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +134,7 @@ class Check(ABC, Generic[ObservationT]):
     @property
     def needs_fresh_evidence(self) -> bool:
         """Whether `require` judges it only after the agents that a fault or an operation touched have responded."""
-        return type(self).__module__.startswith("nomad_testkit.") and not self.survives_lost_hosts
+        return is_bundled(self) and not self.survives_lost_hosts
 
     @property
     def required_agents(self) -> tuple[AgentName, ...]:
@@ -150,16 +147,9 @@ class Check(ABC, Generic[ObservationT]):
     def __str__(self) -> str:
         """Return the call that makes this check, such as ``NodesReady(2)``, without arguments that are defaults."""
         made: Any = self  # users' checks need not be dataclasses
-        given = [
-            (field, getattr(made, field.name)) for field in (fields(made) if is_dataclass(made) else ()) if field.repr
-        ]
-        shown = [
-            repr(value)
-            if field.default is field.default_factory is MISSING or field.metadata == UNNAMED
-            else f"{field.name}={value!r}"
-            for field, value in given
-            if value != field.default
-        ]
+        declared = fields(made) if is_dataclass(made) else ()
+        given = [(field, getattr(made, field.name)) for field in declared if field.repr]
+        shown = [_shown_argument(field, value) for field, value in given if value != field.default]
         return f"{type(self).__name__}({', '.join(shown)})"
 
     @property
@@ -182,17 +172,24 @@ class Check(ABC, Generic[ObservationT]):
         for which `judge` gives no cause has the check itself as its cause.
         """
         missing = () if self.survives_lost_hosts else tuple(getattr(cluster, "missing_hosts", ()))
-        try:
-            verdict = self._look(cluster) if not (lacking := _unmet_by(cluster, self)) else NotLookedAt(lacking)
-        except (AgentApiError, HostError, Unanswered) as error:
-            host = error.host if isinstance(error, Unanswered) else ""
-            verdict = Pending(str(error), Cause("check-failed", name_of(self), host))
+        verdict = self._look_if_possible(cluster)
         if missing and isinstance(verdict, Ok | Pending):
-            seen = [*missing, verdict.seen] if isinstance(verdict, Pending) else missing
+            seen = list(missing)
+            if isinstance(verdict, Pending):
+                seen.append(verdict.seen)
             return Pending("; ".join(seen), Cause("hosts-missing"))
         if isinstance(verdict, Pending | Broken):
             return dataclasses.replace(verdict, cause=_causes(self, verdict))
         return verdict
+
+    def _look_if_possible(self, cluster: ClusterView) -> Verdict | NotLookedAt:
+        try:
+            if lacking := _unmet_by(cluster, self):
+                return NotLookedAt(lacking)
+            return self._look(cluster)
+        except (AgentApiError, HostError, Unanswered) as error:
+            host = error.host if isinstance(error, Unanswered) else ""
+            return Pending(str(error), Cause("check-failed", name_of(self), host))
 
     def _look(self, cluster: ClusterView) -> Verdict | NotLookedAt:
         observed = observed_or_not(cluster, lambda: self.observe(cluster))
@@ -200,9 +197,16 @@ class Check(ABC, Generic[ObservationT]):
             return observed
         verdict = self.judge(observed)
         # In a user's check an empty observation may be the list of what is wrong.
-        if isinstance(verdict, Ok) and type(self).__module__.startswith("nomad_testkit.") and is_empty(observed):
+        if isinstance(verdict, Ok) and is_bundled(self) and is_empty(observed):
             return Pending("nothing was read: there is no host to ask")
         return verdict
+
+
+def _shown_argument(field: dataclasses.Field[Any], value: object) -> str:
+    is_required = field.default is MISSING and field.default_factory is MISSING
+    if is_required or field.metadata == UNNAMED:
+        return repr(value)
+    return f"{field.name}={value!r}"
 
 
 def _causes(check: Check[Any], verdict: Pending | Broken) -> tuple[Cause, ...]:
@@ -211,7 +215,10 @@ def _causes(check: Check[Any], verdict: Pending | Broken) -> tuple[Cause, ...]:
 
 def needs_of(check: Check[Any]) -> tuple[str, ...]:
     """Return all that a check needs of a cluster."""
-    return (*["dedicated"] * check.only_deployed, *check.required_agents, *check.cluster_needs)
+    needs = (*check.required_agents, *check.cluster_needs)
+    if check.only_deployed:
+        return ("dedicated", *needs)
+    return needs
 
 
 def _unmet_by(cluster: ClusterView, check: Check[Any]) -> str:
@@ -260,71 +267,121 @@ def require(
     __tracebackhide__ = True  # pytest then shows the test's own line
     _refuse_arguments(checks, within)
     deadline = within if isinstance(within, Deadline) else Deadline.after(within)
-    started, began, now = deadline.clock(), time.time(), time.monotonic
-    asked_at = now()
-    names = getattr(cluster, "names", {})
-    doubts = any(check.needs_fresh_evidence for check in checks)
-    first: Sequence[Check[Any]] = getattr(cluster, "fresh_evidence", tuple)() if doubts else ()
-    failing: dict[Check[Any], Pending | Broken] = dict.fromkeys(first, Pending("not asked yet"))
-    held: dict[Check[Any], tuple[str, float]] = {}
-    unseen: dict[Check[Any], NotLookedAt] = {}
-    tries = 0
-
-    def look(some: Sequence[Check[Any]]) -> None:
-        for check, verdict in zip(some, verdicts(cluster, some), strict=True):
-            before = held.pop(check, None)
-            failing.pop(check, None)
-            if isinstance(verdict, Ok):
-                held[check] = (verdict.value, before[1] if before else now() - asked_at)
-            elif isinstance(verdict, NotLookedAt):
-                unseen[check] = verdict
-            else:
-                failing[check] = verdict
-
-    def probe() -> Ok[None] | Pending | Broken:
-        nonlocal tries
-        # Only the failed checks are asked again. Once they hold, all checks have to hold in the same round.
-        again = list(failing)
-        tries += 1
-        look(again or checks)
-        if again and not failing:
-            look(checks)
-        if not failing:
-            return Ok(None)
-        if any(isinstance(verdict, Broken) for verdict in failing.values()):
-            return Broken("see below")
-        seen = "; ".join(f"{check}: {seen_in(verdict)}" for check, verdict in failing.items())
-        emit(WaitEvent(run_of(cluster), with_names(seen, names), deadline.remaining()))
-        return Pending(seen)
-
-    def tell() -> None:
-        for check in dict.fromkeys([one for one in first if one in failing] or checks):
-            verdict = failing.get(check) or unseen.get(check)
-            seen, seconds = held.get(check) or (seen_in(verdict) if verdict else "", now() - asked_at)
-            facts = (run_of(cluster), name_of(check), check.wanted, seen, check in held, began, seconds, tries)
-            why_not = verdict.why if isinstance(verdict, NotLookedAt) else ""
-            emit(CheckEvent(*facts, looked_at=not why_not, why_not=why_not))
-
+    rounds = _Rounds(cluster, checks, deadline)
     try:
-        wait_until("the checks", probe, deadline=deadline, on_pending=on_pending)
-        tell()
+        wait_until("the checks", rounds.probe, deadline=deadline, on_pending=on_pending)
+        rounds.emit_results()
     except (WaitTimeout, BrokenError):
-        tell()
-        chosen = {check: verdict for check, verdict in failing.items() if isinstance(verdict, Broken)} or failing
-        causes = [cause for check, verdict in chosen.items() for cause in _causes(check, verdict)]
-        report = _report(chosen, len(checks), deadline.clock() - started, tries)
-        cause, _, rest = with_names(report + explained(cluster), names).partition("\n")
-        raise CheckFailed(f"{names_alone(cause)}\n{rest}", causes=named(causes, names)) from None
+        rounds.emit_results()
+        raise rounds.failure() from None
     finally:
         emit(WaitEvent(run_of(cluster), "", 0.0))
-    if not held.keys() - first:
-        raise NothingLookedAt("; ".join(f"{check}: {seen_in(verdict)}" for check, verdict in unseen.items()))
+    if not rounds.any_has_passed:
+        raise NothingLookedAt("; ".join(f"{check}: {seen_in(verdict)}" for check, verdict in rounds.skipped.items()))
+
+
+class _Rounds:
+    """One call of `require`: it asks the checks round after round, and keeps the latest verdict of each."""
+
+    def __init__(self, cluster: ClusterView, checks: Sequence[Check[Any]], deadline: Deadline) -> None:
+        self._cluster = cluster
+        self._checks = checks
+        self._deadline = deadline
+        self._started = deadline.clock()
+        # Events have real times, whatever the deadline's clock is.
+        self._began = time.time()
+        self._began_monotonic = time.monotonic()
+        self._names = getattr(cluster, "names", {})
+        self._tries = 0
+        self._preconditions: Sequence[Check[Any]] = ()
+        """The checks that the agents which a fault or an operation has touched respond."""
+        if any(check.needs_fresh_evidence for check in checks):
+            self._preconditions = getattr(cluster, "fresh_evidence", tuple)()
+        # The preconditions begin as failing, so that the first round asks nothing else.
+        self._failing: dict[Check[Any], Pending | Broken] = dict.fromkeys(self._preconditions, Pending("not asked yet"))
+        self._passing: dict[Check[Any], tuple[str, float]] = {}
+        """What each check saw, and after how many seconds it began to pass."""
+        self.skipped: dict[Check[Any], NotLookedAt] = {}
+
+    @property
+    def any_has_passed(self) -> bool:
+        """Whether one of the caller's checks has passed; the preconditions do not count."""
+        return bool(self._passing.keys() - self._preconditions)
+
+    def probe(self) -> Ok[None] | Pending | Broken:
+        """Ask the failing checks again. Once none of them fails, all checks have to pass in the same round."""
+        self._tries += 1
+        if self._failing:
+            self._ask(list(self._failing))
+        if not self._failing:
+            self._ask(self._checks)
+        if not self._failing:
+            return Ok(None)
+        if self._broken():
+            return Broken("see below")
+        seen = "; ".join(f"{check}: {seen_in(verdict)}" for check, verdict in self._failing.items())
+        emit(WaitEvent(run_of(self._cluster), with_names(seen, self._names), self._deadline.remaining()))
+        return Pending(seen)
+
+    def emit_results(self) -> None:
+        """Emit an event for each check. If a precondition fails, it is reported in their place."""
+        unmet_preconditions = [check for check in self._preconditions if check in self._failing]
+        for check in dict.fromkeys(unmet_preconditions or self._checks):
+            emit(self._event(check))
+
+    def failure(self) -> CheckFailed:
+        """Describe the checks that can no longer pass or, if there are none, all that fail."""
+        chosen = self._broken() or self._failing
+        causes = [cause for check, verdict in chosen.items() for cause in _causes(check, verdict)]
+        report = _report(chosen, len(self._checks), self._deadline.clock() - self._started, self._tries)
+        headline, _, rest = with_names(report + explained(self._cluster), self._names).partition("\n")
+        return CheckFailed(f"{names_alone(headline)}\n{rest}", causes=named(causes, self._names))
+
+    def _ask(self, checks: Sequence[Check[Any]]) -> None:
+        for check, verdict in zip(checks, verdicts(self._cluster, checks), strict=True):
+            _, since = self._passing.pop(check, ("", self._seconds()))
+            self._failing.pop(check, None)
+            if isinstance(verdict, Ok):
+                self._passing[check] = (verdict.value, since)
+            elif isinstance(verdict, NotLookedAt):
+                self.skipped[check] = verdict
+            else:
+                self._failing[check] = verdict
+
+    def _broken(self) -> dict[Check[Any], Pending | Broken]:
+        return {check: verdict for check, verdict in self._failing.items() if isinstance(verdict, Broken)}
+
+    def _event(self, check: Check[Any]) -> CheckEvent:
+        verdict = self._failing.get(check) or self.skipped.get(check)
+        has_passed = check in self._passing
+        seen, seconds = "", self._seconds()
+        if has_passed:
+            seen, seconds = self._passing[check]
+        elif verdict:
+            seen = seen_in(verdict)
+        why_not = verdict.why if isinstance(verdict, NotLookedAt) else ""
+        return CheckEvent(
+            run_of(self._cluster),
+            name_of(check),
+            check.wanted,
+            seen,
+            has_passed,
+            self._began,
+            seconds,
+            self._tries,
+            looked_at=not why_not,
+            why_not=why_not,
+        )
+
+    def _seconds(self) -> float:
+        return time.monotonic() - self._began_monotonic
 
 
 def verdicts(cluster: ClusterView, checks: Sequence[Check[Any]]) -> list[Verdict | NotLookedAt]:
     """Ask each check once, in parallel: a host that is not up yet costs each a time-out."""
     # Each check holds every server's list of all hosts, which is many megabytes in a large cluster.
-    threads = min(_THREADS, len(checks), max(1, _HOSTS_AT_ONCE // (len(getattr(cluster, "hosts", ())) or 1)))
+    hosts = max(1, len(getattr(cluster, "hosts", ())))
+    threads = min(_THREADS, len(checks), max(1, _HOSTS_AT_ONCE // hosts))
     with ThreadPoolExecutor(threads, thread_name_prefix="nomad-testkit-require") as pool:
         return list(pool.map(lambda check: check.verdict(cluster), checks))
 
@@ -338,10 +395,12 @@ def _refuse_arguments(checks: Sequence[object], within: object) -> None:
             raise UsageError(f"require({item.__name__}): expected a check, found its class; write {item.__name__}(...)")
         if not isinstance(item, Check):
             raise UsageError(f"require({item!r}): expected a check such as NodesReady(3), found {type(item).__name__}")
-    if not isinstance(within, Deadline) and (
-        isinstance(within, bool) or not isinstance(within, int | float) or not within >= 0
-    ):
+    if not isinstance(within, Deadline) and not _is_seconds(within):
         raise UsageError(f"require(within={within!r}): expected seconds, 0 or more, or a Deadline")
+
+
+def _is_seconds(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool) and value >= 0
 
 
 def run_of(cluster: object) -> str:
@@ -352,7 +411,9 @@ def run_of(cluster: object) -> str:
 def name_of(check: Check[Any]) -> str:
     """Name a check for a report: its class, and the agent that it is about."""
     agents = getattr(check, "agents", ())
-    return " ".join([type(check).__name__, *([getattr(check, "agent", "")] if len(agents) != 1 else agents)]).strip()
+    if len(agents) != 1:
+        agents = [getattr(check, "agent", "")]
+    return " ".join([type(check).__name__, *agents]).strip()
 
 
 def explained(cluster: ClusterView) -> str:
@@ -418,96 +479,3 @@ def _report(chosen: Mapping[Check[Any], Pending | Broken], total: int, elapsed: 
         if isinstance(verdict, Broken):
             lines.append("    Waiting longer cannot help.")
     return "\n".join(lines)
-
-
-def check_arguments(made: Any) -> None:
-    """Compare each field of a bundled check with its type; what other checks take, only their authors know.
-
-    In both, a list becomes a tuple and 3.0 becomes 3 where the field's type asks for it.
-
-    Numbers must not be negative. Strings, tuples and mappings must not be empty, unless that is their default. Raises
-    UsageError that names the class and the field, with what was expected and found.
-
-    >>> from nomad_testkit.checks import NodesReady
-    >>> NodesReady("3")
-    Traceback (most recent call last):
-        ...
-    nomad_testkit.errors.UsageError: NodesReady(count='3'): expected an integer, found the string '3'
-    """
-    cls: type = type(made)
-    bundled = cls.__module__.startswith(f"{__name__.partition('.')[0]}.")
-    hints = _hints(cls)
-    for field in dataclasses.fields(made):
-        value, hint = getattr(made, field.name), hints.get(field.name)
-        if (fitting := _converted(value, hint)) is not value:
-            value = fitting
-            object.__setattr__(made, field.name, value)
-        if not bundled:
-            continue
-        if field.repr and hint is not None and (wrong := _wrong(value, hint)):
-            raise UsageError(f"{type(made).__name__}({field.name}={value!r}): {wrong}")
-        # A check of nothing would hold in any cluster.
-        if isinstance(value, str | tuple | Mapping) and not value and field.default != value:
-            raise UsageError(f"{type(made).__name__}({field.name}={value!r}): expected at least one, found it empty")
-
-
-def _converted(value: object, hint: Any) -> object:
-    if isinstance(value, list) and get_origin(hint) is tuple:
-        return tuple(value)
-    return int(value) if isinstance(value, float) and hint in (int, int | None) and value.is_integer() else value
-
-
-@cache
-def _hints(cls: Hashable) -> Mapping[str, Any]:
-    try:
-        return get_type_hints(cls)  # cached, since it evaluates each annotation
-    except (NameError, TypeError):  # a user's check may import its types for the type checker only
-        return {}
-
-
-def _wrong(value: object, hint: Any) -> str | None:
-    """Say what was expected and found, or None if the value fits. Any value fits a type that is not supported here."""
-    origin = get_origin(hint)
-    if origin is Literal:
-        return _wrong_choice(value, get_args(hint))
-    if origin is tuple:
-        return _wrong_tuple(value, get_args(hint))
-    if origin in (Union, types.UnionType):
-        several = [_wrong(value, member) for member in get_args(hint)]
-        return None if None in several else several[0]
-    if hint in _SIMPLE:
-        return _wrong_simple(value, hint)
-    if isinstance(hint, type) and origin is None and not getattr(hint, "_is_protocol", False):
-        return None if isinstance(value, hint) else f"expected a {hint.__name__}, found {_kind(value)}"
-    return None
-
-
-def _wrong_choice(value: object, choices: Sequence[object]) -> str | None:
-    if value in choices:
-        return None
-    hint = did_you_mean(str(value).lower(), [str(choice) for choice in choices])
-    return f"expected {' or '.join(map(repr, choices))}, found {_kind(value)}{hint}"
-
-
-def _wrong_tuple(value: object, inner: Sequence[Any]) -> str | None:
-    if not isinstance(value, tuple):
-        return f"expected a tuple, found {_kind(value)}"
-    if len(inner) == 2 and inner[1] is Ellipsis:
-        return next((wrong for item in value if (wrong := _wrong(item, inner[0]))), None)
-    return None
-
-
-def _wrong_simple(value: object, hint: type) -> str | None:
-    allowed = (int, float) if hint is float else (hint,)
-    if not isinstance(value, allowed) or (isinstance(value, bool) and hint is not bool):
-        return f"expected {_SIMPLE[hint]}, found {_kind(value)}"
-    if isinstance(value, int | float) and value < 0:
-        return f"expected {_SIMPLE[hint]} of 0 or more, found {value}"
-    return None
-
-
-def _kind(value: object) -> str:
-    if isinstance(value, type):
-        return f"the class {value.__name__}"
-    names = {bool: "boolean", int: "integer", float: "number", str: "string"}
-    return f"the {names.get(type(value), type(value).__name__)} {value!r}"

@@ -77,10 +77,14 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("cluster/check.py", "checks_frame checks_require checks_unseen"): [
         ("Check.verdict", 'tuple(getattr(cluster, "missing_hosts", ()))', "()"),
         ("Check.verdict", "missing and isinstance(verdict, Ok | Pending)", "missing and isinstance(verdict, Pending)"),
-        ("require", "if again and not failing:", "if False:"),
+        (
+            "_Rounds.probe",
+            "self._ask(list(self._failing))\n        if not self._failing:",
+            "self._ask(list(self._failing))\n        else:",
+        ),
     ],
     ("cluster/check.py", "checks_unseen"): [
-        ("require", "if not held.keys() - first:", "if False:"),
+        ("require", "if not rounds.any_has_passed:", "if False:"),
         ("observed_or_not", "is_shared(cluster) and (", "("),
         (
             "Check.verdict",
@@ -103,8 +107,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("ask_every", "if not hosts:", "if False:"),
         ("ask_every", "if errors:", "if len(errors) == len(hosts):"),
     ],
-    ("cluster/check.py", "checks_frame"): [
-        ("check_arguments", "and not value and field.default != value", "and False"),
+    ("cluster/check_arguments.py", "checks_frame"): [
+        ("_wrong_field", "and not value and field.default != value", "and False"),
         ("_wrong_simple", "(isinstance(value, bool) and hint is not bool)", "False"),
     ],
     ("checks/advertised.py", "checks_advertised"): [
