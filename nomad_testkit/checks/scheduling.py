@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.capacity import first_few
@@ -12,7 +13,7 @@ from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.deployments import why_failed, why_it_waits
 from nomad_testkit.checks.job_state import Goal, JobState
 from nomad_testkit.checks.placement import lacks_room, nowhere, why_not_placed
-from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged
+from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged, seen_in
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
@@ -104,40 +105,83 @@ def judge_state(
         return Broken(f"is {state.launches}: it has no allocations of its own, but starts jobs (Job.children) that do")
     if failed := why_failed(state.deployments, state.version, asked_version):
         return Broken(f"is not deployed: {_with_reasons(failed, state, goal)}")
-    if state.everywhere and (state.in_flux or any(evaluation.unfinished for evaluation in state.evaluations)):
+    if awaits_scheduler(state):
         return Pending("the scheduler has not looked at it yet")
     if unplaced := judge_placement(state, growth=growth, has_consul=has_consul):
         return unplaced
-    if state.everywhere:
-        groups = [(name, max(1, state.alive(name)) if count else state.alive(name)) for name, count in groups]
-    groups = [(name, state.scaled[name].count if name in state.scaled else count) for name, count in groups]
-    faults = [
-        f"{done} of {count} allocations of group {name!r} {_DOES[goal]}"
-        for name, count in groups
-        if (done := state.done(goal, name)) != count
-    ]
-    older = [alloc for alloc in state.running if alloc.version != state.version]
-    if older and goal == "running":
+    if faults := _faults(state, goal, groups):
+        return _judge_faults(state, goal, ", ".join(faults))
+    return Ok("")
+
+
+def awaits_scheduler(state: JobState) -> bool:
+    """Return whether it is still unknown on which clients a system job belongs."""
+    if not state.everywhere:
+        return False
+    return state.in_flux or any(evaluation.unfinished for evaluation in state.evaluations)
+
+
+def _faults(state: JobState, goal: Goal, groups: Sequence[tuple[str, int]]) -> list[str]:
+    """List what separates a job from its goal."""
+    faults = []
+    for name, submitted in groups:
+        done = state.done(goal, name)
+        wanted = _wanted_count(state, name, submitted)
+        if done != wanted:
+            faults.append(f"{done} of {wanted} allocations of group {name!r} {_DOES[goal]}")
+    if goal == "running" and (older := _older(state)):
         nodes = first_few(sorted({alloc.node for alloc in older}))
         faults.append(f"{len(older)} of version {max(alloc.version for alloc in older)} still run, on {nodes}")
     if absent := [str(client) for client in state.left_out if client.is_fault]:
         faults.append(first_few(absent, "; "))
-    if not faults:
-        return Ok("")
+    return faults
+
+
+def _wanted_count(state: JobState, group: str, submitted: int) -> int:
+    """Return how many allocations of a group have to reach the goal; `submitted` is the count in the job's file."""
+    if group in state.scaled:
+        return state.scaled[group].count
+    if not state.everywhere:
+        return submitted
+    # The scheduler decides how many allocations a system job gets, but none at all is no success.
+    least = 1 if submitted else 0
+    return max(least, state.alive(group))
+
+
+def _older(state: JobState) -> list[Allocation]:
+    """List the running allocations of earlier versions."""
+    return [alloc for alloc in state.running if alloc.version != state.version]
+
+
+def _judge_faults(state: JobState, goal: Goal, faults: str) -> Pending | Broken:
+    """Decide whether a job that is placed, but has not reached its goal, may still reach it."""
     if waits := why_it_waits(state.deployments, state.version, [alloc.id for alloc in state.running]):
-        return Broken(f"is not deployed: {waits}; {', '.join(faults)}")
-    current = replace(state, allocations=tuple(alloc for alloc in state.allocations if alloc.version == state.version))
-    text = _with_reasons("; ".join([", ".join(faults), *(size.text for size in state.scaled.values())]), current, goal)
-    may_come = state.why_pending()
-    if state.status == "dead" and not may_come:
+        return Broken(f"is not deployed: {waits}; {faults}")
+    current = tuple(alloc for alloc in state.allocations if alloc.version == state.version)
+    scaled = [size.text for size in state.scaled.values()]
+    text = _with_reasons("; ".join([faults, *scaled]), replace(state, allocations=current), goal)
+    if may_come := state.why_pending():
+        return Pending("; ".join([text, *may_come]))
+    if state.status == "dead":
         return Broken(f"is dead: {text}")
-    in_use = {client["ID"] for client in state.clients if not unavailable(client)}  # a drain ends the others
-    stalled = goal == "running" and state.evaluations and any(alloc.node_id in in_use for alloc in older)
-    if state.everywhere and stalled and not may_come:
+    if state.everywhere:
+        return _judge_idle_system_job(state, goal, current, text)
+    return Pending(text)
+
+
+def _judge_idle_system_job(state: JobState, goal: Goal, current: Sequence[Allocation], text: str) -> Pending | Broken:
+    """Judge a system job for which Nomad plans nothing more; `current` are the allocations of its version."""
+    if goal == "running" and _has_stalled(state):
         return Broken(f"has a stalled update: {text}; no deployment or evaluation is left to replace them")
-    if state.everywhere and not may_come and any(alloc.status == "failed" for alloc in current.allocations):
-        text += "; Nomad does not reschedule the allocations of a system or sysbatch job"
-    return Pending("; ".join([text, *may_come]))
+    if any(alloc.status == "failed" for alloc in current):
+        return Pending(f"{text}; Nomad does not reschedule the allocations of a system or sysbatch job")
+    return Pending(text)
+
+
+def _has_stalled(state: JobState) -> bool:
+    """Return whether the scheduler has left an earlier version on a client that stays in use."""
+    in_use = {client["ID"] for client in state.clients if not unavailable(client)}  # a drain ends the others
+    return bool(state.evaluations) and any(alloc.node_id in in_use for alloc in _older(state))
 
 
 def judge_placement(state: JobState, *, growth: str = "", has_consul: bool = False) -> Pending | Broken | None:
@@ -158,10 +202,11 @@ def judge_placement(state: JobState, *, growth: str = "", has_consul: bool = Fal
 
 def why_no_place(state: JobState) -> str:
     """Say why Nomad cannot place some allocations, and what helps; empty if it can."""
-    settled = {alloc.group for alloc in state.allocations if state.everywhere and alloc.desired == "run"}
-    absent = {(client.group, client.node_id) for client in state.left_out}
-    candidates = {group: [one for one in state.clients if (group, one["ID"]) in absent] for group in settled}
     needs = {one.group: one for one in state.needs}
+    settled: set[str] = set()  # the groups of a system job that have found at least one client
+    if state.everywhere:
+        settled = {alloc.group for alloc in state.allocations if alloc.desired == "run"}
+    candidates = {group: _clients_without(state, group) for group in settled}
     why = why_not_placed(state.decisive, needs, state.clients, settled, candidates)
     if not why and state.everywhere and state.decisive:  # without any node to try, the scheduler reports no failure
         why = "; ".join(
@@ -169,62 +214,67 @@ def why_no_place(state: JobState) -> str:
             for name in sorted(needs.keys() - settled)
             for reason in nowhere(needs[name], state.clients)
         )
-    return "; ".join(filter(None, (why, state.remedy))) if why else ""
+    if why and state.remedy:
+        return f"{why}; {state.remedy}"
+    return why
+
+
+def _clients_without(state: JobState, group: str) -> list[Mapping[str, Any]]:
+    """List the clients that a group of a system job has left out."""
+    absent = {client.node_id for client in state.left_out if client.group == group}
+    return [client for client in state.clients if client["ID"] in absent]
 
 
 def _with_reasons(text: str, state: JobState, goal: Goal) -> str:
     """Add the allocations that have not reached the goal, with Nomad's own reasons; of each name the newest."""
 
     def slot(alloc: Allocation) -> tuple[str, ...]:
-        return alloc.name, alloc.status, alloc.node * state.everywhere  # a system job's all have the same name
+        node = alloc.node if state.everywhere else ""  # the allocations of a system job all have the same name
+        return alloc.name, alloc.status, node
 
     newest: dict[tuple[str, ...], Allocation] = {}
     for alloc in sorted(state.allocations, key=lambda alloc: alloc.changed_at):
         if not state.reached(goal, alloc):
             newest[slot(alloc)] = alloc
     number = Counter(map(slot, state.allocations))
-    return "; ".join(
-        [
-            text,
-            *(
-                f"{alloc}{f' (the last of {number[key]})' if number[key] > 1 else ''}"
-                for key, alloc in sorted(newest.items())
-            ),
-        ]
-    )
+    parts = [text]
+    for key, alloc in sorted(newest.items()):
+        if number[key] > 1:
+            parts.append(f"{alloc} (the last of {number[key]})")
+        else:
+            parts.append(str(alloc))
+    return "; ".join(parts)
 
 
 def _judge(view: JobView, goal: Goal) -> Verdict:
     """Combine the servers' answers; Broken only if all say so, since one that lags may report an earlier state."""
-    verdicts = [
-        Answer(
-            answer.host,
-            judge_state(
-                answer.value,
-                goal,
-                view.groups,
-                asked_version=view.version,
-                growth=view.growth,
-                has_consul=view.has_consul,
-            ),
+
+    def judge_one(state: JobState) -> Verdict:
+        return judge_state(
+            state, goal, view.groups, asked_version=view.version, growth=view.growth, has_consul=view.has_consul
         )
-        for answer in view.answers
-    ]
-    broken = [answer.value.reason for answer in verdicts if isinstance(answer.value, Broken)]
-    if broken and len(broken) == len(verdicts):
-        return Broken(f"{view.job_id} {broken[0]}")
 
     def faults(verdict: Verdict) -> list[str]:
         if isinstance(verdict, Ok):
             return []
-        return [f"{view.job_id}: {verdict.seen if isinstance(verdict, Pending) else verdict.reason}"]
+        return [f"{view.job_id}: {seen_in(verdict)}"]
 
+    verdicts = [Answer(answer.host, judge_one(answer.value)) for answer in view.answers]
+    if verdicts and all(isinstance(answer.value, Broken) for answer in verdicts):
+        return Broken(f"{view.job_id} {seen_in(verdicts[0].value)}")
     if waits := merged(verdicts, faults):
         return Pending("; ".join(waits))
-    state = view.answers[0].value
-    told = [*(size.text for size in state.scaled.values()), *(str(alloc) for alloc in state.running if alloc.troubled)]
-    told += [first_few([str(client) for client in state.left_out], "; ")] * bool(state.left_out)
-    return Ok("; ".join([f"{view.done(goal)} allocations of {view.job_id} {_DOES[goal]}", *told]))
+    summary = f"{view.done(goal)} allocations of {view.job_id} {_DOES[goal]}"
+    return Ok("; ".join([summary, *_remarks(view.answers[0].value)]))
+
+
+def _remarks(state: JobState) -> list[str]:
+    """List what is worth knowing about a job that has reached its goal."""
+    remarks = [size.text for size in state.scaled.values()]
+    remarks += [str(alloc) for alloc in state.running if alloc.troubled]
+    if state.left_out:
+        remarks.append(first_few([str(client) for client in state.left_out], "; "))
+    return remarks
 
 
 def judge_running(view: JobView) -> Verdict:
@@ -289,6 +339,19 @@ def allocations_on(host: Host) -> frozenset[str]:
     return frozenset(host.run(_ALLOCATIONS_COMMAND, sudo=True, check=False).stdout.split())
 
 
+def _without_process(allocations: Sequence[Allocation], processes: Sequence[Answer[frozenset[str]]]) -> list[str]:
+    """Describe the allocations that have no process on the host that Nomad reports for them."""
+    on_host = {answer.host.instance_id: answer for answer in processes}
+    missing = []
+    for alloc in allocations:
+        answer = on_host.get(alloc.node)
+        if answer is None:
+            missing.append(f"{alloc.name} is on {alloc.node}, which is no client of this cluster")
+        elif alloc.id not in answer.value:
+            missing.append(f"{answer.host} has no process of {alloc.name} ({alloc.id[:8]})")
+    return missing
+
+
 @dataclass(frozen=True)
 class Spread(JobCheck):
     """All allocations run, on at least `clients` different clients, according to Nomad and to the hosts.
@@ -325,15 +388,7 @@ class Spread(JobCheck):
         nodes = sorted({alloc.node for alloc in placed})
         if len(nodes) < self.clients:
             return Pending(f"{observed.job_id} runs on {len(nodes)} clients: {', '.join(nodes)}")
-        on_host = {answer.host.instance_id: answer for answer in observed.processes or ()}
-        missing = []
-        for alloc in placed if observed.processes is not None else ():
-            answer = on_host.get(alloc.node)
-            if answer is None:
-                missing.append(f"{alloc.name} is on {alloc.node}, which is no client of this cluster")
-            elif alloc.id not in answer.value:
-                missing.append(f"{answer.host} has no process of {alloc.name} ({alloc.id[:8]})")
-        if missing:
+        if observed.processes is not None and (missing := _without_process(placed, observed.processes)):
             return Pending("; ".join(missing))
         return Ok(f"{len(placed)} allocations of {observed.job_id} run on {len(nodes)} clients")
 
@@ -370,8 +425,11 @@ class BatchCompleted(JobCheck):
             return verdict
         if not done:
             return Broken(f"{observed.job_id} asks for no allocations, so none can complete")
+        if not self.output:
+            return verdict
         logs = sorted(observed.logs.items())
-        silent = [f"{alloc[:8]} wrote {text[-200:]!r}" for alloc, text in logs if self.output not in text]
-        if self.output and (silent or len(logs) < done):
-            return Pending("; ".join(silent) or f"{len(logs)} logs of {done} could be read")
+        if silent := [f"{alloc[:8]} wrote {text[-200:]!r}" for alloc, text in logs if self.output not in text]:
+            return Pending("; ".join(silent))
+        if len(logs) < done:
+            return Pending(f"{len(logs)} logs of {done} could be read")
         return verdict
