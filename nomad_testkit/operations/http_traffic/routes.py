@@ -22,6 +22,8 @@ from nomad_testkit.operations.http_traffic.senders import OK, UNMEASURED, HostSe
 from nomad_testkit.wait import Ok, Pending
 
 HERE, OTHER_HOSTS, OWN_HOST = "this machine", "other hosts", "each instance's own host"
+FOREIGN_ADDRESS = "its address is not that of its host"
+"""The detail of a request that was not sent, since a stranger might have received it."""
 _SENDERS = 3
 """They take turns, so that requests keep flowing while one host goes away."""
 _TRIAL_SECONDS = 5.0
@@ -114,13 +116,7 @@ class Routes:
 
     def send_at_home(self, endpoint: Endpoint, request: Request) -> Outcome:
         """Send any request to an instance from its own host, unless its address is a stranger's."""
-        host = self.host_of(endpoint)
-        if host is None or host not in self._shells():
-            return Outcome(UNMEASURED, "its host has no SSH, or does not run")
-        if not (endpoint.address in host.addresses or is_loopback(endpoint.address)):
-            return Outcome(UNMEASURED, "its address is not that of its host")
-        to_instance = replace(request, address=endpoint.address, port=endpoint.port)
-        return self._sender(host, revive=False).send(to_instance, self._timeout)
+        return self._from_own_host(endpoint, self._timeout, request, host_addresses_only=True)
 
     def host_of(self, endpoint: Endpoint) -> Host | None:
         """Return the running host of an instance."""
@@ -149,17 +145,22 @@ class Routes:
                 self._senders[host.instance_id].close()
             return self._senders[host.instance_id]
 
-    def _to(self, endpoint: Endpoint) -> Request:
-        return replace(self._request, address=endpoint.address, port=endpoint.port)
+    def _to(self, endpoint: Endpoint, request: Request | None = None) -> Request:
+        return replace(request or self._request, address=endpoint.address, port=endpoint.port)
 
-    def _from(self, host: Host, endpoint: Endpoint, timeout: float) -> Outcome:
-        return self._sender(host, revive=self.route == HERE).send(self._to(endpoint), timeout)
+    def _from(self, host: Host, endpoint: Endpoint, timeout: float, request: Request | None = None) -> Outcome:
+        return self._sender(host, revive=self.route == HERE).send(self._to(endpoint, request), timeout)
 
-    def _from_own_host(self, endpoint: Endpoint, timeout: float) -> Outcome:
+    def _from_own_host(
+        self, endpoint: Endpoint, timeout: float, request: Request | None = None, *, host_addresses_only: bool = False
+    ) -> Outcome:
         host = self.host_of(endpoint)
         if host is None or host not in self._shells():
             return Outcome(UNMEASURED, "its host has no SSH, or does not run")
-        return self._from(host, endpoint, timeout)
+        is_on_host = endpoint.address in host.addresses or is_loopback(endpoint.address)
+        if host_addresses_only and not is_on_host:
+            return Outcome(UNMEASURED, FOREIGN_ADDRESS)
+        return self._from(host, endpoint, timeout, request)
 
     def _from_here(self, endpoint: Endpoint, timeout: float) -> Outcome:
         if self._request.address:

@@ -10,13 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.causes import RecentLogs, explained_state
 from nomad_testkit.checks.reachability import CloudRules
-from nomad_testkit.checks.scheduling import judge_state, why_no_place
+from nomad_testkit.checks.scheduling import awaits_scheduler, judge_state, why_no_place
 from nomad_testkit.cluster.answers import FORBIDDEN
+from nomad_testkit.cluster.check import seen_in
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.operations.project_jobs import pages, placement
@@ -29,6 +30,7 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
+    from nomad_testkit.checks.allocations import Allocation
     from nomad_testkit.checks.job_state import JobState
     from nomad_testkit.checks.service_health import ServiceInstance
     from nomad_testkit.cluster.cluster import Cluster
@@ -84,10 +86,20 @@ class Proof:
 
     def is_over(self, now: float, *, late: bool) -> bool:
         """Return whether nothing more is to be learned. If it is `late`, only a settling time is still finished."""
+        if self.done or self._crashes.are_too_many or self._is_stuck(now):
+            return True
+        return late and not self._is_settling(now)
+
+    def _is_stuck(self, now: float) -> bool:
+        if self._stuck_since is None:
+            return False
         grace = GRACE if self.before else FIRST_GRACE
-        is_stuck = self._stuck_since is not None and now - self._stuck_since >= grace
-        is_settling = self._up_since is not None and now - self._up_since < self._window + GRACE + PROGRESS
-        return self.done or is_stuck or self._crashes.are_too_many or (late and not is_settling)
+        return now - self._stuck_since >= grace
+
+    def _is_settling(self, now: float) -> bool:
+        if self._up_since is None:
+            return False
+        return now - self._up_since < self._window + GRACE + PROGRESS
 
     def forgive(self) -> None:
         """Start anew, since another job has come up, which this one may have waited for."""
@@ -97,7 +109,13 @@ class Proof:
     @property
     def _window(self) -> float:
         # After a crash it takes longer, or a task that crashes at longer intervals would pass between two.
-        return self.settle * (2 if self._crashes.count else 1)
+        if self._crashes.count:
+            return 2 * self.settle
+        return self.settle
+
+    @property
+    def _exits_as_intended(self) -> bool:
+        return self._shortest_run != math.inf
 
     @property
     def _is_batch(self) -> bool:
@@ -122,7 +140,7 @@ class Proof:
         return state
 
     def _judge(self, state: JobState, now: float, rules: Callable[[], CloudRules]) -> None:
-        if self._up_since and state.everywhere and (state.in_flux or any(e.unfinished for e in state.evaluations)):
+        if self._up_since and awaits_scheduler(state):
             return  # each change of a client causes an evaluation, which says nothing about the job yet
         verdict = judge_state(
             state,
@@ -149,44 +167,59 @@ class Proof:
 
     def _falls_short(self, seen: str, now: float, *, stuck: bool = False, state: State = FAILS) -> None:
         self.outcome = Outcome(state, seen)
-        self._stuck_since = (self._stuck_since or now) if stuck else None
+        if not stuck:
+            self._stuck_since = None
+        elif not self._stuck_since:
+            self._stuck_since = now
 
     def _works(self, state: JobState, outcome: Outcome, *, is_final: bool = True) -> None:
         places, facts = placement.places(self.cluster, state), placement.known_node_facts(self.job, state)
         self.outcome = replace(outcome, places=places, node_facts=facts)
-        self.has_come_up, self.done, self._stuck_since = True, is_final, None
+        self.has_come_up = True
+        self.done = is_final
+        self._stuck_since = None
 
     def _not_yet(self, state: JobState, verdict: Pending | Broken, now: float) -> None:
         """Judge a job whose allocations do not all run, or have not all completed."""
         is_broken = isinstance(verdict, Broken)
-        seen = verdict.reason if isinstance(verdict, Broken) else verdict.seen
-        wanted = [alloc for alloc in state.allocations if alloc.desired == "run" and alloc.version == state.version]
-        open_ = [alloc for alloc in wanted if not alloc.complete]
-        is_quiet = bool(open_) and all(alloc.running and not alloc.troubled for alloc in open_)
-        if self._is_batch and is_quiet and not is_broken and (not self.before or self.before.runs_long):
+        seen = seen_in(verdict)
+        unfinished = _unfinished(state)
+        if self._may_run_long and not is_broken and _run_quietly(unfinished):
             self._runs_on(now)
-        elif not self.before and self._is_lacking(state, seen):  # no defect of the job, unless it has had it
+        elif self.before:  # it has worked on this cluster, so the cluster is no excuse
+            self._fails(state, seen, now, is_broken=is_broken)
+        elif self._is_lacking(state, seen):
             self._waits(seen, now, stuck=not self.provide(seen), state=NOT_JUDGED)
-        elif not self.before and state.is_stopped:
+        elif state.is_stopped:
             self._waits(STOPPED, now, stuck=True, state=NOT_JUDGED)
-        elif not self.before and why_no_place(state):
+        elif why_no_place(state):
             self._waits(seen, now, stuck=is_broken, state=NOT_JUDGED)
         else:
-            # Nomad does not replace the failed allocations of a system job.
-            is_final = state.everywhere and any(alloc.status == "failed" for alloc in open_) and not state.why_pending()
-            self._waits(seen, now, stuck=is_broken or is_final)
-            if is_broken and state.status == "dead" and open_:  # Nomad has given up, so no grace can help
-                self._stuck_since = now - GRACE
+            self._fails(state, seen, now, is_broken=is_broken)
+
+    @property
+    def _may_run_long(self) -> bool:
+        """Whether it is a batch job that is not known to complete soon."""
+        return self._is_batch and (not self.before or self.before.runs_long)
+
+    def _fails(self, state: JobState, seen: str, now: float, *, is_broken: bool) -> None:
+        """Note that the job is down by its own fault."""
+        self._waits(seen, now, stuck=is_broken or _has_failed_for_good(state))
+        if is_broken and state.status == "dead" and _unfinished(state):  # Nomad has given up, so no grace can help
+            self._stuck_since = now - GRACE
 
     def _is_lacking(self, state: JobState, seen: str) -> bool:
         """Return whether the job needs data, a download or a feature that the test's cluster does not have."""
         if any(alloc.hits_embedded_limit for alloc in state.allocations if alloc.version == state.version):
             return True
-        return bool(_NO_DATA.search(seen) or (_NO_DOWNLOAD.search(seen) and self.cluster.has("embedded")))
+        if _NO_DATA.search(seen):
+            return True
+        return bool(_NO_DOWNLOAD.search(seen)) and self.cluster.has("embedded")
 
     def _runs_on(self, now: float) -> None:
         """Watch a batch job that runs without trouble."""
-        self._up_since, self._stuck_since = self._up_since or now, None
+        self._up_since = self._up_since or now
+        self._stuck_since = None
         seconds = now - self._up_since
         self.done = seconds >= max(LONG_RUN, self.settle)
         self.outcome = Outcome(NOT_JUDGED, f"its run has not ended after {seconds:.0f} s", runs_long=self.done)
@@ -202,7 +235,8 @@ class Proof:
             self._falls_short("; ".join(calls.defects[:2]), now, stuck=calls.has_cause)
             return
         if self.before:
-            answers, is_final = pages.ask(self.before.pages, calls.listeners), True
+            answers = pages.ask(self.before.pages, calls.listeners)
+            is_final = True
             if fallen := list(pages.fallen(self.before.pages, answers)):
                 self._falls_short("; ".join(fallen[:2]), now, stuck=True)
                 return
@@ -215,7 +249,7 @@ class Proof:
             allocations=frozenset(alloc.id for alloc in state.running),
             pages=answers,
             services=pages.pages_of_services(answers, calls.listeners),
-            shortest_run=self._window if self._shortest_run == math.inf else self._shortest_run,
+            shortest_run=self._shortest_run if self._exits_as_intended else self._window,
         )
         self._works(state, outcome, is_final=is_final)
 
@@ -231,7 +265,8 @@ class Proof:
         return True
 
     def _has_settled(self, state: JobState, now: float) -> bool:
-        self.has_come_up, self._up_since = True, self._up_since or now
+        self.has_come_up = True
+        self._up_since = self._up_since or now
         seconds = now - self._up_since
         if seconds < self._window:
             troubled = [str(alloc) for alloc in state.running if alloc.troubled]
@@ -255,24 +290,31 @@ class Proof:
         self, state: JobState, instances: Sequence[ServiceInstance], calls: Calls, answers: Mapping[str, pages.Answers]
     ) -> str:
         """Describe what a working service has shown."""
-        notes = [f"{name} is not reached: {why}" for name, why in calls.silent.items()]
-        notes += [f"{name} answers {one.shown()}" for name, one in answers.items() if one.has_server_error]
-        if self.before:
-            notes += pages.changed_bodies(self.before.pages, answers)
-        if self._crashes.count:
-            notes += [f"it crashed once before: {one.event}" for one in state.running if one.troubled][:1]
-        shown = [f"{len(state.running)} running"]
+        running = f"{len(state.running)} running"
         if self._window:
-            shown[0] += f" for {self._window:g} s without a {'restart' if self._shortest_run == math.inf else 'crash'}"
-        if self._shortest_run != math.inf:
-            notes.append(f"it exits with 0 after {self._shortest_run:.0f} s, as its restart block intends")
+            mishap = "crash" if self._exits_as_intended else "restart"
+            running += f" for {self._window:g} s without a {mishap}"
+        shown = [running]
         if any(one.checks for one in instances):
             shown.append("checks pass")
         if calls.responding:
             shown.append("responds to other hosts")
-        if statuses := sorted({status for one in answers.values() for status in one.statuses if status}):
-            shown.append(f"answers HTTP {' and '.join(map(str, statuses))}")
-        return "; ".join([", ".join(shown), *notes])
+        if statuses := _statuses(answers):
+            shown.append(f"answers HTTP {statuses}")
+        return "; ".join([", ".join(shown), *self._remarks(state, calls, answers)])
+
+    def _remarks(self, state: JobState, calls: Calls, answers: Mapping[str, pages.Answers]) -> list[str]:
+        """List what is odd about a working service."""
+        notes = [f"{name} is not reached: {why}" for name, why in calls.silent.items()]
+        notes += [f"{name} answers {one.shown()}" for name, one in answers.items() if one.has_server_error]
+        if self.before:
+            notes += pages.changed_bodies(self.before.pages, answers)
+        troubled = [alloc for alloc in state.running if alloc.troubled]
+        if self._crashes.count and troubled:
+            notes.append(f"it crashed once before: {troubled[0].event}")
+        if self._exits_as_intended:
+            notes.append(f"it exits with 0 after {self._shortest_run:.0f} s, as its restart block intends")
+        return notes
 
     def conclusion(self) -> Outcome:
         """Return the outcome; that of a failure has what its task wrote."""
@@ -289,49 +331,106 @@ class Proof:
         return Outcome(FAILS, seen)
 
 
+def _unfinished(state: JobState) -> list[Allocation]:
+    """List the allocations of the job's version that should run, and have not completed."""
+    current = [alloc for alloc in state.allocations if alloc.version == state.version]
+    return [alloc for alloc in current if alloc.desired == "run" and not alloc.complete]
+
+
+def _run_quietly(allocations: Sequence[Allocation]) -> bool:
+    return bool(allocations) and all(alloc.running and not alloc.troubled for alloc in allocations)
+
+
+def _has_failed_for_good(state: JobState) -> bool:
+    """Return whether it is a system job with a failed allocation, which Nomad does not replace."""
+    if not state.everywhere or state.why_pending():
+        return False
+    return any(alloc.status == "failed" for alloc in _unfinished(state))
+
+
+def _statuses(answers: Mapping[str, pages.Answers]) -> str:
+    statuses = {status for one in answers.values() for status in one.statuses if status}
+    return " and ".join(map(str, sorted(statuses)))
+
+
 def prove(cluster: Cluster, proofs: Sequence[Proof], within: float, cancelled: Callable[[], bool] = bool) -> None:
     """Look at jobs until all proofs are over; `within` is the time in seconds that the next job may take to come up.
 
     No job is given up while another one still starts, since it may need that one. Once `cancelled` returns True,
     the proofs stay unfinished.
     """
-    rules = cache(lambda: CloudRules(cluster, cluster.hosts))
-    starts, crowded, told = Deadline.after(within), Deadline.after(_QUEUE_SECONDS), time.monotonic()
-    # Jobs that take turns at settling must not prolong it for ever.
-    overtime = 2 * max([LONG_RUN, *(proof.settle for proof in proofs)]) + GRACE + PROGRESS
+    with ThreadPoolExecutor(THREADS, thread_name_prefix="nomad-testkit-jobs") as pool:
+        _Prover(cluster, proofs, within, cancelled, pool).run()
 
-    def probe() -> Ok[bool] | Pending:
-        """Return whether all proofs are over, or else that the deadline has moved."""
-        nonlocal starts, told, crowded
-        open_ = [proof for proof in proofs if not proof.done]
-        down = [proof for proof in open_ if not proof.has_come_up]
-        is_crowded = len(down) > THREADS and not (crowded.passed or starts.passed)
-        queued = placement.queued_jobs(cluster) if is_crowded else set()
-        due = [proof for proof in open_ if (proof.job.namespace, proof.job.id) not in queued]
-        list(pool.map(lambda proof: proof.look(time.monotonic(), rules), due))
+
+class _Prover:
+    """Looks at several jobs in rounds. Its deadlines move whenever one of many jobs comes up."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        proofs: Sequence[Proof],
+        within: float,
+        cancelled: Callable[[], bool],
+        pool: ThreadPoolExecutor,
+    ) -> None:
+        self._cluster = cluster
+        self._proofs = proofs
+        self._within = within
+        self._cancelled = cancelled
+        self._pool = pool
+        self._rules = cache(lambda: CloudRules(cluster, cluster.hosts))
+        self._next_progress = Deadline.after(PROGRESS)
+        self._renew_deadlines()
+
+    def run(self) -> None:
+        """Return once all proofs are over."""
+        interval = max(_INTERVAL, len(self._proofs) / _LOOKS_A_SECOND)
+        is_over = False
+        while not is_over:  # a wait has a fixed deadline, so another one follows if the end has moved
+            end = self._end
+            is_over = wait_until("the jobs", partial(self._probe, end), deadline=end, interval=interval)
+
+    def _renew_deadlines(self) -> None:
+        self._start = Deadline.after(self._within)
+        """For the next job to come up."""
+        self._queue = Deadline.after(_QUEUE_SECONDS)
+        # Jobs that take turns at settling must not prolong it for ever.
+        longest = max([LONG_RUN, *(proof.settle for proof in self._proofs)])
+        self._end = Deadline(self._start.at + 2 * longest + GRACE + PROGRESS)
+
+    def _probe(self, end_of_wait: Deadline) -> Ok[bool] | Pending:
+        """Look once. Return Ok(True) if all proofs are over, and Ok(False) if only this wait is."""
+        unfinished = [proof for proof in self._proofs if not proof.done]
+        self._look_at(unfinished)
+        now = time.monotonic()
+        waiting = [proof for proof in unfinished if not proof.is_over(now, late=self._start.passed)]
+        if not waiting or self._end.passed or self._cancelled():
+            return Ok(True)
+        if end_of_wait.passed:
+            return Ok(False)
+        if self._next_progress.passed:
+            self._next_progress = Deadline.after(PROGRESS)
+            logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(self._proofs), _brief(waiting[0]))
+        return Pending("")
+
+    def _look_at(self, proofs: Sequence[Proof]) -> None:
+        down = [proof for proof in proofs if not proof.has_come_up]
+        due = self._without_queued(proofs) if len(down) > THREADS else proofs
+        list(self._pool.map(lambda proof: proof.look(time.monotonic(), self._rules), due))
         risen = [proof for proof in down if proof.has_come_up]
-        for proof in open_:
+        for proof in proofs:
             if any(other is not proof for other in risen):
                 proof.forgive()
         if 0 < len(risen) < len(down):  # many jobs on a small machine come up one after another
-            starts, crowded = Deadline.after(within), Deadline.after(_QUEUE_SECONDS)
-        now = time.monotonic()
-        waiting = [proof for proof in open_ if not proof.is_over(now, late=starts.passed)]
-        if not waiting or Deadline(starts.at + overtime).passed or cancelled():
-            return Ok(True)
-        if end.passed:
-            return Ok(False)
-        if now - told >= PROGRESS:
-            told = now
-            logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(proofs), _brief(waiting[0]))
-        return Pending("")
+            self._renew_deadlines()
 
-    interval = max(_INTERVAL, len(proofs) / _LOOKS_A_SECOND)
-    with ThreadPoolExecutor(THREADS, thread_name_prefix="nomad-testkit-jobs") as pool:
-        is_over = False
-        while not is_over:
-            end = Deadline(starts.at + overtime)
-            is_over = wait_until("the jobs", probe, deadline=end, interval=interval)
+    def _without_queued(self, proofs: Sequence[Proof]) -> Sequence[Proof]:
+        """Leave out the jobs that wait for their turn, as long as others keep coming up."""
+        if self._queue.passed or self._start.passed:
+            return proofs
+        queued = placement.queued_jobs(self._cluster)
+        return [proof for proof in proofs if (proof.job.namespace, proof.job.id) not in queued]
 
 
 def _brief(proof: Proof) -> str:
