@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from nomad_testkit.errors import Cause
-from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups as scaling_groups
 from nomad_testkit.targets.base import group_of
 from nomad_testkit.wait import Clock
 
@@ -71,13 +71,6 @@ def names_alone(text: str) -> str:
     'missing on clients-0, not on i-1a1b2c3d (127.31.0.6)'
     """
     return re.sub(r"(-\d+) \(i-[0-9a-f]{8,17}(?:, [\d.]+)?\)", r"\1", text)
-
-
-def scaling_groups(autoscaling: Any, run_id: str) -> Iterator[Mapping[str, Any]]:
-    """Yield the auto scaling groups of a run. Raises AWS_ERRORS."""
-    filters = [{"Name": f"tag:{RUN_TAG}", "Values": [checked_run_id(run_id)]}]
-    for page in autoscaling.get_paginator("describe_auto_scaling_groups").paginate(Filters=filters):
-        yield from page["AutoScalingGroups"]
 
 
 def largest_sizes(client: Callable[[str], Any], run_id: str) -> dict[str, int]:

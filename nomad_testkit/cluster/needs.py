@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from nomad_testkit.agents.agent import AGENTS, healthy_drivers
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.errors import UsageError, did_you_mean
 from nomad_testkit.old_names import NEED_NAMES
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import group_of, has_ec2
 
 DRIVER = "driver:"

@@ -16,6 +16,7 @@ from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_unsure
+from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
 from nomad_testkit.targets.base import as_target, instances
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -184,9 +185,8 @@ def _groups(cluster: Cluster, hosts: Sequence[Host]) -> list[str]:
 
 def _suspended(cluster: Cluster, group: str) -> set[str]:
     """Return the suspended processes of an auto scaling group (DescribeAutoScalingGroups)."""
-    answer = as_target(cluster.target).client("autoscaling").describe_auto_scaling_groups(AutoScalingGroupNames=[group])
-    groups = answer["AutoScalingGroups"]
-    return {process["ProcessName"] for facts in groups for process in facts.get("SuspendedProcesses", ())}
+    facts = find_scaling_group(as_target(cluster.target).client("autoscaling"), group) or {}
+    return {process["ProcessName"] for process in facts.get("SuspendedProcesses", ())}
 
 
 @undoes("resume processes", UndoOrder.INSTANCE, ssh=False)

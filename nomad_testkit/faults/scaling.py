@@ -9,11 +9,11 @@ from functools import partial
 from typing import Any
 
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.faults.repairs import UndoOrder, undoes
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found, probe_aws, retry_transient
+from nomad_testkit.targets.aws.scaling_groups import find_scaling_group, scaling_groups
 from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -32,14 +32,11 @@ _INTERVAL = 0.5
 
 def scaling_group(cluster: Cluster, name: str) -> Json:
     """Return an auto scaling group as DescribeAutoScalingGroups reports it. Raises DeployError and AWS_ERRORS."""
-    describe = partial(
-        as_target(cluster.target).client("autoscaling").describe_auto_scaling_groups, AutoScalingGroupNames=[name]
-    )
-    answer = retry_transient(f"the description of {name}", describe, deadline=Deadline.after(LAUNCH_SECONDS))
-    groups: Sequence[Json] = answer["AutoScalingGroups"]
-    if not groups:
+    find = partial(find_scaling_group, as_target(cluster.target).client("autoscaling"), name)
+    group = retry_transient(f"the description of {name}", find, deadline=Deadline.after(LAUNCH_SECONDS))
+    if group is None:
         raise DeployError(f"the auto scaling group {name} no longer exists")
-    return groups[0]
+    return group
 
 
 def group_with(cluster: Cluster, host: Host) -> Json:

@@ -17,9 +17,10 @@ from nomad_testkit.faults.arguments import integer
 from nomad_testkit.faults.changes import protect, unprotect
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.health import WITHIN, await_leader, require_healthy
-from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
+from nomad_testkit.runs.tags import GROUP_TAG
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -58,9 +59,8 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
     count = integer(f"hosts of {group}", count, least=1 if servers else 0)
     cluster.needs("ec2")
     autoscaling: Any = as_target(cluster.target).client("autoscaling")
-    filters = [{"Name": f"tag:{RUN_TAG}", "Values": [cluster.run_id]}]
     try:
-        groups = autoscaling.describe_auto_scaling_groups(Filters=filters)["AutoScalingGroups"]
+        groups = scaling_groups(autoscaling, cluster.run_id)
         named = {tag["Value"]: asg for asg in groups for tag in asg["Tags"] if tag["Key"] == GROUP_TAG}
         if group not in named and group in cluster.sizes:
             raise Lacking(f"expected an auto scaling group for {group} in {cluster.run_id}, found only instances")

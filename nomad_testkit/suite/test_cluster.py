@@ -47,6 +47,7 @@ from nomad_testkit.operations.project_jobs.verdicts import require_working
 from nomad_testkit.plugin.audit_hooks import record
 from nomad_testkit.suite.own_jobs import example_job_files, has_job_settings, job_options, provided_jobs
 from nomad_testkit.targets import as_target
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import group_of
 
 if TYPE_CHECKING:
@@ -95,10 +96,9 @@ def test_it_forms(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
 @pytest.mark.nomad_needs("scaling-group")
 def test_hosts_are_spread_over_zones(nomad_cluster: Cluster) -> None:
     """Each group is spread over the zones that offer its instance type."""
-    filters = [{"Name": "tag:nomad-testkit-run", "Values": [nomad_cluster.run_id]}]
     autoscaling = as_target(nomad_cluster.target).client("autoscaling")
-    groups = autoscaling.describe_auto_scaling_groups(Filters=filters)["AutoScalingGroups"]
-    groups = [group for group in groups if group_of(group) in nomad_cluster.sizes]
+    of_run = scaling_groups(autoscaling, nomad_cluster.run_id)
+    groups = [group for group in of_run if group_of(group) in nomad_cluster.sizes]
     assert groups
     for group in groups:
         ids = {instance["InstanceId"] for instance in group["Instances"]}

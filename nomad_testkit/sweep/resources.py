@@ -29,6 +29,7 @@ from nomad_testkit.runs.tags import (
 )
 from nomad_testkit.sweep.packer_leftovers import untagged
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found
+from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups
 
 T = TypeVar("T")
 
@@ -187,9 +188,8 @@ class Inventory:
     def groups(self) -> list[Resource]:
         """List the auto scaling groups as with `follow`. Raise boto3's errors unchanged."""
         templates = self._listing(LAUNCH_TEMPLATE, self._tag)
-        pages = self._autoscaling.get_paginator("describe_auto_scaling_groups").paginate()
         groups, bare = [], set()
-        for facts in (facts for page in pages for facts in KINDS[AUTO_SCALING_GROUP].listed(page)):
+        for facts in all_scaling_groups(self._autoscaling):
             (group,) = _resources(AUTO_SCALING_GROUP, [facts])
             arn, run_id = facts.get("AutoScalingGroupARN", group.id), group.run_id
             if not run_id:

@@ -12,7 +12,6 @@ from team_jobs import job, written
 
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.checks import RunsVersion, ServiceHealthy
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
 from nomad_testkit.faults import writing
@@ -26,6 +25,7 @@ from nomad_testkit.provision.terraform.changes.rollout_change import Change
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.suite.own_clusters import own_cluster
 from nomad_testkit.targets import as_target
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 OLD, NEW = "1.9.7", "1.11.3"

@@ -51,7 +51,7 @@ INSIDE = {
     "test_boot": "amis.inspection.defects operations.boot operations.boot.client substitutions",
     "test_cluster": (
         "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks "
-        "operations.project_jobs.verdicts suite.own_jobs"
+        "operations.project_jobs.verdicts suite.own_jobs targets.aws.scaling_groups"
     ),
     "own_jobs": (
         "downloads.agents.versions operations.project_jobs.options operations.project_jobs.outcome "

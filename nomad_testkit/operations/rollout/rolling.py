@@ -15,7 +15,6 @@ from typing import Any
 
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, Lacking, TestkitError, UsageError, did_you_mean
 from nomad_testkit.faults.arguments import boolean, integer, number
@@ -30,6 +29,7 @@ from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specifi
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, describe_error
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target, find_image, group_of
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

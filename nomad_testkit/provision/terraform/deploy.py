@@ -61,6 +61,7 @@ from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, 
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups
 from nomad_testkit.targets.base import Target, find_instances, instances
 from nomad_testkit.wait import Deadline
 
@@ -507,11 +508,11 @@ def _delete_groups(state: State, target: Target, run_id: str) -> list[str]:
     launches = configurations.get("LaunchConfigurations", ())
     new = {one["LaunchConfigurationName"] for one in launches if one["CreatedTime"] >= started}
     recorded = {one.values.get("id") for one in state.of_type("aws_autoscaling_group")}
-    pages = autoscaling.get_paginator("describe_auto_scaling_groups").paginate() if own or new else ()
+    if not own and not new:
+        return []
     strays = [
         group["AutoScalingGroupName"]
-        for page in pages
-        for group in page["AutoScalingGroups"]
+        for group in all_scaling_groups(autoscaling)
         if group["AutoScalingGroupName"] not in recorded
         if group.get("LaunchConfigurationName") in new
         or own.intersection(strings_in([group.get("LaunchTemplate"), group.get("MixedInstancesPolicy")]))

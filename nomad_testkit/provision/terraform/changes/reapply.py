@@ -75,6 +75,7 @@ from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, 
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline
 
@@ -405,12 +406,8 @@ def _size(cluster: Cluster, group: Group) -> int:
     """Count the running hosts of an instance or an auto scaling group."""
     ids = set(group.instance_ids)
     if group.asg_name:
-        answer = (
-            as_target(cluster.target)
-            .client("autoscaling")
-            .describe_auto_scaling_groups(AutoScalingGroupNames=[group.asg_name])
-        )
-        ids = {member["InstanceId"] for one in answer["AutoScalingGroups"] for member in one["Instances"]}
+        facts = find_scaling_group(as_target(cluster.target).client("autoscaling"), group.asg_name) or {}
+        ids = {member["InstanceId"] for member in facts.get("Instances", ())}
     return sum(host.instance_id in ids for host in cluster.hosts)
 
 

@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.errors import DeployError
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.provision.terraform.hosts.adoption import adopt
@@ -19,6 +18,7 @@ from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import STATE, Workspace
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_value
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target, find_instances, group_of
 from nomad_testkit.wait import Deadline
 

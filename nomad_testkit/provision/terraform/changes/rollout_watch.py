@@ -23,6 +23,7 @@ from nomad_testkit.provision.terraform.changes.regrouping import tag_at_once
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.targets.aws.capacity import capacity_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups_named
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -90,8 +91,7 @@ class RolloutWatch:
         names = {group.asg_name: group.name for group in groups if group.asg_name}
         # In this order: a refresh that has ended leaves nothing for the later requests to miss.
         refreshes = {name: self._refresh(name) for name in names}
-        pages = self._scaling.get_paginator("describe_auto_scaling_groups").paginate(AutoScalingGroupNames=[*names])
-        described = [one for page in (pages if names else ()) for one in page["AutoScalingGroups"]]
+        described = list(scaling_groups_named(self._scaling, names))
         states = {one["InstanceId"]: one["LifecycleState"] for group in described for one in group["Instances"]}
         self.cluster.refresh()
         self._check_quorum()

@@ -14,6 +14,7 @@ from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_list
 from nomad_testkit.targets.aws.capacity import capacity_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, CHANGING, code_of, describe_error, is_not_found, probe_aws
+from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups, find_scaling_group
 from nomad_testkit.targets.base import Target, find_instances, group_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -171,12 +172,9 @@ def _probe_new(probe: Callable[[], Ok[T] | Pending]) -> Ok[T] | Pending | Broken
 def _described(target: Target, group: Group) -> Mapping[str, Any]:
     """Return the facts of an auto scaling group."""
     autoscaling = target.client("autoscaling")
-    answer = autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[group.asg_name])
-    groups: list[Mapping[str, Any]] = answer["AutoScalingGroups"]
-    if groups:
-        return groups[0]
-    pages = autoscaling.get_paginator("describe_auto_scaling_groups").paginate()
-    there = sorted(one["AutoScalingGroupName"] for page in pages for one in page["AutoScalingGroups"])
+    if facts := find_scaling_group(autoscaling, group.asg_name):
+        return facts
+    there = sorted(one["AutoScalingGroupName"] for one in all_scaling_groups(autoscaling))
     source = f"the output {group.output} is" if group.output else "the state has"
     raise _NoSuchGroup(
         f"{source} {group.asg_name!r}, which is no auto scaling group in {target.region}; "

@@ -1,0 +1,38 @@
+"""Query auto scaling groups (DescribeAutoScalingGroups). Each function takes a client, and raises AWS_ERRORS."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
+
+Json = Mapping[str, Any]
+
+
+def all_scaling_groups(autoscaling: Any) -> Iterator[Json]:
+    """Yield every group of the account in the client's region, including those of strangers."""
+    return _all_pages(autoscaling)
+
+
+def scaling_groups(autoscaling: Any, run_id: str) -> Iterator[Json]:
+    """Yield the groups that have a run's tag."""
+    yield from _all_pages(autoscaling, Filters=[{"Name": f"tag:{RUN_TAG}", "Values": [checked_run_id(run_id)]}])
+
+
+def scaling_groups_named(autoscaling: Any, names: Collection[str]) -> Iterator[Json]:
+    """Yield those of some groups that exist."""
+    if names:  # AWS takes an empty list for all groups
+        yield from _all_pages(autoscaling, AutoScalingGroupNames=list(names))
+
+
+def find_scaling_group(autoscaling: Any, name: str) -> Json | None:
+    """Return a group, or None if it does not exist."""
+    # A single group needs no second page.
+    groups: list[Json] = autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])["AutoScalingGroups"]
+    return groups[0] if groups else None
+
+
+def _all_pages(autoscaling: Any, **request: Any) -> Iterator[Json]:
+    for page in autoscaling.get_paginator("describe_auto_scaling_groups").paginate(**request):
+        yield from page.get("AutoScalingGroups") or ()  # AWS leaves out some empty lists
