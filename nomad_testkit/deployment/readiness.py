@@ -12,11 +12,12 @@ from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, ConsulAgents, Leader, NodesReady, NotSplit, RaftPeers
 from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import all_of, servers_of
+from nomad_testkit.cluster.arrivals import UserDataGrace
 from nomad_testkit.cluster.check import Verdict, brief, explained
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import LaunchFailures, group_names, named, with_names
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import HostWatch, is_configured
+from nomad_testkit.cluster.host_watch import HostWatch
 from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
@@ -153,21 +154,18 @@ class Readiness:
 
     def _await(self, phase: str, cluster: Cluster, first: Check[Any], *others: Check[Any]) -> None:
         """Wait for all checks; while the first one waits, make the others only once a second and at the deadline."""
-        looked, configured = self.deadline.clock(), False
+        looked = self.deadline.clock()
+        grace = UserDataGrace()
 
         def probe() -> Verdict:
-            nonlocal looked, configured
+            nonlocal looked
             verdict, moment = first.verdict(cluster), self.deadline.clock()
             soon = moment - looked < _OTHERS_INTERVAL and not self.deadline.passed
             if isinstance(verdict, Pending) and soon:
                 return verdict
             looked = moment
             combined = all_of([verdict, *(check.verdict(cluster) for check in others)])
-            if isinstance(combined, Broken) and not configured:
-                # An agent that is enabled in the image answers before the user data has restarted it with its role.
-                configured = all(map(is_configured, cluster.hosts))
-                return Pending(combined.reason, combined.cause)
-            return combined
+            return grace.applied_to(combined, cluster.hosts)
 
         self.phase(phase, probe, lambda: diagnosis(cluster) + explained(cluster))
 

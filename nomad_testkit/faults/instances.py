@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.cluster.arrivals import await_sizes
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
@@ -149,17 +150,7 @@ def _up_again(cluster: Cluster, hosts: Sequence[Host]) -> None:
 @undoes("replaced", UndoOrder.INSTANCE, ssh=False)
 def _await_replacement(cluster: Cluster, hosts: Sequence[Host], *, sizes: Mapping[str, int]) -> None:
     """Wait until the groups have as many running instances as before, and `cluster` their hosts."""
-
-    def probe() -> Ok[None] | Pending:
-        known = instances(as_target(cluster.target).client, cluster.run_id)
-        counts = Counter(instance.group for instance in known if instance.state == "running")
-        if lacking := [f"{counts[group]} of {size} {group}" for group, size in sizes.items() if counts[group] < size]:
-            return Pending(f"{', '.join(lacking)} run")
-        cluster.refresh()
-        silent = [host for host in cluster.hosts if isinstance(sshd_answers(host), Pending)]
-        return Pending(f"SSH does not answer on {listed(silent)}") if silent else Ok(None)
-
-    wait_until(f"{listed(hosts)} to be replaced", probe, deadline=_deadline(cluster), where=cluster.run_id)
+    await_sizes(cluster, f"{listed(hosts)} to be replaced", sizes, _deadline(cluster), exactly=False)
 
 
 @undoes("start instances", UndoOrder.INSTANCE, ssh=False)

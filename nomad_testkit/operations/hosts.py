@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from nomad_testkit.cluster.arrivals import await_sizes
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import sshd_answers
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import DeployError, Lacking, UsageError, did_you_mean
 from nomad_testkit.faults import instances as instance_faults
@@ -22,7 +22,7 @@ from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline
 
 
 def replace_servers(cluster: Cluster, *, between: Callable[[], None] | None = None) -> None:
@@ -82,7 +82,7 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
                     DesiredCapacity=size,
                 )
                 cluster.resize(group, size)
-                _await_size(cluster, group, size)
+                await_sizes(cluster, f"{size} {group}", {group: size}, Deadline.after(WITHIN), exactly=True)
             require_healthy(cluster)
     except AWS_ERRORS as error:
         raise DeployError(f"{group} could not be scaled to {count}: {describe_error(error)}") from error
@@ -108,18 +108,6 @@ def _steps(group: str, running: int, count: int, *, servers: bool) -> Sequence[i
 
 _LEAST_LEFT = 2
 """Servers that remain once all that a quorum can spare have gone."""
-
-
-def _await_size(cluster: Cluster, group: str, count: int) -> None:
-    def probe() -> Ok[None] | Pending:
-        cluster.refresh()
-        hosts = cluster.in_groups(group)
-        silent = [str(host) for host in hosts if isinstance(sshd_answers(host), Pending)]
-        if len(hosts) != count or silent:
-            return Pending(f"{len(hosts)} of {count} run; SSH does not answer on {', '.join(silent) or 'none'}")
-        return Ok(None)
-
-    wait_until(f"{count} {group}", probe, deadline=Deadline.after(WITHIN), where=cluster.run_id, interval=1.0)
 
 
 def _leaders(cluster: Cluster, group: str) -> list[Host]:

@@ -143,9 +143,7 @@ def test_an_interrupt_leaves_the_groups_as_they_were(
         raise KeyboardInterrupt
 
     before = state(nomad_cluster)
-    monkeypatch.setattr(
-        "nomad_testkit.operations.rollout.new_hosts.HostsJoined", interrupt
-    )  # once the new host has booted
+    monkeypatch.setattr("nomad_testkit.operations.joining.HostsJoined", interrupt)  # once the new host has booted
     with pytest.raises(KeyboardInterrupt):
         roll(nomad_cluster, ami=old, groups=["clients"])
     assert state(nomad_cluster) == before

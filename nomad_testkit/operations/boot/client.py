@@ -39,9 +39,9 @@ from nomad_testkit.operations.boot.launch import virtual_twin
 from nomad_testkit.operations.boot.observation import Observation, observe
 from nomad_testkit.operations.boot.progress import NO_ADDRESS, BootProgress
 from nomad_testkit.operations.health import once_started
+from nomad_testkit.operations.joining import Joining, seconds_to_boot
 from nomad_testkit.operations.reboot.coming_back import Expected, failure_of, not_tried
 from nomad_testkit.operations.reboot.hosts import client_groups, remove_nodes
-from nomad_testkit.operations.rollout.new_hosts import Joining, seconds_to_boot
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.targets.embedded.target import EmbeddedTarget

@@ -33,12 +33,12 @@ from nomad_testkit.jobs.demands import ready_clients
 from nomad_testkit.operations.health import WITHIN, once_started, server_checks
 from nomad_testkit.operations.http_traffic.flow import traffic
 from nomad_testkit.operations.http_traffic.sample import sample_service
+from nomad_testkit.operations.joining import HostsJoined
 from nomad_testkit.operations.project_jobs.options import JobOptions, given_options
 from nomad_testkit.operations.project_jobs.proof import SETTLE
 from nomad_testkit.operations.project_jobs.sources import JobFile, read_jobs
 from nomad_testkit.operations.project_jobs.submission import present_jobs
 from nomad_testkit.operations.project_jobs.verdicts import ROLLOUT, proving
-from nomad_testkit.operations.rollout.new_hosts import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

@@ -23,7 +23,7 @@ from nomad_testkit.faults.repairs import Repairs, describe_failure
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, Json, members, restore_source, update
 from nomad_testkit.modules.steps import given
 from nomad_testkit.operations.health import WITHIN, server_checks
-from nomad_testkit.operations.rollout.new_hosts import HostsJoined
+from nomad_testkit.operations.joining import HostsJoined
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets import remedy_for_ami

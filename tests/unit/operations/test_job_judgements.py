@@ -19,6 +19,7 @@ from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.cluster.calls import Page, Response
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
+from nomad_testkit.operations.joining import HostsJoined, Membership
 from nomad_testkit.operations.project_jobs import markers, outages, pages, prerequisites
 from nomad_testkit.operations.project_jobs.busy import why_too_busy
 from nomad_testkit.operations.project_jobs.calls import Listener
@@ -27,7 +28,6 @@ from nomad_testkit.operations.project_jobs.options import JobOptions
 from nomad_testkit.operations.project_jobs.outcome import WORKS, Outcome
 from nomad_testkit.operations.project_jobs.stopped import blame, blamed, failure_on_new_hosts
 from nomad_testkit.operations.rollout import replacement
-from nomad_testkit.operations.rollout.new_hosts import HostsJoined, Membership
 from nomad_testkit.ssh import CommandResult
 from nomad_testkit.wait import Pending
 

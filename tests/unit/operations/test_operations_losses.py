@@ -14,9 +14,9 @@ from nomad_testkit.audit import Finding, Report
 from nomad_testkit.audit.waivers import parse_waivers
 from nomad_testkit.errors import AgentApiError, CheckFailed
 from nomad_testkit.operations import Baseline
+from nomad_testkit.operations.joining import HostsJoined, Membership
 from nomad_testkit.operations.rollout import baseline
 from nomad_testkit.operations.rollout.baseline import Client, NoStaleServices, new_findings, stored_objects, undrained
-from nomad_testkit.operations.rollout.new_hosts import HostsJoined, Membership
 from nomad_testkit.wait import Ok, Pending
 
 NO_ACLS = AgentApiError("nomad", "url", 400, "ACL support disabled")

@@ -161,7 +161,7 @@ def test_scale_in_does_not_spare_leaders_at_the_cost_of_a_zone(scene: Scene, mon
         zip(cluster.agents, (one for one in cluster.hosts if one.instance.availability_zone == twice), strict=True)
     )
     monkeypatch.setattr(hosts, "await_leader", lambda _, agent: leaders[agent])
-    monkeypatch.setattr(hosts, "sshd_answers", lambda _: None)
+    monkeypatch.setattr("nomad_testkit.cluster.arrivals.sshd_answers", lambda _: None)
     scale(cluster, "servers", 3)
     assert len(set(zones(cluster, "servers"))) == 3
 
