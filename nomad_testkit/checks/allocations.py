@@ -208,6 +208,7 @@ def _out_of_memory(event: Mapping[str, Any], task: Mapping[str, Any]) -> str:
         return ""
     resources = task.get("Resources") or {}
     memory, most = resources.get("MemoryMB"), resources.get("MemoryMaxMB") or 0
-    # Only the scheduler's configuration tells whether memory_max applies.
-    limit = f" of {memory} MB{f', or {most} MB with memory oversubscription' * (most > 0)}" if memory else ""
+    limit = f" of {memory} MB" if memory else ""
+    if memory and most > 0:  # only the scheduler's configuration tells whether memory_max applies
+        limit += f", or {most} MB with memory oversubscription"
     return f" ({'' if certain else 'probably '}out of memory: killed at its memory limit{limit})"

@@ -102,4 +102,7 @@ def first_few(texts: Sequence[str], separator: str = ", ") -> str:
     >>> first_few("abcde")
     'a, b, c, and 2 more'
     """
-    return separator.join([*texts[:_NAMED], *[f"and {len(texts) - _NAMED} more"] * (len(texts) > _NAMED)])
+    shown = list(texts[:_NAMED])
+    if len(texts) > _NAMED:
+        shown.append(f"and {len(texts) - _NAMED} more")
+    return separator.join(shown)

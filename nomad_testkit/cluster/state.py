@@ -183,7 +183,9 @@ def _host_state(
         seen = status or (ABSENT if question in answers else UNKNOWN)
         return f"{role.lower()} {stopped.get(agent.lower()) or seen}"
 
-    with_consul = ["Consul server" if "Consul server" in roles else "Consul client"] * ("consul" in cluster.agents)
+    with_consul = []
+    if "consul" in cluster.agents:
+        with_consul.append("Consul server" if "Consul server" in roles else "Consul client")
     return HostState(
         instance_id=host.instance_id,
         group=host.instance.group,

@@ -101,7 +101,9 @@ def _with_access(connection: Connection, agent: AgentName) -> Connection:
     url, options = str(connection.url(agent)), options_of(agent)
     if options.login:
         connection = _with_credential(connection, ":".join(options.login))
-    ways = [replace(connection, proxied=[*connection.proxied, agent])] * bool(proxy_of(url)) + [connection]
+    ways = [connection]
+    if proxy_of(url):
+        ways.insert(0, replace(connection, proxied=[*connection.proxied, agent]))
     failures = []
     # A proxy for the internet often does not lead to a private cluster.
     for way in ways:

@@ -53,7 +53,9 @@ class Modules(Ec2Provisioner):
         refuse_tags_in_use(planned.discovery_tags, target, run.run_id)
         target.check_capacity(planned.launches, progress=context.progress)
         given = [settings.source(f"credential {name}") for name in settings.credential]
-        if given := [*given, *[settings.source("bootstrap_acls")] * settings.bootstrap_acls]:
+        if settings.bootstrap_acls:
+            given.append(settings.source("bootstrap_acls"))
+        if given:
             context.progress(f"no effect: {', '.join(dict.fromkeys(given))}, which only Terraform's clusters use")
         secrets = None
         if example.security.wanted:

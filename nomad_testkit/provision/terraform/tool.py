@@ -125,7 +125,9 @@ def requirement(named: Path | None, folder: Path, progress: Progress, *, optiona
     if tool:
         return Requirement.met(what, str(tool), optional=optional)
     _, version, unfit = _in_path(folder)
-    remedy = f"OpenTofu {version} is downloaded at first use, or by --fix{' --optional' * optional}"
+    remedy = f"OpenTofu {version} is downloaded at first use, or by --fix"
+    if optional:
+        remedy += " --optional"
     make: Callable[[], object] = partial(find_tool, None, folder, progress)
     return Requirement(what, remedy, LATER, unfit, optional=optional, make=make)
 

@@ -505,5 +505,7 @@ def apply_plan(workspace: Workspace, runner: Runner, deadline: Deadline, progres
 
 
 def _failed(verb: str, workspace: Workspace, runner: Runner, words: str, *, again: bool) -> TerraformError:
-    what = f"{verb} {workspace.origin}{' again' * again}"
+    what = f"{verb} {workspace.origin}"
+    if again:
+        what += " again"
     return TerraformError(f"{runner.tool.product} could not {what}; its output:\n{words}")

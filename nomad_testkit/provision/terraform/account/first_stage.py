@@ -34,7 +34,8 @@ def may_declare(root: Module, target: str) -> bool:
     for module in root.walk():
         calls = (block.labels[0] for block in module.of_kind("module"))
         unread += [f"{module.prefix}module.{name}." for name in calls if name not in module.children]
-        unread += [module.prefix] * bool(module.unread)
+        if module.unread:
+            unread.append(module.prefix)
     return without_indices(target) in _declared(root) or without_indices(target).startswith(tuple(unread))
 
 

@@ -273,7 +273,8 @@ class _Search:
             zones = "abc" if type_ == "aws_subnet" and source in _PLURALS and not has_zone else ""
             for zone in (self.settings.region + letter for letter in zones):
                 yield replace(wanted, arguments={**arguments, "availability_zone": zone})
-            yield from [wanted] * (not zones)
+            if not zones:
+                yield wanted
 
     def _named(self, instance: Instance) -> Iterator[Wanted]:
         """Yield the existing resources that a resource names."""
@@ -313,7 +314,9 @@ class _Search:
         if len(variables) != 1 or variables[0].path not in ((), (ANY,)) or Origin(literal=text) in found:
             return replace(wanted, arguments={key or "arn": text})
         name, variable = KINDS[type_].name if type_ in KINDS else "", variables[0].variable
-        made_up = variable.replace("_", "-") + ".example" * (type_ in ("aws_route53_zone", "aws_acm_certificate"))
+        made_up = variable.replace("_", "-")
+        if type_ in ("aws_route53_zone", "aws_acm_certificate"):
+            made_up += ".example"
         value = "{}.arn" if key == "arn" or text.startswith("arn:") else "{}.id"
         output = variable, f"[{value}]" if variables[0].path else value
         return replace(wanted, arguments={name: made_up} if name else {}, label=variable, output=output)
@@ -325,7 +328,8 @@ def _texts(instance: Instance, value: Any) -> Iterator[tuple[str, list[Origin]]]
     for part in value if isinstance(value, list) else [value]:
         with suppress(UnknownError):
             known = None if "data." in str(part) else instance.scope.value(part)
-            found = origins(module, part, (ANY,) * isinstance(known, list), owner=owner)
+            path = (ANY,) if isinstance(known, list) else ()
+            found = origins(module, part, path, owner=owner)
             for text in known if isinstance(known, list) else [known]:
                 # A variable without a value gets its own error.
                 yield from [(text, found)] if isinstance(text, str) and text and TO_FILL_IN not in text else []

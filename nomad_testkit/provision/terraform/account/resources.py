@@ -167,7 +167,8 @@ class Writer:
             given["content"] = f"jsonencode({given['content']})"
         given |= {"bucket": f"{parent}.id"} if parent.startswith("aws_s3_bucket.") else {}
         body = [line for line in kind.body.splitlines() if line.partition(" = ")[0] not in given]
-        body += [_block("vpc", "vpc_id = $vpc.id")] * bool(wanted.arguments.get("private_zone"))
+        if wanted.arguments.get("private_zone"):
+            body.append(_block("vpc", "vpc_id = $vpc.id"))
         if parent.startswith("data.") and "$vpc" in str(body) and parent not in self._taken:
             blocks.append(_DEFAULT_VPC)
             self._taken.add(parent)

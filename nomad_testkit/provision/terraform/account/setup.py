@@ -66,14 +66,17 @@ def with_setup(example: TerraformExample, context: Context, deadline: Deadline, 
                 (other.folder / HOME).rename(run.folder / HOME)
         state = _apply(setup, context, deadline, step)
     names = [resource.address for resource in state.resources]
-    listed = ", ".join(names[:_MOST_NAMED]) + f" and {len(names) - _MOST_NAMED} more" * (len(names) > _MOST_NAMED)
+    listed = ", ".join(names[:_MOST_NAMED])
+    if len(names) > _MOST_NAMED:
+        listed += f" and {len(names) - _MOST_NAMED} more"
     line = f"the set-up configuration {settings.setup} stands in for what the AWS account has: {listed or 'nothing'}"
     substitutions.state(line, context.progress)
     remember(*(text for name in state.sensitive for text in strings_in(state.outputs[name])))
     declared = example.configuration.variables
     values = {name: one for name, one in state.outputs.items() if name in declared and name not in example.given}
     if values:
-        context.progress(f"its outputs go into the variable{'s' * (len(values) > 1)} {', '.join(values)}")
+        noun = "variables" if len(values) > 1 else "variable"
+        context.progress(f"its outputs go into the {noun} {', '.join(values)}")
     return example.replace(**values) if values else example
 
 
@@ -146,7 +149,8 @@ def _sharing(run: Run) -> list[Run]:
     mine, found = (run.folder / _MARK).read_text(), []
     for other in Run.every():
         with suppress(OSError):
-            found += [other] * (other.run_id != run.run_id and (other.folder / _MARK).read_text() == mine)
+            if other.run_id != run.run_id and (other.folder / _MARK).read_text() == mine:
+                found.append(other)
     return found
 
 

@@ -75,11 +75,13 @@ def guard_plan(
     if refused := [one for one in refusals if allowed.isdisjoint(one.consents)]:
         lines = "".join(f"\n  - {one.what}: {one.objection.reason}; {one.objection.remedy}" for one in refused)
         names = ",".join(sorted({*allowed, *(name for one in refused for name in one.consents[:1])}))
-        consent = f"\nTo accept that, give --nomad-allow-outside {names}. {_AFTER_CONSENT}"
+        consent = ""
+        if all(one.consents for one in refused):
+            consent = f"\nTo accept that, give --nomad-allow-outside {names}. {_AFTER_CONSENT}"
         raise ExampleError(
             hide(f"{example.folder}: its plan is not safe in account {judge.identity['Account']}:{lines}\n")
             + applied_so_far(applied)
-            + consent * all(one.consents for one in refused)
+            + consent
         )
     for one in refusals:
         context.progress(hide(f"allowed: {one.what}: {one.objection.reason}"))
