@@ -216,7 +216,7 @@ def why_no_place(state: JobState) -> str:
         )
     if why and state.remedy:
         return f"{why}; {state.remedy}"
-    return why
+    return why or ""
 
 
 def _clients_without(state: JobState, group: str) -> list[Mapping[str, Any]]:
