@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, HostError
+from nomad_testkit.files.scripts import script
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -24,12 +25,6 @@ _LOST_NETWORK = (
     "its bridge network is gone, as after a reboot: Nomad restores it only since 1.9.5 and with CNI plugins 1.3 or "
     "newer (nomad#24292); upgrade these, or remove the containers nomad_init_* at boot, before Nomad starts"
 )
-# The kernel's tables of each network namespace in which the allocation has a process; 0A is TCP's state LISTEN.
-_LISTENING = """
-grep -lsza "^NOMAD_ALLOC_ID=$0" /proc/[0-9]*/environ | while read -r file; do
-  awk '$4 == "0A" {print $2}' "${file%environ}net/tcp" "${file%environ}net/tcp6" 2>/dev/null
-done | sort -u
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +71,7 @@ def why_refused(cluster: ClusterView, nomad: NomadClient, alloc_id: str) -> str:
         if host and host.has_ssh and host in own_hosts(cluster):
             if _lost_network(host, group, alloc_id):
                 return _LOST_NETWORK
-            table = host.run(shlex.join(["sh", "-c", _LISTENING, alloc_id]), sudo=True).stdout
+            table = host.run(shlex.join(["sh", "-c", script(__file__, "listening.sh"), alloc_id]), sudo=True).stdout
             return "; ".join(on_loopback_only(ports_of(alloc), table))
     return ""
 

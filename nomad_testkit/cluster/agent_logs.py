@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import option_values, without_values
 from nomad_testkit.cluster.log_lines import Message, errors_in, from_file, from_journal
+from nomad_testkit.cluster.shell_variables import with_functions, with_variables
+from nomad_testkit.files.scripts import script
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
@@ -19,42 +21,26 @@ READ_SECONDS = 15.0
 _LINES, _BYTES_A_LINE = 1000, 132
 _PART = "\x1e"
 
-_LOG_FILES = r"""
-log_files() {{
-  {{ systemctl cat -- {unit} | sed -En \
-      -e 's/^\s*Standard(Output|Error)\s*=\s*(file|append|truncate):(.*)/\3/p' \
-      -e 's/^\s*ExecStart\s*=.*>\s*(\/[^ "'\'';]+).*/\1/p'
-    readlink /proc/{pid}/fd/1 /proc/{pid}/fd/2
-    {{ printf '%s\n' {given}; grep -rhoE '^[^#]*\blog_file"?\s*[=:]\s*"[^"]+' {configuration} | sed 's/.*"//'; }} |
-      while read -r path; do
-        case $path in */) ls -td "$path"{name}*.log;; /*) ls -td "${{path%.*}}"*;; esac | head -n 1
-      done
-  }} 2>/dev/null | awk '/^\// && !seen[$0]++' | while read -r file; do [ ! -f "$file" ] || echo "$file"; done
-}}
-"""
-_OUTPUT = r"""
-journalctl -b -q --no-pager -o short-unix | head -n 1 | cut -d ' ' -f 1
-printf '\036'; journalctl -b -q --no-pager -o short-unix -n {lines} -u {unit} | tail -c {bytes}
-log_files | while read -r file; do printf '\036'; date -r "$file" +%s.%N; tail -c {bytes} "$file"; done
-"""
-
 
 def log_files_function(host: Host, agent: AgentName) -> str:
     """Return the shell function ``log_files``, which lists the files that an agent logs to. Raises HostError."""
     (unit,) = host.units(agent)
     known = host.known_agents.get(agent)
-    return _LOG_FILES.format(
-        unit=shlex.quote(unit),
+    return with_variables(
+        script(__file__, "log_files.sh"),
         name=agent,
-        pid=(known and not known.unit and known.pid) or f"$(systemctl show -p MainPID --value -- {shlex.quote(unit)})",
-        given=shlex.join(option_values(known.arguments if known else (), "log-file")),
-        configuration=shlex.join([*(known.config_paths if known else ()), "/dev/null"]),
+        unit=unit,
+        pid=known.pid if known and known.pid and not known.unit else "",
+        given="\n".join(option_values(known.arguments if known else (), "log-file")),
+        configuration="\n".join(known.config_paths if known else ()),
     )
 
 
 def logged(host: Host, agent: AgentName, lines: int = _LINES) -> list[Message]:
     """Return an agent's last messages since its host booted, from its journal and its files. Raises HostError."""
-    read = _OUTPUT.format(unit=shlex.join(host.units(agent)), lines=lines, bytes=lines * _BYTES_A_LINE)
+    journal_end = f"journalctl -b -q --no-pager -o short-unix -n {lines} -u {shlex.join(host.units(agent))}"
+    read = with_functions(script(__file__, "agent_log.sh"), journal_end=journal_end)
+    read = with_variables(read, bytes=lines * _BYTES_A_LINE)
     output = host.run(log_files_function(host, agent) + read, sudo=True, check=False, timeout=READ_SECONDS).stdout
     boot, journal, *files = without_values(output).split(_PART)
     found = from_journal(journal)

@@ -17,7 +17,9 @@ from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster import node_ids
 from nomad_testkit.cluster.agent_failure import AgentFailure, indented
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.shell_variables import with_functions, with_variables
 from nomad_testkit.errors import Cause, HostError, TestkitError, stable
+from nomad_testkit.files.scripts import script
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh import SshConnection
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in
@@ -49,10 +51,6 @@ _OF_CLOUD_INIT = (
     r"|[0-9 :,-]+ - [a-z_]+\.py\[WARNING\]: (Failed to run module|Running module) scripts.user"
     r"|Generating public/private |Your (identification|public key) has been saved|The key( fingerprint|.s randomart)"
     r"|SHA256:\S+ root@|[+|].{17}[+|]$)"
-)
-_POLL = (
-    f"{_WARNED} >/dev/null 2>&1 && exit {_FAILED}; n=0; while [ $n -lt {_LOOKS} ]; do "
-    f"{{condition}} && exit {_FAILED}; n=$((n+1)); sleep {{interval}}; done"
 )
 _IN_TROUBLE = (
     f"systemctl list-units --no-legend --state=failed,auto-restart {USER_DATA_UNIT} '*consul*' '*nomad*' | grep -q ."
@@ -198,7 +196,8 @@ class HostWatch:
     def _poll(self, host: Host, condition: str) -> bool:
         """Return whether a shell condition comes true within some seconds, or cloud-init has skipped the user data."""
         interval = round(_LOOK_INTERVAL * self.slowdown())
-        poll = _POLL.format(condition=condition, interval=interval)
+        poll = with_variables(script(__file__, "poll.sh"), looks=_LOOKS, failed=_FAILED)
+        poll = with_functions(poll, has_warned=_WARNED, condition=condition, pause=f"sleep {interval}")
         # As root systemctl asks systemd itself; for other users the host would have to start D-Bus.
         return host.run(poll, sudo=True, check=False, timeout=_POLL_TIMEOUT + _LOOKS * interval).status == _FAILED
 

@@ -12,8 +12,10 @@ from nomad_testkit.cluster.agent_logs import last_messages
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units, own_lines
 from nomad_testkit.cluster.log_lines import VARYING, errors_in
+from nomad_testkit.cluster.shell_variables import with_functions, with_variables
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.files.scripts import script
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import Target
@@ -34,18 +36,9 @@ _PART = "\x1e"
 """ASCII's record separator, which no log contains."""
 
 
-def _script(host: Host) -> str:
-    log = (
-        f"for f in {USER_DATA_LOG} {CLOUD_INIT_LOG}; do test -s $f && "
-        f'{{ echo "{_PART}$f ends:"; {own_lines("$f")} | tail -n {LOG_LINES}; break; }}; done'
-    )
-    # Of a unit that the user data could not start, systemctl prints only the name.
-    units = (
-        f"for unit in $(sed -En 's/^Job for ([^ ]+) failed.*/\\1/p' {USER_DATA_LOG} {CLOUD_INIT_LOG} | sort -u); do "
-        f'echo "{_PART}$unit did not start:"; said=$(journalctl "_SYSTEMD_UNIT=$unit" --no-pager -o cat -n 200); '
-        """printf '%s\\n' "$said" | grep -iE 'error|fail|fatal|panic' || printf '%s\\n' "$said"; done"""
-    )
-    return f"{log}; {units}"
+def _script() -> str:
+    text = with_functions(script(__file__, "stuck_host.sh"), own_lines=own_lines('"$1"'))
+    return with_variables(text, logs=f"{USER_DATA_LOG} {CLOUD_INIT_LOG}", lines=LOG_LINES, part=_PART)
 
 
 def stuck_hosts(hosts: Sequence[tuple[str, Host]], target: Target) -> str:
@@ -81,7 +74,7 @@ def _lines(host: Host, target: Target) -> list[str]:
     try:
         if host.ssh.refused:
             return [f"SSH: {host.ssh.refused}", *_console(host, target)]
-        output = host.run(_script(host), sudo=True, check=False, timeout=BOUND_SECONDS / 2).stdout
+        output = host.run(_script(), sudo=True, check=False, timeout=BOUND_SECONDS / 2).stdout
     except TestkitError as error:
         return [f"SSH: {_cut(str(error))}", *_console(host, target)]
     lines: list[str] = []

@@ -23,9 +23,11 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
+from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.deployment.failed_units import FAILED_UNITS_FILE, failed_units
 from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
 from nomad_testkit.files.private import private_folder, write_private
+from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, outputs_of
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.journal import Journal
@@ -247,8 +249,7 @@ def _of_units(host: Host, agents: Sequence[AgentName], deadline: Deadline) -> li
         return _output(host, f"systemctl --no-pager --failed; systemctl --no-pager status {units}", deadline)
 
     def log_files(agent: AgentName) -> str | None:
-        title = 'echo "==> $file, written at $(date -r "$file" +%s.%N) <=="'
-        read = f'log_files | while read -r file; do {title}; tail -c {LOG_BYTES} "$file"; done'
+        read = with_variables(script(__file__, "log_file_ends.sh"), bytes=LOG_BYTES)
         command = log_files_function(host, agent) + read
         return host.run(command, sudo=True, check=False, timeout=deadline.remaining()).stdout or None
 

@@ -9,11 +9,13 @@ from collections.abc import Sequence
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import FaultError, UsageError
 from nomad_testkit.faults.agents import WITHIN, await_start, await_unit
 from nomad_testkit.faults.arguments import integer
 from nomad_testkit.faults.fault import Fault, checked_hosts
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, undoes
+from nomad_testkit.files.scripts import script
 
 MOST = 2**30
 """The default limit in bytes: hosts of the embedded EC2 share this machine's disk."""
@@ -23,43 +25,9 @@ SLACK = 16 * 2**20
 _TRIES = 5
 """Attempts to fill the disk while running agents free space."""
 
-# Prints something if a process has files open in the folder, or if its data directory is in the folder: an agent that
-# has just started may not have opened its files yet.
-_USES = """
-folder=$(readlink -f "$folder")
-find /proc/$pid/fd -lname "$folder/*" 2>/dev/null || true
-if [ -n "$data" ] && data=$(readlink -f "$data"); then case $data/ in "$folder"/*) echo "$data";; esac; fi
-"""
-_LEND = """
-set -e
-mkdir -p "$under"
-mount --bind "$folder" "$under"
-mount --make-private "$under"
-touch "$under.made"
-for unit in $units; do systemctl stop $unit; done
-mount -t tmpfs -o "size=$size" nomad-testkit-fault "$folder"
-cp -ax "$under/." "$folder/"
-for unit in $units; do systemctl start --no-block $unit; done
-"""
-# Copies what was written meanwhile to the folder's own disk, and keeps what running tasks have written there since.
-_RETURN = """
-set -e
-if [ "$(findmnt -n -o SOURCE -M "$folder")" = nomad-testkit-fault ]; then
-  rm -f "$file"
-  for unit in $units; do systemctl stop $unit; done
-  cd "$under"
-  find . -xdev -depth ! -newer "$under.made" -print0 | while IFS= read -r -d '' one; do
-    [ -e "$folder/$one" ] || [ -L "$folder/$one" ] || rm -df "$one"
-  done
-  cd /
-  cp -axu "$folder/." "$under/"
-  umount -R "$folder" || umount -R -l "$folder"
-fi
-for unit in $units; do systemctl reset-failed $unit || true; systemctl start --no-block $unit; done
-if mountpoint -q "$under"; then umount -l "$under"; fi
-rm -f "$under.made"
-if [ -d "$under" ]; then rmdir "$under"; fi
-"""
+_USES = script(__file__, "uses_folder.sh")
+_LEND = script(__file__, "lend_disk.sh")
+_RETURN = script(__file__, "return_disk.sh")
 
 
 def fill_disk(cluster: Cluster, host: Host, folder: str, *, most: int) -> Fault:
@@ -143,9 +111,9 @@ def _remove(cluster: Cluster, hosts: Sequence[Host], *, path: str) -> None:
     host.run(f"rm -f {quoted} && test ! -e {quoted}", sudo=True)
 
 
-def _script(host: Host, script: str, **variables: str) -> str:
-    given = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
-    return host.run(f"bash -c {shlex.quote(given + script)}", sudo=True, timeout=WITHIN * 2).stdout
+def _script(host: Host, text: str, **variables: str) -> str:
+    command = f"bash -c {shlex.quote(with_variables(text, **variables))}"
+    return host.run(command, sudo=True, timeout=WITHIN * 2).stdout
 
 
 def _free(host: Host, folder: str) -> int:

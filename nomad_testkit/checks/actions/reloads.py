@@ -16,7 +16,9 @@ from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.log_lines import UPDATE_CHECK
+from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, HostError
+from nomad_testkit.files.scripts import script
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
@@ -91,12 +93,8 @@ class _Reload:
     def __init__(self, host: Host, agent: AgentName, signal_seconds: float) -> None:
         self._host, self._agent, self._signal_seconds = host, agent, signal_seconds
         self._pid, self._unit = host.agent(agent).pid, shlex.quote(host.agent(agent).unit)
-        script = (
-            f"systemctl show -p CanReload,ExecReload {self._unit}; date +Now=%s.%6N; "
-            f"echo Journal=$(journalctl -q -b -n 1 -o cat _PID={self._pid} _TRANSPORT=stdout | wc -l); "
-            f"for n in 1 2; do [ ! -f /proc/{self._pid}/fd/$n ] || stat -L -c Size$n=%s /proc/{self._pid}/fd/$n; done"
-        )
-        lines = host.run(script, sudo=True).stdout.splitlines()
+        look = with_variables(script(__file__, "before_reload.sh"), unit=host.agent(agent).unit, pid=self._pid)
+        lines = host.run(look, sudo=True).stdout.splitlines()
         self._facts = dict(line.partition("=")[::2] for line in lines)
         self._commands = "; ".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors", "\n".join(lines)))
         self._caught = 0

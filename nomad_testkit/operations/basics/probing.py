@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
@@ -16,7 +15,9 @@ from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, Cause
+from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import Probe, pinned_spec
 from nomad_testkit.operations.basics.attempts import Stopped, until
@@ -27,12 +28,6 @@ Json = dict[str, Any]
 
 SECOND = 10**9
 TASK = "probe"
-_PROCESSES = r"""
-for file in $(grep -lsxzF {marker} /proc/[0-9]*/environ); do
-  p=${{file%/environ}}
-  echo ${{p#/proc/}} $(sed -n 's/^PPid://p' $p/status) $(tr '\0' '\n' < $file | sed -n 's/^NOMAD_ALLOC_ID=//p')
-done 2>/dev/null; true
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,8 +151,8 @@ class Process:
 
 def processes_of(host: Host, job: Job) -> list[Process]:
     """List the processes of a job on a host by their environment, whatever Nomad knows. Raises HostError."""
-    script = _PROCESSES.format(marker=shlex.quote(f"NOMAD_JOB_ID={job.id}"))
-    return parse_processes(host.run(script, sudo=True).stdout)
+    command = with_variables(script(__file__, "processes.sh"), marker=f"NOMAD_JOB_ID={job.id}")
+    return parse_processes(host.run(command, sudo=True).stdout)
 
 
 def parse_processes(output: str) -> list[Process]:

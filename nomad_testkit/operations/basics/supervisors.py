@@ -15,15 +15,13 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CRASHES
 from nomad_testkit.cluster.responses import nodes_of, response_of
+from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, Cause
 from nomad_testkit.faults import agents as faults
+from nomad_testkit.files.scripts import script
 from nomad_testkit.operations.basics.attempts import Stopped, until
 from nomad_testkit.wait import Broken, Ok, Pending
 
-_ANCESTORS = """
-p={pid}; while [ "${{p:-0}}" -gt 1 ]; do echo "ancestor $p"; p=$(awk '/^PPid:/ {{print $2}}' /proc/$p/status); done
-supervisorctl status
-"""
 _RESTARTS = "Set Restart=on-failure in its unit, or autorestart=true, and let a wrapper script `exec` the agent."
 _STARVED_SECONDS = 3.0
 
@@ -49,7 +47,8 @@ class Supervised:
             raise Stopped(NotLookedAt("an agent that is a process of its host"))
         if found.unit:
             return cls(cluster, host, agent, found.pid, found.unit)
-        if program := program_in(host.run(_ANCESTORS.format(pid=found.pid), sudo=True, check=False).stdout):
+        ancestors = with_variables(script(__file__, "ancestors.sh"), pid=found.pid)
+        if program := program_in(host.run(ancestors, sudo=True, check=False).stdout):
             return cls(cluster, host, agent, found.pid, "", program)
         raise Stopped(NotLookedAt("an agent that systemd or supervisord runs"))
 

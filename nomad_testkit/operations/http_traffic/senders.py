@@ -18,6 +18,7 @@ import requests
 
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import HostError
+from nomad_testkit.files.scripts import script
 from nomad_testkit.ssh import SshConnection
 
 OK, UNMEASURED = "ok", "unmeasured"
@@ -112,30 +113,8 @@ def _chain(error: BaseException | None) -> Iterator[BaseException]:
 
 # Only bash and coreutils or BusyBox: images need neither Python nor curl. An SSH tunnel would not do, because it
 # reports all failures alike, and one connection that hangs holds up the others. Each line is a single write.
-_ONE_REQUEST = r"""
-exec 3<>"/dev/tcp/$2/$3" || exit 10
-echo "$1 connected" >&4
-[ -n "$REQUEST" ] || { echo 200; exit; }
-trap '' PIPE
-printf %b "$REQUEST" >&3 && read -r _ status _ <&3 || exit 11
-length=
-while IFS=$': \r' read -r name value _ <&3 || exit 11; [ -n "$name" ]; do
-  case $name in [Cc]ontent-[Ll]ength) length=$value ;; esac
-done
-if [ -n "$length" ]; then [ "$(head -c "$length" <&3 | wc -c)" = "$length" ]; else cat <&3 >/dev/null; fi || exit 11
-echo "$status"
-"""
-_SENDER = r"""
-export LC_ALL=C
-exec 4>&1
-for program in timeout head wc cat; do command -v $program >/dev/null || { echo "no $program"; exit; }; done
-echo ready
-while read -r id seconds address port REQUEST; do
-  echo "$id left"
-  export REQUEST
-  { said=$(timeout "$seconds" bash -c "$1" - "$id" "$address" "$port" 2>&1); echo "$id ended $? ${said##*: }"; } &
-done
-"""
+_ONE_REQUEST = script(__file__, "one_request.sh")
+_SENDER = script(__file__, "sender.sh")
 COMMAND = f"exec bash -c {shlex.quote(_SENDER)} nomad-testkit-traffic {shlex.quote(_ONE_REQUEST)}"
 """Sends the requests that it reads, until its input ends. Headers may be secret, so they are not arguments."""
 

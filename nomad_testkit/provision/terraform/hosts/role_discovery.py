@@ -17,9 +17,11 @@ from nomad_testkit.agents.configuration import read_files
 from nomad_testkit.cluster.groups import group_in
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT, explain, is_configured
+from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.errors import BrokenError, Cause, HostError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
+from nomad_testkit.files.scripts import script
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Waiting
 from nomad_testkit.provision.terraform.hosts.adoption import adopt
@@ -33,14 +35,7 @@ LATE_SECONDS = 90.0
 """For an agent that starts only after the user data of all hosts has ended."""
 _LOOK_SECONDS = 60.0
 _STARTS_NOMAD = r"run-nomad|nomad agent|(systemctl|service) [^#;|&]*((enable|start) [^#;|&]*nomad|nomad (re)?start)"
-_STAGE = (
-    # One command waits on the host, so that a booting host does not pay for a login per look.
-    f"for n in 1 2 3 4 5 6 7 8; do state=$(systemctl is-active {USER_DATA_UNIT}); "
-    "case $state in active|failed) break;; "
-    "inactive) case $(systemctl is-system-running) in running|degraded) state=active; break;; esac;; esac; "
-    "sleep 0.5; done; echo $state; cd /var/lib/cloud/instance && "
-    f"grep -rqsE '^[^#]*({_STARTS_NOMAD})' user-data.txt scripts && echo starts-nomad; true"
-)
+_STAGE = with_variables(script(__file__, "user_data_stage.sh"), unit=USER_DATA_UNIT, starts_nomad=_STARTS_NOMAD)
 _BASTION = re.compile(r"(^|_)(bastions?|jump_?(hosts?|box|servers?)?)(_|$)")
 _OF_NOMAD = re.compile(r"(^|_)(clients?|workers?)(_|$)|^(nomad_?)?(servers?|nodes?|agents?)?$")
 OTHER_HOSTS = "if these hosts are not part of the cluster, leave them out with --nomad-other-hosts"
