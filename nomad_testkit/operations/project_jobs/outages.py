@@ -11,7 +11,7 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import cycle
 from typing import TYPE_CHECKING, Any
 
@@ -20,7 +20,7 @@ from nomad_testkit.jobs.services import group_services
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.flow import PASSING_ERRORS, REFRESH_SECONDS, own_copy, repeat
 from nomad_testkit.operations.http_traffic.results import STALE_SECONDS, Attempt, Results
-from nomad_testkit.operations.http_traffic.routes import OWN_HOST, Routes
+from nomad_testkit.operations.http_traffic.routes import FOREIGN_ADDRESS, OWN_HOST, Routes
 from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, OK, TCP, UNMEASURED, Outcome, Request
 
 if TYPE_CHECKING:
@@ -130,6 +130,10 @@ class Verdict:
 
 def judge(name: str, service: Service, lacking: Sequence[str]) -> Verdict:
     """Judge the requests to a service; `lacking` is what it would need to survive a drain."""
+    if not lacking and (why := _why_unproven(service.results)):
+        return Verdict(
+            f"the outage of {name} is not measured, although it is built to survive a drain: {why}", fails=True
+        )
     sent = len(service.results.measured)
     if not sent:
         return Verdict(f"the outage of {name} is not measured: no request could be sent")
@@ -142,6 +146,20 @@ def judge(name: str, service: Service, lacking: Sequence[str]) -> Verdict:
         return Verdict(seen)
     causes = "; ".join(service.results.explain(discovered=True)[:2])
     return Verdict(f"{seen}, although it is built to survive a drain: {causes}", fails=True)
+
+
+def _why_unproven(results: Results) -> str:
+    """Return why an outage may have gone unnoticed, because requests failed to leave; empty if none did for long."""
+    # A lookup fails during each election, and a stranger's address is left alone on purpose: no sender has failed.
+    is_foreign = any(one.outcome.detail == FOREIGN_ADDRESS for one in results.attempts)
+    by_senders = [one for one in results.attempts if one.endpoint and one.outcome.detail != FOREIGN_ADDRESS]
+    if blindness := replace(results, attempts=by_senders).blindness():
+        return blindness
+    if results.measured or is_foreign:
+        return ""
+    if results.attempts:
+        return f"no request could be sent: {results.attempts[-1].outcome.detail}"
+    return "no request could be sent"
 
 
 def remedies(spec: Json, service: str, fragile: Collection[str]) -> list[str]:
