@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.cluster.arrivals import await_sizes
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
@@ -16,6 +17,7 @@ from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_unsure
+from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
 from nomad_testkit.targets.base import as_target, instances
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -148,17 +150,7 @@ def _up_again(cluster: Cluster, hosts: Sequence[Host]) -> None:
 @undoes("replaced", UndoOrder.INSTANCE, ssh=False)
 def _await_replacement(cluster: Cluster, hosts: Sequence[Host], *, sizes: Mapping[str, int]) -> None:
     """Wait until the groups have as many running instances as before, and `cluster` their hosts."""
-
-    def probe() -> Ok[None] | Pending:
-        known = instances(as_target(cluster.target).client, cluster.run_id)
-        counts = Counter(instance.group for instance in known if instance.state == "running")
-        if lacking := [f"{counts[group]} of {size} {group}" for group, size in sizes.items() if counts[group] < size]:
-            return Pending(f"{', '.join(lacking)} run")
-        cluster.refresh()
-        silent = [host for host in cluster.hosts if isinstance(sshd_answers(host), Pending)]
-        return Pending(f"SSH does not answer on {listed(silent)}") if silent else Ok(None)
-
-    wait_until(f"{listed(hosts)} to be replaced", probe, deadline=_deadline(cluster), where=cluster.run_id)
+    await_sizes(cluster, f"{listed(hosts)} to be replaced", sizes, _deadline(cluster), exactly=False)
 
 
 @undoes("start instances", UndoOrder.INSTANCE, ssh=False)
@@ -184,9 +176,8 @@ def _groups(cluster: Cluster, hosts: Sequence[Host]) -> list[str]:
 
 def _suspended(cluster: Cluster, group: str) -> set[str]:
     """Return the suspended processes of an auto scaling group (DescribeAutoScalingGroups)."""
-    answer = as_target(cluster.target).client("autoscaling").describe_auto_scaling_groups(AutoScalingGroupNames=[group])
-    groups = answer["AutoScalingGroups"]
-    return {process["ProcessName"] for facts in groups for process in facts.get("SuspendedProcesses", ())}
+    facts = find_scaling_group(as_target(cluster.target).client("autoscaling"), group) or {}
+    return {process["ProcessName"] for process in facts.get("SuspendedProcesses", ())}
 
 
 @undoes("resume processes", UndoOrder.INSTANCE, ssh=False)

@@ -15,7 +15,6 @@ from typing import Any
 
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, Lacking, TestkitError, UsageError, did_you_mean
 from nomad_testkit.faults.arguments import boolean, integer, number
@@ -24,12 +23,13 @@ from nomad_testkit.faults.repairs import Repairs, describe_failure
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, Json, members, restore_source, update
 from nomad_testkit.modules.steps import given
 from nomad_testkit.operations.health import WITHIN, server_checks
-from nomad_testkit.operations.rollout.new_hosts import HostsJoined
+from nomad_testkit.operations.joining import HostsJoined
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, describe_error
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target, find_image, group_of
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
