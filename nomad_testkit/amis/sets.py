@@ -40,7 +40,7 @@ def check_ami_set(example: Example, settings: Settings, recipes: Mapping[str, Re
 def match_ami_set(example: Example, settings: Settings, recipes: Mapping[str, Recipe]) -> Matching:
     """Match named recipes to an example that has the settings' values. Raise SettingsError."""
     if not isinstance(example, TerraformExample):
-        raise SettingsError(f"found {example.file}; an AMI for each role needs an example of *.tf")
+        raise SettingsError(f"found {example.file}; an AMI for each role needs a Terraform configuration")
     if NONE in recipes:
         raise SettingsError(f"found a build with the name {NONE}, which means no AMI in nomad_ami_for; rename it")
     settings = replace(settings, ami_labels=labels_of(recipes))

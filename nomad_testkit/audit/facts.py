@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.audit.on_disk import OnDisk
 from nomad_testkit.audit.rule import NotChecked, Text
-from nomad_testkit.cluster.groups import scaling_groups
 from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
 from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess, did_you_mean
 from nomad_testkit.modules.ports import Port
@@ -21,6 +20,7 @@ from nomad_testkit.old_names import warn_of_input
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import find_image, find_instances
 
 if TYPE_CHECKING:

@@ -184,9 +184,11 @@ def _attached(name: str | None) -> Iterator[EmbeddedEc2]:
 
 def _describe(ec2: EmbeddedEc2) -> dict[str, Any]:
     """Describe a cloud and what users have created in it."""
+    from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups
+
     living = {"instance-state-name": ["pending", "running", "stopping", "stopped"]}
     api = ec2.client("ec2")
-    groups = ec2.client("autoscaling").describe_auto_scaling_groups()["AutoScalingGroups"]
+    groups = list(all_scaling_groups(ec2.client("autoscaling")))
     given = ec2.given_images()
     images = [image["ImageId"] for image in api.describe_images()["Images"]]
     unattached = [{"Name": "status", "Values": ["available"]}]

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from nomad_testkit.errors import Cause
-from nomad_testkit.targets.aws.scaling_groups import scaling_groups as scaling_groups
+from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import group_of
 from nomad_testkit.wait import Clock
 

@@ -38,7 +38,7 @@ class Ec2Provisioner(Provisioner):
         assert example is not None
         if settings.amis and example.uses_modules:
             source = settings.source(f"amis {next(iter(settings.amis))}")
-            raise SettingsError(f"{source}: found {example.file}; an AMI for each role needs an example of *.tf")
+            raise SettingsError(f"{source}: found {example.file}; an AMI for each role needs a Terraform configuration")
         ami = settings.ami or next(iter(settings.amis.values()), example.ami_id)
         user = login_user(example, settings, target, ami)
         if user != example.ssh_user and "ssh_user" in example.declarations:

@@ -204,10 +204,10 @@ def file(text: str) -> Path:
 
 def jobs(text: str) -> Path:
     """Read a job file, or a directory or glob with job files or `nomad_job` resources, and make it absolute."""
-    from nomad_testkit.settings.job_files import job_configurations, matching
+    from nomad_testkit.extensions import JOB_SEARCHES, load
 
     path = Path(text).expanduser().absolute()
-    if next(matching(path), None) is None and next(job_configurations(path), None) is None:
+    if not any(has_jobs(path) for has_jobs in load(JOB_SEARCHES)):
         found = "has no job file" if path.is_dir() else "matches no job file"
         raise Wrong(f"a job file, a directory or a glob, such as jobs/*.nomad.hcl; {path} {found}")
     return path

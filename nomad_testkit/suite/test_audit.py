@@ -1,6 +1,6 @@
 """The audit, one test for each rule. It only reads, and suits every cluster.
 
-pytest --pyargs nomad_testkit.suite -m audit --nomad-example my-cluster
+pytest --pyargs nomad_testkit.suite -m audit --nomad-infrastructure my-cluster
 pytest --pyargs nomad_testkit.suite -m audit --nomad-attach staging --nomad-audit-strict
 
 These tests are collected only if -m mentions `audit`, or if this module is an argument.

@@ -1,6 +1,6 @@
 """Each basic function of the cluster, used once.
 
-    pytest --pyargs nomad_testkit.suite -m basics --nomad-example my-cluster
+    pytest --pyargs nomad_testkit.suite -m basics --nomad-infrastructure my-cluster
 
 These tests use the session's cluster, after the cluster tests and before the reboots. They are collected only if -m
 mentions `basics`, or if this module is an argument. None depends on another.

@@ -1,6 +1,6 @@
 """One more client boots from the AMI's own disk in a virtual machine: firmware, GRUB, kernel and initramfs.
 
-    pytest --pyargs nomad_testkit.suite -m boot --nomad-example my-cluster --nomad-ami ami-0abc
+    pytest --pyargs nomad_testkit.suite -m boot --nomad-infrastructure my-cluster --nomad-ami ami-0abc
 
 Without KVM, QEMU emulates a processor, and this takes minutes. These tests are collected only if -m mentions `boot`, or
 if this module is an argument. What a test passes to `require_none` can be waived.

@@ -1,6 +1,6 @@
 """Hosts come back from a reboot as they were, and a new client can join.
 
-    pytest --pyargs nomad_testkit.suite -m reboot --nomad-example my-cluster
+    pytest --pyargs nomad_testkit.suite -m reboot --nomad-infrastructure my-cluster
     pytest --pyargs nomad_testkit.suite -m reboot --nomad-attach dev
 
 These tests use the session's cluster, after all others. They are collected only if -m mentions `reboot`, or if this

@@ -3,7 +3,8 @@
     pytest --pyargs nomad_testkit.suite -m rollout --nomad-from-ami OLD --nomad-ami NEW --nomad-jobs jobs/
 
 The test has a cluster to itself. Without --nomad-ami the new AMI is the example's, or else the target's own.
---nomad-from-amis and --nomad-amis roll an AMI for each role; --nomad-from-example starts from an earlier configuration.
+--nomad-from-amis and --nomad-amis roll an AMI for each role.
+--nomad-from-infrastructure starts from an earlier configuration.
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ INSIDE = {
     ),
     "own_jobs": (
         "downloads.agents.versions operations.project_jobs.options operations.project_jobs.outcome "
-        "operations.project_jobs.sources plugin.topologies provision.terraform.jobs settings.job_files"
+        "operations.project_jobs.sources plugin.topologies provision.terraform.jobs jobs.search"
     ),
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
     "test_compare": "baseline.comparison baseline.observer baseline.record plugin.baseline_hooks",

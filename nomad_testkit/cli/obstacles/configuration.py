@@ -14,7 +14,8 @@ from nomad_testkit.cli.obstacles.review import Remedy, Review
 from nomad_testkit.cli.obstacles.terraform_validation import validate_configuration
 from nomad_testkit.cli.obstacles.variables import VarFiles, add_missing, note_placeholders
 from nomad_testkit.cli.repository.var_files import TERRAFORM
-from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION, named_versions, satisfies
+from nomad_testkit.downloads.agents.versions import named_versions, satisfies
+from nomad_testkit.downloads.tool_versions import OPENTOFU_VERSION
 from nomad_testkit.errors import PreflightError, TestkitError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.hcl.blocks import Block

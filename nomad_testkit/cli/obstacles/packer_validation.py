@@ -20,7 +20,8 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.cli.obstacles.empty_account import empty_account
 from nomad_testkit.cli.obstacles.review import DOWNLOAD_FIRST, Remedy, Review
 from nomad_testkit.downloads.agents.tools import cached_tool
-from nomad_testkit.downloads.agents.versions import PACKER_VERSION, PACKER_WITH_PLUGINS, is_newer
+from nomad_testkit.downloads.agents.versions import is_newer
+from nomad_testkit.downloads.tool_versions import PACKER_VERSION, PACKER_WITH_PLUGINS
 from nomad_testkit.errors import PackerError
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.settings import Settings

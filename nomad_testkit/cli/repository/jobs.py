@@ -12,10 +12,10 @@ from pathlib import Path
 
 from nomad_testkit.cli.repository.clusters import is_without_hosts
 from nomad_testkit.cli.repository.files import folders, text_of
+from nomad_testkit.jobs.search import has_job_resources, is_job_file
 from nomad_testkit.jobs.templates import TERRAFORM, rendered_files, template_kind
 from nomad_testkit.provision.terraform.config.job_resources import job_resources
 from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module
-from nomad_testkit.settings.job_files import has_job_resources, is_job_file
 
 _JOB_VARIABLES = re.compile(r"(^|[._-])(vars?|variables)(\.hcl|\.json)?$")
 

@@ -14,11 +14,10 @@ from packaging.specifiers import Specifier
 from packaging.version import Version
 
 from nomad_testkit.downloads.agents.binary import AgentName, Product
-from nomad_testkit.downloads.tool_versions import OPENTOFU_VERSION as OPENTOFU_VERSION
-from nomad_testkit.downloads.tool_versions import PACKER_VERSION as PACKER_VERSION
-from nomad_testkit.downloads.tool_versions import PACKER_WITH_PLUGINS as PACKER_WITH_PLUGINS
 from nomad_testkit.downloads.tool_versions import TOOL_PACKAGES
-from nomad_testkit.downloads.tool_versions import VAULT_VERSION as VAULT_VERSION
+from nomad_testkit.old_names import provide_old_names
+
+provide_old_names(__name__)
 
 _BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, int]] = {
     "consul": (1, 17),

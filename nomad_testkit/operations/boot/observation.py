@@ -10,6 +10,7 @@ from pathlib import Path
 
 from nomad_testkit.ec2.machines.kernel.stock import is_stock_file
 from nomad_testkit.errors import MachineError
+from nomad_testkit.files.scripts import script
 
 Run = Callable[[str], str]
 """Runs a shell script as the host's root, and returns its output."""
@@ -73,15 +74,10 @@ class Observation:
         return {line.split()[0]: file for file, line in self.by_file("modules") if line}
 
 
-def script(name: str) -> str:
-    """Return one of the scripts beside this module."""
-    return Path(__file__).with_name(name).read_text()
-
-
 def observe(run: Run) -> Observation:
     """Look at a host, and try what it does not have. Raises MachineError and what `run` raises."""
-    looked = Observation(parse(run(script("look.sh"))))
-    trials = [script("trials.sh")]
+    looked = Observation(parse(run(script(__file__, "look.sh"))))
+    trials = [script(__file__, "trials.sh")]
     for one in looked.sysctls():
         how = "read_sysctl" if FORWARDING.fullmatch(one.key) else "try_sysctl"
         trials.append(shlex.join([how, one.key, one.path, one.value]))

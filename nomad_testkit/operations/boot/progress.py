@@ -9,8 +9,8 @@ from typing import Any
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.disk.grub_menu import MENU
 from nomad_testkit.errors import Cause, Ec2Error
+from nomad_testkit.files.scripts import script
 from nomad_testkit.operations.boot import console
-from nomad_testkit.operations.boot.observation import script
 from nomad_testkit.wait import Broken, Deadline
 
 NO_ADDRESS = "boot-no-address"
@@ -62,7 +62,9 @@ class BootProgress:
     def _glance(self, address: str) -> Broken | None:
         """Ask the host itself: with `quiet`, or without a serial console, it prints nothing."""
         try:
-            facts = self.run(f"ADDRESS={shlex.quote(address)} PORT={self._ssh_port:04X}\n{script('glance.sh')}").split()
+            facts = self.run(
+                f"ADDRESS={shlex.quote(address)} PORT={self._ssh_port:04X}\n{script(__file__, 'glance.sh')}"
+            ).split()
         except Ec2Error:  # it reboots
             return None
         finally:

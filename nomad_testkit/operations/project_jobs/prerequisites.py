@@ -19,11 +19,11 @@ from nomad_testkit.cluster.scripts import environment_of, script_command, why_it
 from nomad_testkit.errors import AgentApiError, Cause, CheckFailed
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.jobs.parsing import find_program
+from nomad_testkit.jobs.search import files_among
 from nomad_testkit.jobs.specifications import Specification, specifications
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.redaction import is_secret_name, remember
 from nomad_testkit.settings import Settings
-from nomad_testkit.settings.job_files import files_among
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster

@@ -79,8 +79,8 @@ def _state(workspace: Workspace, cluster: Cluster) -> State:
 
 def _other_roots(paths: Sequence[Path], own: Workspace | None) -> list[Path]:
     """List the configurations with jobs that are neither the cluster's, nor a module of it or of each other."""
+    from nomad_testkit.jobs.search import job_configurations
     from nomad_testkit.provision.terraform.config.module_tree import Module
-    from nomad_testkit.settings.job_files import job_configurations
 
     found = [folder.resolve() for path in paths for folder in job_configurations(Path(path).expanduser().absolute())]
     if not found:

@@ -18,7 +18,8 @@ from pathlib import Path
 
 from nomad_testkit.downloads.agents.binary import version_of
 from nomad_testkit.downloads.agents.tools import ToolUnavailable, cached_tool, get_tool
-from nomad_testkit.downloads.agents.versions import OPENTOFU_VERSION, named_versions, satisfies
+from nomad_testkit.downloads.agents.versions import named_versions, satisfies
+from nomad_testkit.downloads.tool_versions import OPENTOFU_VERSION
 from nomad_testkit.errors import LATER, PreflightError, Requirement, TerraformError
 from nomad_testkit.events import Progress
 from nomad_testkit.hcl.syntax import read_text

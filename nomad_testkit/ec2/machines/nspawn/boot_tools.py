@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import shlex
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from nomad_testkit.ec2.machines.disk.layout import Layout
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.tools import REAL_MODPROBE
+from nomad_testkit.files.scripts import script
 
 _FOLDER = "usr/lib/embedded-ec2-boot"
 _TOOLS, _FACTS = f"{_FOLDER}/tools", f"{_FOLDER}/disk"
@@ -46,16 +46,11 @@ def _covered(grub: str) -> tuple[str, ...]:
     return f"usr/sbin/{grub}-probe", f"usr/bin/{grub}-mkrelpath", f"usr/sbin/{grub}-install"
 
 
-@functools.cache
-def _script(name: str) -> str:
-    return Path(__file__).with_name(name).read_text()
-
-
 def install_boot_tools(root: HostRoot) -> None:
     """Write the stand-ins to a new disk. Raises OSError."""
     grub = _grub_of(root)
     for path, name in _SCRIPTS.items():
-        root.write(path, _script(name), mode=0o755)
+        root.write(path, script(__file__, name), mode=0o755)
     for path, target in _FOR_INITRAMFS.items():
         root.write_link(path, target)
     for name, installed in _programs(grub).items():
@@ -68,7 +63,7 @@ def install_boot_tools(root: HostRoot) -> None:
     # Only the host's own layer changes: without this file, its images have the real program again.
     for path in filter(root.is_file, _covered(grub)):
         root.remove(path)
-        root.write(path, _script(_SCRIPTS[_TOOLS]), mode=0o755)
+        root.write(path, script(__file__, _SCRIPTS[_TOOLS]), mode=0o755)
 
 
 def describe_disk(root: HostRoot, layout: Layout) -> None:

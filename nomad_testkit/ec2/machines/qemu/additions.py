@@ -11,6 +11,7 @@ from nomad_testkit.ec2.machines.disk.layout import Layout
 from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.spec import MachineSpec
 from nomad_testkit.ec2.machines.volumes import AttachedVolume
+from nomad_testkit.files.scripts import script
 
 _UNITS = "etc/systemd/system"
 _COMMAND_PORT = "usr/lib/embedded-ec2-command-port"
@@ -38,7 +39,7 @@ _EBS = "Amazon Elastic Block Store"
 
 def add_command_port(root: HostRoot) -> None:
     """Let the host run the cloud's scripts, from early in its boot on."""
-    root.write(_COMMAND_PORT, Path(__file__).with_name("command_port.sh").read_text(), mode=0o755)
+    root.write(_COMMAND_PORT, script(__file__, "command_port.sh"), mode=0o755)
     root.write(f"{_UNITS}/embedded-ec2-commands.service", _COMMAND_UNIT)
     for target in ("sysinit", "emergency", "rescue"):
         root.write(f"{_UNITS}/{target}.target.d/50-embedded-ec2.conf", "[Unit]\nWants=embedded-ec2-commands.service\n")

@@ -15,7 +15,10 @@ def read_setup(example: TerraformExample, settings: Settings) -> Values | None:
     """Return the set-up configuration of an example, with its own settings; None without one. Raise SettingsError."""
     if (folder := settings.setup) is None:
         return None
-    source, expected = settings.source("setup"), "a directory of *.tf with the resources that the example looks up"
+    source, expected = (
+        settings.source("setup"),
+        "a directory of *.tf with the resources that the infrastructure looks up",
+    )
     try:
         if not folder.is_dir():
             raise SettingsError(f"{source}: found {folder}, which does not exist; expected {expected}")

@@ -76,7 +76,7 @@ class Change:
 
     def _from_folder(self, folder: Path) -> Change:
         earlier = Example.load(folder)
-        for option, example in (("--nomad-from-example", earlier), ("--nomad-example", self.example)):
+        for option, example in (("--nomad-from-infrastructure", earlier), ("--nomad-infrastructure", self.example)):
             if not isinstance(example, TerraformExample):
                 raise UsageError(f"{option}: found {example.file}; a rollout of a configuration needs *.tf in both")
         variables = {name: text for name, text in self.before.var.items() if name in earlier.declarations}

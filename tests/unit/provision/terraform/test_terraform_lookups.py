@@ -231,5 +231,5 @@ def test_an_output_of_the_setup_sets_a_required_variable_but_not_on_aws(tmp_path
     preflight(example, Settings(setup=setup, apply_first=("module.far.aws_vpc.this[0]",)))
     with pytest.raises(ExampleError, match="no value for 1 required variable"):
         preflight(example, Settings(setup=setup, target="aws"))
-    with pytest.raises(SettingsError, match=r"expected an example of \*.tf for this setting"):
+    with pytest.raises(SettingsError, match=r"expected a Terraform configuration for this setting"):
         preflight(Example.load("nomad-consul-colocated-cluster"), Settings(setup=setup))

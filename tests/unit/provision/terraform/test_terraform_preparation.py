@@ -284,7 +284,7 @@ def test_var_files_of_all_sources_count_and_options_win(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match=r"--nomad-var-file: found 'no\.tfvars', expected the path of an existing"):
         Settings.load(options={"nomad_var_file": ["no.tfvars"]})
     result = CliRunner().invoke(main, ["up", "nomad-consul-colocated-cluster", "--var-file", str(one)])
-    assert "example.toml; expected an example of *.tf for a tfvars file" in result.output
+    assert "example.toml; expected a Terraform configuration for a tfvars file" in result.output
 
 
 def test_a_provider_version_replaces_the_constraint_and_the_lock(given: Preparing) -> None:
