@@ -62,8 +62,8 @@ def preflight(example: Example, settings: Settings) -> None:
                 raise SettingsError(f"{settings.source('setup')}: {error}") from error
     elif settings.var_file:
         raise SettingsError(
-            f"{settings.source('var_file')}: found {example.file}; expected a Terraform configuration for a tfvars file, "
-            "or --nomad-var NAME=VALUE"
+            f"{settings.source('var_file')}: found {example.file}; expected a Terraform configuration for a tfvars "
+            "file, or --nomad-var NAME=VALUE"
         )
     elif settings.setup or settings.apply_first:
         source = settings.source("setup" if settings.setup else "apply_first")
