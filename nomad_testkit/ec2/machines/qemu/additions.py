@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from nomad_testkit.ec2.machines.disk import fstab
-from nomad_testkit.ec2.machines.disk.layout import Layout
 from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.spec import MachineSpec
 from nomad_testkit.ec2.machines.volumes import AttachedVolume
@@ -31,8 +28,21 @@ _PATIENCE = {
     "service": "[Service]\nTimeoutStartSec=infinity\nWatchdogSec=0\n",
     "mount": "[Mount]\nTimeoutSec=30min\n",
     "swap": "[Swap]\nTimeoutSec=30min\n",
+    "device": "[Unit]\nAfter=embedded-ec2-settle.service\n",
 }
-_DEVICE_PATIENCE = "[Unit]\nJobRunningTimeoutSec=30min\n"
+_SETTLE_UNIT = """\
+[Unit]
+Description=Wait until udev has seen all devices
+DefaultDependencies=no
+After=systemd-udev-trigger.service
+Before=shutdown.target
+Conflicts=shutdown.target
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=-/bin/udevadm settle --timeout=1800
+"""
 _RULES = ("etc/udev/rules.d", "lib/udev/rules.d")
 _EBS = "Amazon Elastic Block Store"
 
@@ -45,21 +55,15 @@ def add_command_port(root: HostRoot) -> None:
         root.write(f"{_UNITS}/{target}.target.d/50-embedded-ec2.conf", "[Unit]\nWants=embedded-ec2-commands.service\n")
 
 
-def lift_time_limits(root: HostRoot, layout: Layout) -> None:
+def lift_time_limits(root: HostRoot) -> None:
     """Keep systemd from giving up on what is only slow because it is emulated.
 
-    Only the devices that exist get more time. For any other, the boot fails after 90 s, as on EC2.
+    The wait for a device keeps its limit, but only begins once udev is done. So one that is missing fails as on EC2.
     """
     for kind, text in _PATIENCE.items():
         root.write(f"{_UNITS}/{kind}.d/50-embedded-ec2.conf", text)
-    devices = ["/dev/ttyS0"]
-    for one in layout.partitions:
-        tags = {"uuid": one.fs_uuid, "label": one.label, "partuuid": layout.partuuid(one), "partlabel": one.name}
-        devices += [f"/dev/disk/by-{tag}/{value}" for tag, value in tags.items() if value]
-    entries = fstab.parse(root.text("etc/fstab"))
-    devices += [entry.source for entry in entries if entry.source.startswith("/dev/nvme0n1")]
-    for device in devices:
-        root.write(f"{_UNITS}/{unit_name(device)}.device.d/50-embedded-ec2.conf", _DEVICE_PATIENCE)
+    root.write(f"{_UNITS}/embedded-ec2-settle.service", _SETTLE_UNIT)
+    root.write(f"{_UNITS}/sysinit.target.d/51-embedded-ec2.conf", "[Unit]\nWants=embedded-ec2-settle.service\n")
 
 
 def keep_addresses(root: HostRoot) -> None:
@@ -68,16 +72,6 @@ def keep_addresses(root: HostRoot) -> None:
     QEMU translates a library anew for each address at which it is loaded, which doubles the time of every start.
     """
     root.write("usr/lib/sysctl.d/00-embedded-ec2.conf", "kernel.randomize_va_space = 0\n")
-
-
-def unit_name(path: str) -> str:
-    r"""Escape a path as systemd-escape(1) does.
-
-    >>> print(unit_name("/dev/disk/by-label/cloudimg-rootfs"))
-    dev-disk-by\x2dlabel-cloudimg\x2drootfs
-    """
-    escaped = re.sub(r"[^A-Za-z0-9:_./]", lambda found: "".join(rf"\x{byte:02x}" for byte in found[0].encode()), path)
-    return escaped.strip("/").replace("/", "-")
 
 
 def has_ebs_rules(root: HostRoot) -> bool:

@@ -96,7 +96,7 @@ class QemuGuest:
             additions.add_command_port(root)
             additions.name_devices(root, spec, {device: one.volume_id for device, one in spec.volumes.items()})
             if not self._kvm:
-                additions.lift_time_limits(root, layout)
+                additions.lift_time_limits(root)
                 additions.keep_addresses(root)
             disk = disks.new_disk(spec.root_volume_gib)
             self._disks[additions.serial_of(f"vol{spec.instance_id[1:]}")] = disk
