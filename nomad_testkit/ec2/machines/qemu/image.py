@@ -79,8 +79,8 @@ def expected_kernel(menu: grub_menu.Menu, installed: list[str]) -> tuple[str, st
 
 def _obstacle(root: HostRoot, layout: Layout) -> str:
     kernel = grub_menu.booted_kernel(root)
-    # A vendor's disk had a kernel: if a build has removed it, the boot has to show that.
-    if not kernel and not (layout.is_vendors and root.is_file(grub_menu.MENU)):
+    # An image with GRUB's menu has had a kernel: if a build has removed it, the boot has to show that.
+    if not kernel and not root.is_file(grub_menu.MENU):
         return NO_KERNEL
     if (architecture := os.uname().machine) != "x86_64":
         return f"only x86_64 is booted, and this machine is {architecture}"
