@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any
@@ -20,6 +21,8 @@ from nomad_testkit.targets.base import as_target, find_instances
 
 _WOULD_END_IT = ["HealthCheck", "ReplaceUnhealthy", "AZRebalance", "AlarmNotification", "ScheduledActions"]
 """The processes of a group that could terminate a host which is slow to boot."""
+_HEARTBEAT_SECONDS = 10.0
+"""A hook waits at least 30 s."""
 _METADATA_OPTIONS = ("HttpTokens", "HttpPutResponseHopLimit", "HttpEndpoint", "InstanceMetadataTags")
 
 
@@ -48,9 +51,32 @@ def _from_group(cluster: Cluster, group: Mapping[str, Any]) -> Iterator[str]:
         if not new:
             raise DeployError(f"{name} has launched no further host; see its scaling activities")
         try:
-            yield new[0]
+            with _heartbeats(cluster, name, new[0]):
+                yield new[0]
         finally:
             _cut_power(cluster, new[0])
+
+
+@contextmanager
+def _heartbeats(cluster: Cluster, group: str, instance_id: str) -> Iterator[None]:
+    """Keep a group's lifecycle hooks from abandoning a host that is slower than on EC2."""
+    autoscaling, is_over = as_target(cluster.target).client("autoscaling"), threading.Event()
+    hooks = autoscaling.describe_lifecycle_hooks(AutoScalingGroupName=group)["LifecycleHooks"]
+    names = [hook["LifecycleHookName"] for hook in hooks if hook["LifecycleTransition"].endswith("LAUNCHING")]
+
+    def beat() -> None:
+        while names and not is_over.wait(_HEARTBEAT_SECONDS):
+            for name in names:
+                with suppress(*AWS_ERRORS):  # the host has completed the action
+                    autoscaling.record_lifecycle_action_heartbeat(
+                        AutoScalingGroupName=group, LifecycleHookName=name, InstanceId=instance_id
+                    )
+
+    threading.Thread(target=beat, name="lifecycle heartbeats", daemon=True).start()
+    try:
+        yield
+    finally:
+        is_over.set()
 
 
 def _tag(group: str) -> dict[str, Any]:
