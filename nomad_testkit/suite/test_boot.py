@@ -63,7 +63,7 @@ def test_it_boots_and_joins(launched: VirtualClient, nomad_settings: Settings) -
 @finds(*BOOT_RULES)
 def test_its_settings_are_in_effect(joined: VirtualClient) -> None:
     """It comes before the jobs, whose networks load modules and change sysctls."""
-    require_none(Defect(one.rule, one.found, one.subject) for one in joined.new_findings())
+    require_none(Defect(one.rule, one.found, one.subject) for one in joined.findings())
 
 
 def test_it_runs_jobs(joined: VirtualClient) -> None:
@@ -71,8 +71,8 @@ def test_it_runs_jobs(joined: VirtualClient) -> None:
         joined.run_jobs()
 
 
-@finds(*BOOT_RULES)
+@finds(*(rule for rule in BOOT_RULES if rule != "boot-kernel"))
 def test_it_survives_a_reboot(joined: VirtualClient, nomad_settings: Settings) -> None:
     with skipped_if_not_booted():
         joined.reboot(nomad_settings.timeout)
-    require_none(Defect(one.rule, f"after a reboot: {one.found}", one.subject) for one in joined.new_findings())
+    require_none(Defect(one.rule, f"after a reboot: {one.found}", one.subject) for one in joined.findings())

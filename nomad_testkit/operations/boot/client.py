@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
@@ -115,7 +115,6 @@ class VirtualClient:
     has_failed: bool = False
     """Whether the wait for its join has ended without one."""
     _driver_wait: Deadline | None = None
-    _reported: set[tuple[str, str]] = field(default_factory=set)
 
     def await_join(self, within: float) -> None:
         """Wait until it has booted, and is a ready client with all drivers."""
@@ -169,21 +168,18 @@ class VirtualClient:
             return Pending("its boot is over, but it has no address or no sshd yet")
         return Ok("it has booted")
 
-    def new_findings(self) -> list[Finding]:
-        """List what the AMI configures and is not in effect, without what an earlier call has listed."""
+    def findings(self) -> list[Finding]:
+        """List what the AMI configures and is not in effect."""
         seen = observe(self.progress.run)
         found = [*self._findings(seen), *in_effect.root_size(seen)]
         if self.progress.boots == 1:  # user data may have installed another kernel before a further boot
             found += in_effect.kernel(seen, self.facts)
         untested = [one.found for one in found if one.rule == in_effect.NOT_TESTED]
         substitutions.record(f"not tested in the virtual machine: {what}" for what in untested)
-        new = [
-            one for one in found if one.rule != in_effect.NOT_TESTED and (one.rule, one.subject) not in self._reported
-        ]
-        self._reported.update((one.rule, one.subject) for one in new)
-        if new:
+        wrong = [one for one in found if one.rule != in_effect.NOT_TESTED]
+        if wrong:
             self.keep_console()
-        return new
+        return wrong
 
     def _findings(self, seen: Observation) -> list[Finding]:
         return in_effect.findings(seen, needs_ena=self.progress.machine["nitro"])
