@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 from bootable_disks import SCRIPTS, Team, vendor_disk, vendor_root
+from opentofu import cli_configuration, get_opentofu, get_provider_mirror, get_utility_mirrors
 
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images.lookup import CANONICAL, DEBIAN
 
 VENDORS = {
@@ -23,10 +25,15 @@ VENDORS = {
 
 @pytest.fixture(scope="session")
 def team(tmp_path_factory: pytest.TempPathFactory) -> Team:
-    folder = tmp_path_factory.mktemp("team")
-    return Team(
-        folder, {**os.environ, "NOMAD_TESTKIT_STATE": str(folder / "state"), "NOMAD_TESTKIT_SOURCE_MIRROR": "off"}
-    )
+    folder, cache = tmp_path_factory.mktemp("team"), Cache()
+    providers = cli_configuration(get_provider_mirror(cache, print), folder, *get_utility_mirrors(cache, print))
+    variables = {
+        "NOMAD_TESTKIT_STATE": str(folder / "state"),
+        "NOMAD_TESTKIT_SOURCE_MIRROR": "off",
+        "NOMAD_TESTKIT_TERRAFORM": str(get_opentofu(cache, print)),
+        "TF_CLI_CONFIG_FILE": str(providers),
+    }
+    return Team(folder, {**os.environ, **variables})
 
 
 @pytest.fixture(scope="session")

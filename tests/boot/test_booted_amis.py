@@ -9,6 +9,7 @@ import pytest
 from bootable_disks import Team
 
 DEFECTS = Path(__file__).with_name("defects")
+FOREIGN = Path(__file__).parents[1] / "terraform" / "foreign"
 STOPPING = {
     "grub-modules-removed": [r"stops in GRUB: error: file .*normal\.mod", "run grub-install"],
     "grub-menu-empty": ["stops in GRUB", "look at /boot/grub/grub.cfg"],
@@ -75,3 +76,14 @@ def test_settings_that_are_not_in_effect(team: Team, upgraded: Callable[[str], s
     assert [defect for defect, cause in SILENT.items() if not re.search(cause, errors)] == []
     assert "boot-kernel-argument: the kernel lacks the argument audit=1 of /etc/default/grub.d/95-audit.cfg" in errors
     assert "/var/spare" not in errors
+
+
+def test_a_client_without_a_group_is_copied(team: Team, upgraded: Callable[[str], str], tmp_path: Path) -> None:
+    """This team has no key pair, no open port and no Consul, and Nomad's unit has another name."""
+    configuration = (FOREIGN / "main.tf").read_text()
+    plain = configuration[: configuration.index('resource "aws_instance" "grafana"')]
+    (tmp_path / "main.tf").write_text(plain + configuration[configuration.index('output "root_token"') :])
+    ami = upgraded("debian")
+    done = team.suite(f"--nomad-infrastructure={tmp_path}", f"--nomad-ami={ami}", "--nomad-var=team=a", *WITHOUT_JOBS)
+    assert done.returncode == 0
+    assert "2 passed" in done.stdout

@@ -87,8 +87,13 @@ class Team:
 
     def boot(self, ami: str, *options: str) -> subprocess.CompletedProcess[str]:
         """Run the suite `boot` on the smallest cluster."""
-        suite = ("--pyargs", "nomad_testkit.suite", "-m", "boot", "-p", "no:cacheprovider")
-        done = self._python("pytest", *suite, f"--nomad-ami={ami}", "--nomad-servers=1", "--nomad-clients=1", *options)
+        return self.suite(f"--nomad-ami={ami}", "--nomad-servers=1", "--nomad-clients=1", *options)
+
+    def suite(self, *options: str) -> subprocess.CompletedProcess[str]:
+        """Run the suite `boot`."""
+        done = self._python(
+            "pytest", "--pyargs", "nomad_testkit.suite", "-m", "boot", "-p", "no:cacheprovider", *options
+        )
         print(done.stdout, done.stderr)
         return done
 

@@ -20,6 +20,7 @@ from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import Group, Record, read_record, write_record
+from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import ExampleError, PackerError
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import preflight, steps, suites
@@ -250,6 +251,25 @@ def test_the_suites_fit_the_example(ini: str, marks: str, nights: Nights) -> Non
     Path("pytest.ini").write_text(f"[pytest]\n{ini}\n")
     nights.night(True)
     assert marks in nights.options
+
+
+@pytest.mark.parametrize(
+    ("has_kvm", "options", "boots", "may_skip"),
+    [(True, (), True, True), (False, (), False, False), (False, ("--boot",), True, False)],
+)
+def test_a_night_boots_the_kernel_or_says_that_it_has_not(
+    nights: Nights,
+    monkeypatch: pytest.MonkeyPatch,
+    has_kvm: bool,
+    options: tuple[str, ...],
+    boots: bool,
+    may_skip: bool,
+) -> None:
+    monkeypatch.setattr(accelerator, "has_kvm", lambda: has_kvm)
+    night = json_answer("nightly", "--ami", "ami-0123456789abcdef0", *options)
+    marks = nights.options[nights.options.index("-m") + 1].split()
+    assert ("boot" in marks, "boot" in nights.given("--nomad-may-skip")) == (boots, may_skip)
+    assert any(line.startswith("kernel not booted: ") for line in night["substitutions"]) != boots
 
 
 @pytest.mark.parametrize("key", ["nomad_example", "nomad_template", "nomad_template_var_file"])
