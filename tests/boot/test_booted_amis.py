@@ -70,7 +70,9 @@ def test_a_defect_stops_the_boot(team: Team, upgraded: Callable[[str], str], def
 
 def test_settings_that_are_not_in_effect(team: Team, upgraded: Callable[[str], str]) -> None:
     sound = team.folder / "without-sound-twins.sh"
-    sound.write_text("rm /swapfile /etc/modules-load.d/nomad.conf\nsed -i '/^.swapfile/d' /etc/fstab\n")
+    sound.write_text(
+        "swapoff /swapfile\nrm /swapfile /etc/modules-load.d/nomad.conf\nsed -i /^.swapfile/d /etc/fstab\n"
+    )
     ami = team.baked(upgraded("debian"), [sound, *(DEFECTS / f"{defect}.sh" for defect in SILENT)])
     errors = errors_of(team.boot(ami, *WITHOUT_JOBS))
     assert [defect for defect, cause in SILENT.items() if not re.search(cause, errors)] == []
