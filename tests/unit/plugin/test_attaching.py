@@ -66,7 +66,7 @@ def test_what_is_not_up_is_refused(account: AccountTarget) -> None:
 
 def test_an_example_that_has_changed_too_much_is_refused(tmp_path: Path) -> None:
     left_up("dev", example={"folder": str(tmp_path), "variables": {}})
-    with pytest.raises(SettingsError, match=r"the example of dev .* has changed: .*without example.toml"):
+    with pytest.raises(SettingsError, match=r"the infrastructure of dev .* has changed: .*without example.toml"):
         attached_example(DEV)
 
 
