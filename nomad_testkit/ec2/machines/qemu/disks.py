@@ -66,7 +66,7 @@ def write_root(tree: Path, layers: tuple[Path, ...], layout: Layout, disk: IO[by
         layer / container_storage.STORAGE for layer in layers if is_plain_folder(layer, container_storage.STORAGE)
     ]
     if stores and is_plain_folder(tree, container_storage.STORAGE):
-        run("mount", "--bind", stores[0], tree / container_storage.STORAGE, error=MachineError)
+        run("mount", "--bind", "-o", "ro", stores[0], tree / container_storage.STORAGE, error=MachineError)
     _write_partition(tree, layout.root, disk)
 
 
