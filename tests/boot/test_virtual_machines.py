@@ -58,7 +58,11 @@ def qemu_of(instance_id: str) -> Path:
 
 def test_it_is_an_instance_of_ec2(box: Box) -> None:
     assert box.run("systemd-detect-virt").strip() == "amazon"
-    assert box.run("cat /sys/class/dmi/id/board_asset_tag").strip() == box.instance_id == metadata(box, "instance-id")
+    assert (
+        box.run("cat /sys/class/dmi/id/board_asset_tag").strip()
+        == box.instance_id
+        == metadata(box, "meta-data/instance-id")
+    )
     assert f"inet {box.describe()['PrivateIpAddress']}/20 " in box.run("ip -o -4 address show ens5 dynamic")
     assert box.run("findmnt -no SOURCE /mnt").startswith("/dev/nvme")
     # This needs the resolver and the cloud's certificate.
