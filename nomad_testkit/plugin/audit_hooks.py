@@ -88,11 +88,15 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
     from nomad_testkit.amis.inspection.defects import ImageDefects
 
     defects: Sequence[Defect] = ()
+    place = None
     try:
         yield
     except ImageDefects as error:
-        defects = error.defects
-    _judge_image(pyfuncitem, checked, defects)
+        defects, place = error.defects, error.__traceback__
+    try:
+        _judge_image(pyfuncitem, checked, defects)
+    except CheckFailed as failure:  # shown at the test's own line
+        raise failure.with_traceback(place) from None
     return True
 
 

@@ -18,6 +18,7 @@ UNIT = "boot-unit"
 NOT_TESTED = ""
 """In the place of a rule: a virtual machine cannot show it."""
 
+_FSTAB = "/etc/fstab"
 _NEEDED_CONTROLLERS = ("cpu", "cpuset", "memory")
 _REMOTE = re.compile(r"nfs4?|efs|cifs|smb3|lustre|glusterfs|ceph|fuse(\..+)?")
 _RESTRICTIONS = ("noexec", "nosuid", "nodev", "ro")
@@ -147,7 +148,7 @@ def _is_missing(seen: Observation, entry: fstab.Entry) -> bool:
 
 def _place(entry: fstab.Entry) -> str:
     """Name a line of fstab without its options, which may hold a password."""
-    return f"/etc/fstab, line {entry.line} ({redact(entry.source)} {entry.target} {entry.kind})"
+    return f"{_FSTAB}, line {entry.line} ({redact(entry.source)} {entry.target} {entry.kind})"
 
 
 def mounts(seen: Observation) -> Iterator[Finding]:
@@ -167,7 +168,7 @@ def mounts(seen: Observation) -> Iterator[Finding]:
 def _not_mounted(seen: Observation, entry: fstab.Entry) -> Finding:
     if _is_remote(entry):
         return Finding(NOT_TESTED, entry.target, f"the network file system of {_place(entry)}")
-    why = "see its mount unit"
+    why = _error_of(seen, entry.target, ".mount")
     if _is_missing(seen, entry):
         if "nofail" in entry.options:
             return Finding(NOT_TESTED, entry.target, f"{_place(entry)}, whose optional device the host does not have")
@@ -195,8 +196,7 @@ def swap(seen: Observation) -> Iterator[Finding]:
         if is_missing and "nofail" in entry.options:
             yield Finding(NOT_TESTED, entry.source, f"{_place(entry)}, whose optional device the host does not have")
             continue
-        errors = [line.partition("] ")[2] for line in seen.lines("swap-errors")]
-        why = "the instance has no such device" if is_missing else next(iter(errors), "see its swap unit")
+        why = "the instance has no such device" if is_missing else _error_of(seen, entry.source, ".swap")
         yield Finding(SWAP, entry.source, f"the swap of {_place(entry)} is not active: {why}")
 
 
@@ -219,11 +219,8 @@ def root_size(seen: Observation) -> Iterator[Finding]:
 
 def units(seen: Observation) -> Iterator[Finding]:
     """Report every unit that has failed, or that systemd has left out of the boot."""
-    remote = {entry.target for entry in _entries(seen) if _is_remote(entry)}
-    for paragraph in re.split(r"\n(?=\S)", seen.text("failed-units")):
-        head, *journal = paragraph.splitlines() or [""]
-        unit, _, file = head.partition(":")
-        if unit and not (unit.endswith(".mount") and _mount_point(unit) in remote):
+    for unit, file, journal in _failed_units(seen):
+        if file != _FSTAB:  # those are reported by their lines
             what = f"{unit} of {file} has failed" if file else f"{unit} has failed"
             yield Finding(UNIT, unit, redact("\n".join([what, *journal])))
     for line in seen.lines("warnings"):
@@ -233,9 +230,22 @@ def units(seen: Observation) -> Iterator[Finding]:
             )
 
 
-def _mount_point(unit: str) -> str:
-    escaped = unit.removesuffix(".mount").replace("-", "/")
-    return "/" + re.sub(r"\\x([0-9a-f]{2})", lambda found: chr(int(found[1], 16)), escaped)
+def _failed_units(seen: Observation) -> Iterator[tuple[str, str, list[str]]]:
+    """Yield the name, the file and the last journal lines of each failed unit."""
+    for paragraph in filter(None, re.split(r"\n(?=\S)", seen.text("failed-units"))):
+        head, *journal = paragraph.splitlines()
+        unit, _, file = head.partition(":")
+        yield unit, file, journal
+
+
+def _error_of(seen: Observation, path: str, suffix: str) -> str:
+    """Return what mount or swapon has said about a path."""
+    for unit, _, journal in _failed_units(seen):
+        escaped = unit.removesuffix(suffix).replace("-", "/")
+        named = "/" + re.sub(r"\\x([0-9a-f]{2})", lambda found: chr(int(found[1], 16)), escaped)
+        if unit.endswith(suffix) and named == path and journal:
+            return redact(journal[0].strip())
+    return "its unit has not run"
 
 
 def awaited(seen: Observation) -> list[str]:

@@ -78,7 +78,10 @@ def module(*result: str) -> dict[str, list[str]]:
         ({"fstab": [ROOT, "UUID=1 /a ext4 nofail"]}, [("not tested", "/a")]),
         ({"fstab": [ROOT, "PARTUUID=ab /a ext4 nofail"]}, [("boot-mount", "/a")]),
         ({"fstab": [ROOT, "UUID=1 /a ext4 noauto"]}, []),
-        ({"fstab": [ROOT, "fs-1:/ /a-b efs tls"], "failed-units": [r"a\x2db.mount:"]}, [("not tested", "/a-b")]),
+        (
+            {"fstab": [ROOT, "fs-1:/ /a-b efs tls"], "failed-units": [r"a\x2db.mount:/etc/fstab"]},
+            [("not tested", "/a-b")],
+        ),
         ({"fstab": ["PARTUUID=ab / ext4 nosuid"]}, [("boot-mount", "/")]),
         ({"mounts": ["/dev/nvme0n1p1 / ext4 ro 0 0"]}, [("boot-mount", "/")]),
         ({"fstab": [ROOT, "/swap none swap sw"]}, [("boot-swap", "/swap")]),
@@ -100,6 +103,13 @@ def module(*result: str) -> dict[str, list[str]]:
 )
 def test_what_is_in_effect(changes: dict[str, list[str]], expected: list[tuple[str, str]]) -> None:
     assert judged(changes) == expected
+
+
+def test_a_swap_file_is_reported_once_with_the_error_of_swapon() -> None:
+    failed = [r"my\x2dswap.swap:/etc/fstab", "    swapon: it appears to have holes."]
+    seen = Observation({**SOUND, "fstab": [ROOT, "/my-swap none swap sw"], "failed-units": failed})
+    (finding,) = in_effect.findings(seen, needs_ena=True)
+    assert finding.found.endswith("is not active: swapon: it appears to have holes.")
 
 
 def test_a_password_in_fstab_is_not_shown() -> None:
