@@ -27,6 +27,8 @@ _DELEGATED = ("cgroup.procs", "cgroup.threads", "cgroup.subtree_control", "tasks
 """Files that the owner of a delegated cgroup has to write (cgroups(7), "Cgroups delegation")."""
 _USUAL_WEIGHTS = {"cpu.shares": 1024, "cpu.weight": 100}
 """The files with a cgroup's share of the processors, in version 1 and 2."""
+_PREFERENCE = 16
+"""The factor of a preferred host's share: enough for one processor among a dozen busy hosts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +97,7 @@ class CgroupTree:
             )
         self.parents = {folder / name: v2 for folder, v2 in hierarchies.items()}
         self._booting: set[str] = set()
+        self._preferred: set[str] = set()
 
     @classmethod
     def of_parents(cls, parents: dict[str, bool]) -> CgroupTree:
@@ -157,6 +160,12 @@ class CgroupTree:
         self._weigh(host, halvings=len(self._booting))
         self._booting.add(host)
 
+    def prefer(self, host: str) -> None:
+        """Give `host`, and its cloud, the processor before others, until `remove`."""
+        self._preferred.add(host)
+        self._weigh(host, halvings=0)
+        self._weigh("", halvings=0)
+
     def has_booted(self, host: str) -> None:
         """Give all hosts the same processor time again, once none boots any more."""
         self._booting.discard(host)
@@ -171,9 +180,12 @@ class CgroupTree:
         return [(parent, name) for parent in self.parents for name in _USUAL_WEIGHTS if (parent / name).exists()]
 
     def _weigh(self, host: str, *, halvings: int) -> None:
+        """Set the share of a host, or of the whole cloud if the name is empty."""
+        is_preferred = host in self._preferred if host else bool(self._preferred)
+        factor = _PREFERENCE if is_preferred else 1
         for parent, name in self._weights:
             with contextlib.suppress(OSError):  # the host has ended
-                (parent / host / name).write_text(str(max(2, _USUAL_WEIGHTS[name] >> halvings)))
+                (parent / host / name).write_text(str(max(2, factor * _USUAL_WEIGHTS[name] >> halvings)))
 
     def pids(self, host: str) -> list[int]:
         """List the processes of `host`, including systemd-nspawn."""
@@ -213,6 +225,9 @@ class CgroupTree:
     def remove(self, host: str) -> None:
         """Remove the cgroups of `host`, whose processes have ended."""
         self.has_booted(host)
+        if host in self._preferred:
+            self._preferred.remove(host)
+            self._weigh("", halvings=0)
         for parent in self.parents:
             _remove_tree(parent / host)
 

@@ -119,6 +119,8 @@ class QemuGuest:
         size = self._size()
         cgroups = self._cloud.cgroups.add(self._spec.instance_id)
         self._cloud.cgroups.limit_memory(self._spec.instance_id, (size.memory_mib << 20) + _QEMU_BYTES)
+        if not self._kvm:  # its clock runs on while it waits, and user data has time limits of its own
+            self._cloud.cgroups.prefer(self._spec.instance_id)
         hostname = self._spec.hostname.split(".")[0]
         with contextlib.ExitStack() as stack:
             taps = {
