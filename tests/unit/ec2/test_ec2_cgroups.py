@@ -137,3 +137,14 @@ def test_a_cgroup_may_vanish_while_its_tree_is_read(tmp_path: Path, monkeypatch:
     (host / "cron.service").mkdir()
     tree.destroy(Deadline.after(1))
     assert not host.exists()
+
+
+def test_a_preferred_host_and_its_cloud_have_more_until_it_ends(tmp_path: Path) -> None:
+    tree, host = host_tree(tmp_path, "cpu.shares")
+    clouds = host.parent / "cpu.shares"
+    clouds.write_text("1024")
+    tree.prefer(host.name)
+    tree.has_booted("i-2")
+    assert [path.read_text() for path in (clouds, host / "cpu.shares")] == ["16384", "16384"]
+    tree.remove(host.name)
+    assert clouds.read_text() == "1024"
