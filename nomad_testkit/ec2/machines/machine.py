@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import socket
 import threading
 from collections.abc import Callable
@@ -12,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from nomad_testkit.ec2.machines.boot_budget import Slot
-from nomad_testkit.ec2.machines.runtime import Cloud, Exit, PowerAction, Runtime
+from nomad_testkit.ec2.machines.runtime import Cloud, Exit, PowerAction, Runtime, log_end
 from nomad_testkit.ec2.machines.spec import EXPLANATION, MachineSpec
 from nomad_testkit.errors import MachineError, TestkitError
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
@@ -45,10 +44,7 @@ class Machine:
 
     def console(self) -> str:
         """Return the last 64 KiB of the host's console output."""
-        with contextlib.suppress(FileNotFoundError), (self._folder / "console.log").open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - _CONSOLE_BYTES))
-            return file.read().decode(errors="replace").replace("\r\n", "\n")
-        return ""
+        return log_end(self._folder / "console.log", _CONSOLE_BYTES).replace("\r\n", "\n")
 
     def explain(self, text: str) -> None:
         """Tell on the console why something fails on this host; only once, because programs try again."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import enum
+import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,6 +24,14 @@ SHUTDOWN_GRACE = 240.0
 """Seconds that a host may take to shut down before it is killed: as on EC2, enough for a unit that drains."""
 REACHABLE_GRACE = 180.0
 """Seconds after which a host fails its status checks if its sshd has not answered."""
+
+
+def log_end(path: Path, most_bytes: int) -> str:
+    """Return the end of a log that a host writes; empty if there is none yet."""
+    with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - most_bytes))
+        return file.read(most_bytes).decode(errors="replace")
+    return ""
 
 
 class PowerAction(enum.Enum):

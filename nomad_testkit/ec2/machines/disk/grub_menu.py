@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.kernel.modules import version_order
 
 MENU = "boot/grub/grub.cfg"
 _SAVED = "boot/grub/grubenv"
@@ -66,7 +67,7 @@ class Menu:
 def installed_kernels(root: HostRoot) -> list[str]:
     """List the versions of the kernels in /boot, the newest one last."""
     versions = [name.removeprefix(_KERNEL) for name in root.names("boot") if name.startswith(_KERNEL)]
-    return sorted(versions, key=lambda version: [int(part) for part in re.findall(r"[0-9]+", version)])
+    return sorted(versions, key=version_order)
 
 
 def booted_kernel(root: HostRoot) -> str:

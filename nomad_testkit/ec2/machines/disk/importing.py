@@ -15,7 +15,6 @@ from nomad_testkit.ec2.machines.disk.layout import BOOT, EFI, ROOT, SECTOR, Layo
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.programs import complete, find
 
-_EFI_TYPES = (layout.EFI_TYPE, "ef")
 _MOST_HEAD_BYTES = 4 << 20
 _MOST_CONTENT_BYTES = 256 << 20
 """Of a partition that is no directory of the image. Boot code is smaller, and of swap only the first page counts."""
@@ -50,7 +49,7 @@ def keep_disk(disk: Path, folder: Path, *, root_offset: int, has_boot: bool) -> 
         else:
             size = min(partition.size * SECTOR, _MOST_CONTENT_BYTES)
             _copy_bytes(disk, partition.start * SECTOR, size, folder / partition.content)
-            if partition.type in _EFI_TYPES and _unpack_efi(partition, folder):
+            if partition.type in layout.EFI_TYPES and _unpack_efi(partition, folder):
                 partition = replace(partition, mount=EFI)
         partitions.append(partition)
     first = min(partition.start for partition in partitions) * SECTOR

@@ -27,7 +27,9 @@ SECTOR = 512
 ROOT, BOOT, EFI = "/", "/boot", "/boot/efi"
 
 BIOS_TYPE = "21686148-6449-6e6f-744e-656564454649"
-EFI_TYPE = "c12a7328-f81f-11d2-ba4b-00a0c93ec93b"
+_EFI_TYPE = "c12a7328-f81f-11d2-ba4b-00a0c93ec93b"
+EFI_TYPES = (_EFI_TYPE, "ef")
+"""In a GPT, and in a DOS table."""
 BOOT_TYPE = "bc13c2ff-59e6-4262-a352-b275fd6f7172"
 _LINUX_TYPE = "0fc63daf-8483-4772-8e79-3d69d8477de4"
 _ID = "5a1c0de0-0000-4000-8000-{:012x}"
@@ -100,7 +102,7 @@ class Layout:
 
 
 _BIOS = Partition(14, 2048, 6144, BIOS_TYPE, _ID.format(14))
-_EFI = Partition(15, 8192, 253952, EFI_TYPE, _ID.format(15), mount=EFI, fs="vfat", fs_uuid="5A1C-0DE0")
+_EFI = Partition(15, 8192, 253952, _EFI_TYPE, _ID.format(15), mount=EFI, fs="vfat", fs_uuid="5A1C-0DE0")
 _BOOT = Partition(16, 262144, 2097152, BOOT_TYPE, _ID.format(16), mount=BOOT, fs="ext4", fs_uuid=_ID.format(0x116))
 _ROOT = Partition(1, 262144, 0, _LINUX_TYPE, _ID.format(1), mount=ROOT, fs="ext4", fs_uuid=_ID.format(0x101))
 _DEBIAN = Layout("gpt", _ID.format(0), (_BIOS, _EFI, _ROOT))

@@ -21,6 +21,11 @@ _PARAMETERS = {"nf_conntrack": {"hashsize": "262144"}, "nvme_core": {"io_timeout
 """Those that scripts write without having given them to modprobe."""
 
 
+def version_order(version: str) -> list[int]:
+    """Return the key that sorts the versions of kernels, the newest one last."""
+    return [int(part) for part in re.findall(r"[0-9]+", version)]
+
+
 def kernel_of(root: HostRoot) -> str:
     """Return the version of the newest kernel of an image, which its boot loader would start; empty if it has none."""
     indexed = [
@@ -28,7 +33,7 @@ def kernel_of(root: HostRoot) -> str:
         for version in root.names(_KERNELS)
         if any(root.is_file(f"{_KERNELS}/{version}/modules.{index}") for index in ("dep", "builtin"))
     ]
-    return max(indexed, key=lambda version: [int(part) for part in re.findall(r"[0-9]+", version)], default="")
+    return max(indexed, key=version_order, default="")
 
 
 def find_module(root: HostRoot, version: str, name: str) -> list[str]:

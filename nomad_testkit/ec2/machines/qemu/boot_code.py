@@ -28,7 +28,7 @@ def uses_uefi(root: HostRoot, layout: Layout, *, preferred: bool) -> bool:
     """Return whether an image is booted with UEFI rather than a BIOS."""
     if layout.is_vendors:
         has_bios = any(root.start(layouts.HEAD, _CODE_BYTES) or b"") or _is_reinstalled(root, layout)
-        has_uefi = any(one.type in (layouts.EFI_TYPE, "ef") for one in layout.partitions)
+        has_uefi = any(one.type in layouts.EFI_TYPES for one in layout.partitions)
     else:
         has_bios, has_uefi = (root.is_file(f"usr/lib/grub/{one}/modinfo.sh") for one in (_BIOS, _UEFI))
     return has_uefi and (preferred or not has_bios)

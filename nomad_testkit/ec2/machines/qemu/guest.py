@@ -21,7 +21,7 @@ from nomad_testkit.ec2.machines.qemu.image import BootFacts, boot_facts, merged
 from nomad_testkit.ec2.machines.qemu.jail import Jail
 from nomad_testkit.ec2.machines.qemu.process import QemuProcess
 from nomad_testkit.ec2.machines.qemu.tap import Tap
-from nomad_testkit.ec2.machines.runtime import REACHABLE_GRACE, Cloud, Exit, PowerAction
+from nomad_testkit.ec2.machines.runtime import REACHABLE_GRACE, Cloud, Exit, PowerAction, log_end
 from nomad_testkit.ec2.machines.spec import POWERED_ON, MachineSpec, Size, Volume
 from nomad_testkit.ec2.vpc.network import HostLink
 from nomad_testkit.errors import ImageError, MachineError
@@ -185,14 +185,12 @@ class QemuGuest:
     def describe(self) -> dict[str, Any]:
         """Return what EC2's API does not tell: the whole console, the firmware's screen, and how it runs."""
         return {
-            "console": _log(self._folder / "console.log"),
-            "screen": _log(self._folder / "jail" / hardware.SCREEN),
+            "console": log_end(self._folder / "console.log", _MOST_LOG_BYTES),
+            "screen": log_end(self._folder / "jail" / hardware.SCREEN, _MOST_LOG_BYTES),
             "kvm": self._kvm,
-            "uefi": self._uefi,
             "nitro": self._spec.nvme,
             "has_volumes": bool(self._spec.volumes),
             "takes_commands": self._qemu is not None and self._qemu.commands.is_ready,
-            "cpu_seconds": self._cloud.cgroups.cpu_seconds(self._spec.instance_id),
             "unsupported": list(self._unsupported),
         }
 
@@ -203,10 +201,3 @@ class QemuGuest:
         if self._jail is not None:
             self._jail.remove()
             self._cloud.ids.give_back(self._jail.user)
-
-
-def _log(path: Path) -> str:
-    with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
-        file.seek(max(0, file.seek(0, os.SEEK_END) - _MOST_LOG_BYTES))
-        return file.read(_MOST_LOG_BYTES).decode(errors="replace")
-    return ""
