@@ -11,14 +11,16 @@ from nomad_testkit.cluster.arrivals import await_sizes
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
+from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG
 from nomad_testkit.errors import CommandFailed, HostError, Lacking
 from nomad_testkit.faults.agents import at_once
 from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undoes
+from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_unsure
 from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
-from nomad_testkit.targets.base import as_target, instances
+from nomad_testkit.targets.base import as_target, find_instances, instances
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -245,3 +247,13 @@ def _ids(hosts: Sequence[Host]) -> list[str]:
 def _ec2(cluster: Cluster) -> EC2Client:
     client: EC2Client = as_target(cluster.target).client("ec2")
     return client
+
+
+@undoes("terminate virtual machines", UndoOrder.INSTANCE, ssh=False)
+def terminate_virtual_machines(cluster: Cluster, hosts: Sequence[Host]) -> None:
+    """Terminate the virtual machines of a run that no group has launched."""
+    ec2 = as_target(cluster.target).client("ec2")
+    if ids := list(find_instances(ec2, {f"tag:{RUNTIME_TAG}": [QEMU], f"tag:{RUN_TAG}": [cluster.run_id]})):
+        ec2.terminate_instances(InstanceIds=ids, SkipOsShutdown=True)
+        ec2.get_waiter("instance_terminated").wait(InstanceIds=ids, WaiterConfig={"Delay": 1, "MaxAttempts": 120})
+    cluster.refresh()

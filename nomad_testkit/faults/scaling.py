@@ -10,6 +10,7 @@ from typing import Any
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.faults.repairs import UndoOrder, undoes
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found, probe_aws, retry_transient
@@ -142,3 +143,15 @@ def restore_source(cluster: Cluster, hosts: Sequence[Host], *, group: str, sourc
     except AWS_ERRORS as error:
         if not is_not_found(error):
             raise
+
+
+def runtime_tag(group: str) -> dict[str, Any]:
+    """Return the tag by which a group launches virtual machines."""
+    place = {"ResourceId": group, "ResourceType": "auto-scaling-group"}
+    return {**place, "Key": RUNTIME_TAG, "Value": QEMU, "PropagateAtLaunch": True}
+
+
+@undoes("launch containers", UndoOrder.INSTANCE, ssh=False)
+def launch_containers(cluster: Cluster, hosts: Sequence[Host], *, group: str) -> None:
+    """Remove that tag from a group."""
+    as_target(cluster.target).client("autoscaling").delete_tags(Tags=[runtime_tag(group)])

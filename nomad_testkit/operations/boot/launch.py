@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any
 
@@ -13,9 +13,17 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG
 from nomad_testkit.errors import DeployError
 from nomad_testkit.faults import instances
-from nomad_testkit.faults.repairs import Repairs, UndoOrder, undoes
-from nomad_testkit.faults.scaling import await_launch, group_with, members, restore_size, scaling_group, update
-from nomad_testkit.runs.tags import RUN_TAG
+from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.faults.scaling import (
+    await_launch,
+    group_with,
+    launch_containers,
+    members,
+    restore_size,
+    runtime_tag,
+    scaling_group,
+    update,
+)
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import as_target, find_instances
 
@@ -43,8 +51,8 @@ def _from_group(cluster: Cluster, group: Mapping[str, Any]) -> Iterator[str]:
         sizes = {"desired": desired, "largest": largest}
         repairs.plan(f"restore the size of {name}", restore_size, cluster, [], group=name, known=known, **sizes)
         with Repairs() as tagging:
-            tagging.plan(f"let {name} launch containers again", _untag, cluster, [], group=name)
-            as_target(cluster.target).client("autoscaling").create_or_update_tags(Tags=[_tag(name)])
+            tagging.plan(f"let {name} launch containers again", launch_containers, cluster, [], group=name)
+            as_target(cluster.target).client("autoscaling").create_or_update_tags(Tags=[runtime_tag(name)])
             update(cluster, name, DesiredCapacity=desired + 1, MaxSize=max(largest, desired + 1))
             await_launch(cluster, name)
         new = [one for one in members(scaling_group(cluster, name)) if one not in known]
@@ -79,16 +87,6 @@ def _heartbeats(cluster: Cluster, group: str, instance_id: str) -> Iterator[None
         is_over.set()
 
 
-def _tag(group: str) -> dict[str, Any]:
-    place = {"ResourceId": group, "ResourceType": "auto-scaling-group"}
-    return {**place, "Key": RUNTIME_TAG, "Value": QEMU, "PropagateAtLaunch": True}
-
-
-@undoes("launch containers", UndoOrder.INSTANCE, ssh=False)
-def _untag(cluster: Cluster, hosts: Sequence[Host], *, group: str) -> None:
-    as_target(cluster.target).client("autoscaling").delete_tags(Tags=[_tag(group)])
-
-
 def _cut_power(cluster: Cluster, instance_id: str) -> None:
     """Spare a host that may hang its shutdown, which would take four minutes."""
     with suppress(*AWS_ERRORS):  # it has ended
@@ -101,17 +99,8 @@ def _from_instance(cluster: Cluster, model: Host) -> Iterator[str]:
     ec2 = as_target(cluster.target).client("ec2")
     request = _copy_of(ec2, model.instance_id)
     with instances.stop(cluster, [model], replaced=False), Repairs() as repairs:
-        repairs.plan("terminate the virtual machine", _terminate_virtual_machines, cluster, [])
+        repairs.plan("terminate the virtual machine", instances.terminate_virtual_machines, cluster, [])
         yield ec2.run_instances(MinCount=1, MaxCount=1, **request)["Instances"][0]["InstanceId"]
-
-
-@undoes("terminate virtual machines", UndoOrder.INSTANCE, ssh=False)
-def _terminate_virtual_machines(cluster: Cluster, hosts: Sequence[Host]) -> None:
-    ec2 = as_target(cluster.target).client("ec2")
-    if ids := list(find_instances(ec2, {f"tag:{RUNTIME_TAG}": [QEMU], f"tag:{RUN_TAG}": [cluster.run_id]})):
-        ec2.terminate_instances(InstanceIds=ids, SkipOsShutdown=True)
-        ec2.get_waiter("instance_terminated").wait(InstanceIds=ids, WaiterConfig={"Delay": 1, "MaxAttempts": 120})
-    cluster.refresh()
 
 
 def _copy_of(ec2: Any, instance_id: str) -> dict[str, Any]:

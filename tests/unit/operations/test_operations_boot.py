@@ -1,5 +1,8 @@
 """The verdicts on a virtual machine's console, and on what it has after its boot. tests/boot has real ones."""
 
+import subprocess
+import sys
+
 import pytest
 
 from nomad_testkit.ec2.machines.spec import POWERED_ON
@@ -122,3 +125,9 @@ def test_a_password_in_fstab_is_not_shown() -> None:
 def test_a_look_that_ends_early_judges_nothing() -> None:
     with pytest.raises(MachineError, match="ended early, in fstab"):
         parse("==> kernel\n6.1\n==> fstab\n")
+
+
+def test_a_process_that_only_recovers_can_undo_the_launch() -> None:
+    code = "import nomad_testkit.faults.recovery as recovery; print(*recovery.UNDO, sep='\\n')"
+    known = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
+    assert {"launch containers", "terminate virtual machines", "restore group size"} <= set(known.splitlines())
