@@ -39,6 +39,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from typing import Self
 
 
 @dataclass(frozen=True)
@@ -91,9 +92,10 @@ class TestkitError(Exception):
     """The cause in one line, for errors whose message begins with something else."""
     _causes: tuple[Cause, ...] = ()
 
-    def __init__(self, *args: object, causes: Iterable[Cause] = ()) -> None:
-        super().__init__(*args)
+    def with_causes(self, causes: Iterable[Cause]) -> Self:
+        """Set the causes, and return the error, as `with_traceback` does."""
         self.causes = tuple(causes)
+        return self
 
     @property
     def causes(self) -> tuple[Cause, ...]:

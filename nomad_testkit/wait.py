@@ -148,9 +148,8 @@ def wait_until(
         elapsed = deadline.clock() - started
         if isinstance(answer, Broken):
             broken = BrokenError(
-                f"waited for {what}{place}; it can no longer come: {answer.reason} (after {elapsed:.1f} s)",
-                causes=answer.causes or [Cause("broken", stable(what))],
-            )
+                f"waited for {what}{place}; it can no longer come: {answer.reason} (after {elapsed:.1f} s)"
+            ).with_causes(answer.causes or [Cause("broken", stable(what))])
             broken.seen, broken.cause = answer.reason, f"{what}: {answer.reason}"
             raise broken
         if answer.seen != last and on_pending is not None:
@@ -158,9 +157,8 @@ def wait_until(
         last = answer.seen
         if final:
             late = WaitTimeout(
-                f"waited for {what}{place}; last seen: {last or 'nothing'} (after {elapsed:.1f} s and {tries} tries)",
-                causes=answer.causes or [Cause("timeout", stable(what))],
-            )
+                f"waited for {what}{place}; last seen: {last or 'nothing'} (after {elapsed:.1f} s and {tries} tries)"
+            ).with_causes(answer.causes or [Cause("timeout", stable(what))])
             late.seen = f"{last or 'nothing was seen'}, after {elapsed:.0f} s"
             late.cause = f"{what}: {late.seen}"
             raise late

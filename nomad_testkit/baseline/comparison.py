@@ -247,7 +247,7 @@ def require_no_loss(losses: Sequence[Difference], since: str) -> None:
     first, *others = lines(losses)
     more = f" (and {len(others)} more)" if others else ""
     message = [f"lost since {since}: {first}{more}", *(f"- {line}" for line in others), f"remedy: {REMEDY}"]
-    raise CheckFailed("\n".join(message), causes=[loss.cause() for loss in losses])
+    raise CheckFailed("\n".join(message)).with_causes([loss.cause() for loss in losses])
 
 
 def has_finding(record: Record, rule: str, found: str) -> bool:

@@ -335,7 +335,7 @@ class _Rounds:
         causes = [cause for check, verdict in chosen.items() for cause in _causes(check, verdict)]
         report = _report(chosen, len(self._checks), self._deadline.clock() - self._started, self._tries)
         headline, _, rest = with_names(report + explained(self._cluster), self._names).partition("\n")
-        return CheckFailed(f"{names_alone(headline)}\n{rest}", causes=named(causes, self._names))
+        return CheckFailed(f"{names_alone(headline)}\n{rest}").with_causes(named(causes, self._names))
 
     def _ask(self, checks: Sequence[Check[Any]]) -> None:
         for check, verdict in zip(checks, verdicts(self._cluster, checks), strict=True):

@@ -211,9 +211,8 @@ class Readiness:
                 host.rename(names[host.instance_id])  # for the evidence
             # A Broken result already says where and why.
             stuck = "" if self.watch.broken else stuck_hosts(self._stuck(names), self.target)
-            explained_error = type(error)(
-                with_names(f"{error}{explain()}{stuck}", names), causes=named(error.causes, names)
-            )
+            explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names))
+            explained_error.causes = named(error.causes, names)
             explained_error.cause = with_names(brief(error.cause), names)
             raise explained_error from None
         self.timings[name] = self.boot.ended(name)

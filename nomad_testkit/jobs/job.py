@@ -336,9 +336,8 @@ def _register_new(job: Job) -> None:
 def _taken(job: Job) -> UsageError:
     return UsageError(
         f"keep_id=True: expected no job {job.id!r} in the namespace {job.namespace}, found one (a stopped job or "
-        "a child job counts too); purge it if it is yours, or omit keep_id",
-        causes=[Cause(ID_TAKEN, stable(job.id))],
-    )
+        "a child job counts too); purge it if it is yours, or omit keep_id"
+    ).with_causes([Cause(ID_TAKEN, stable(job.id))])
 
 
 def prepare(

@@ -66,9 +66,9 @@ def _unparsable(source: JobSource, message: str, *, is_hcl1: bool = False) -> Us
     """Return the error for a job that Nomad cannot parse; one in HCL1 gets a remedy, as from Nomad's command line."""
     text, subject = f"{source.label}: Nomad cannot parse this job: {message}", stable(source.label)
     if not is_hcl1:
-        return UsageError(text, causes=[Cause(UNPARSABLE, subject)])
+        return UsageError(text).with_causes([Cause(UNPARSABLE, subject)])
     remedy = "convert it with `nomad job run -hcl1 -output`, and use the JSON"
-    return UsageError(f"{text} (it is written in HCL1: {remedy})", causes=[Cause(IN_HCL1, subject, remedy=remedy)])
+    return UsageError(f"{text} (it is written in HCL1: {remedy})").with_causes([Cause(IN_HCL1, subject, remedy=remedy)])
 
 
 def _is_hcl1(nomad: NomadClient, text: str) -> bool:

@@ -169,7 +169,7 @@ class Joining:
             if self.hosts and not self._watch.broken:  # a host that has failed has told why
                 logs = stuck_hosts([(host.name, host) for host in self.hosts], as_target(self._cluster.target))
             causes = named(error.causes, {host.instance_id: host.name for host in self.hosts})
-            raise DeployError(f"{error.seen}{logs}{explained(self._cluster)}", causes=causes) from None
+            raise DeployError(f"{error.seen}{logs}{explained(self._cluster)}").with_causes(causes) from None
 
     def close(self) -> None:
         """Stop watching."""

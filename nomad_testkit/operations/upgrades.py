@@ -186,7 +186,7 @@ def _replace_program(agent: Agent, host: Host, old: str) -> None:
         back = f"mv -fT {kept} {program} && systemctl reset-failed {unit}; systemctl restart {unit}"
         host.run(back, sudo=True, timeout=RESTART_SECONDS)
         said = f"{name} {agent.version} does not start on {host}, which has {old} again: {failure.told(error)}"
-        raise DeployError(said, causes=[failure.cause]) from error
+        raise DeployError(said).with_causes([failure.cause]) from error
     host.run(f"rm -f {kept}", sudo=True)
 
 

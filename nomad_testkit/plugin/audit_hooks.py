@@ -133,7 +133,7 @@ def _judge_image(item: pytest.Item, checked: Sequence[str], defects: Sequence[De
         return
     text = _image_failure(result.findings, item.config)
     if topologies.used_by(item):  # as any failure of a cluster, it gets the evidence
-        raise CheckFailed(text, causes=[Cause(one.rule, " ".join(one.hosts)) for one in result.findings])
+        raise CheckFailed(text).with_causes([Cause(one.rule, " ".join(one.hosts)) for one in result.findings])
     pytest.fail(text, pytrace=False)
 
 

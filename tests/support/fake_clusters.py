@@ -77,7 +77,7 @@ def replace():
         if os.environ.get("FAIL_DEPLOYMENT"):
             from nomad_testkit.errors import BrokenError, Cause, RunEvidence, note_evidence
 
-            error = BrokenError("host i-1: unit consul failed", causes=[Cause("agent-failed", "consul")])
+            error = BrokenError("host i-1: unit consul failed").with_causes([Cause("agent-failed", "consul")])
             note_evidence(error, RunEvidence("nt-1", "/somewhere"))
             raise error
         roles = Roles(("servers",), ("servers",), ("clients",))

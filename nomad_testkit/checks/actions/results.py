@@ -110,7 +110,7 @@ class Trial:
             causes = [cause for result in failed for cause in result.causes]
             lines += [f"- {line}" for line in _first(failed)]
             lines += dict.fromkeys(f"remedy: {cause.remedy}" for cause in causes if cause.remedy)
-            raise CheckFailed("\n".join(lines), causes=causes)
+            raise CheckFailed("\n".join(lines)).with_causes(causes)
         if not warns and not any(isinstance(result.outcome, Ok) for result in results):
             raise NothingLookedAt(names_alone("; ".join(_first(results))) or f"needs {needs}")
 

@@ -215,7 +215,7 @@ class VirtualClient:
             as_target(cluster.target).client("ec2").reboot_instances(InstanceIds=[host.instance_id])
             wait_until("its next boot", probe, deadline=Deadline.after(seconds), interval=_INTERVAL)
             if failure := failure_of(cluster, host, expected, seconds):
-                raise CheckFailed(failure.reason, causes=failure.causes)
+                raise CheckFailed(failure.reason).with_causes(failure.causes)
 
     def _joined_host(self) -> Host:
         assert self.host is not None
@@ -238,7 +238,7 @@ class VirtualClient:
                 lines = self._with_explanations(lines, seen, error.causes)
             lines[0] = f"{self.host or self.progress.instance_id} {what} as a virtual machine: {lines[0]}"
             lines.append(f"its whole console: {self.keep_console()}")
-            raise CheckFailed(redact("\n".join(lines)), causes=error.causes) from None
+            raise CheckFailed(redact("\n".join(lines))).with_causes(error.causes) from None
 
     def _last_look(self) -> Observation | None:
         try:

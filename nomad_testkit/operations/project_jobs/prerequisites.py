@@ -73,7 +73,7 @@ def run_pre_script(cluster: Cluster, script: Path) -> None:
     logger.info("jobs: running %s", script.name)
     with environment_of(cluster) as environment:
         if why := why_it_fails(script_command(script), environment, seconds=SCRIPT_SECONDS):
-            raise CheckFailed(f"the jobs' pre-script {script} {why}", causes=[Cause("pre-script", script.name)])
+            raise CheckFailed(f"the jobs' pre-script {script} {why}").with_causes([Cause("pre-script", script.name)])
     record(cluster, what)
 
 

@@ -115,4 +115,4 @@ def require_share_judged(events: Sequence[JobEvent], percent: float) -> None:
     if 100 * judged < percent * len(events):
         first = f"{judged} of {len(events)} jobs judged, expected {percent:g}% or more by nomad_job_min_judged"
         lines = [first, *(f"- {event.job}: {event.cause}" for event in others)]
-        raise CheckFailed("\n".join(lines), causes=[Cause("too-few-jobs-judged")])
+        raise CheckFailed("\n".join(lines)).with_causes([Cause("too-few-jobs-judged")])

@@ -117,7 +117,7 @@ def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float
 def _raise(failures: Mapping[str, Broken | None]) -> None:
     if failed := {what: why for what, why in failures.items() if why}:
         lines = [f"{what}: {why.reason}" for what, why in failed.items()]
-        raise CheckFailed("\n".join(lines), causes=causes_in(failed.values()))
+        raise CheckFailed("\n".join(lines)).with_causes(causes_in(failed.values()))
 
 
 def irreplaceable(cluster: Cluster, client: Host) -> str:

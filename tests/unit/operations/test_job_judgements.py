@@ -290,7 +290,7 @@ def test_a_driver_that_a_new_host_lacks_is_blamed_on_the_jobs_that_use_it(monkey
         node = {"Status": "ready", "Drivers": {"exec": {"Detected": True, "Healthy": True}}}
         verdict = HostsJoined((Mock(spec=Host),), tuple(drivers)).judge((Membership("clients-2", (), node),))
         assert isinstance(verdict, Pending)
-        raise DeployError(verdict.seen, causes=verdict.causes)
+        raise DeployError(verdict.seen).with_causes(verdict.causes)
 
     def allocation(driver: str) -> dict[str, Any]:
         job = {"TaskGroups": [{"Name": "g", "Tasks": [{"Driver": driver}]}]}

@@ -25,7 +25,7 @@ def test_check(nomad_cluster):
 
 def test_given():
     try:
-        raise CheckFailed("lost", causes=[Cause("loss", "a metric", "clients-0", "set it")])
+        raise CheckFailed("lost").with_causes([Cause("loss", "a metric", "clients-0", "set it")])
     except CheckFailed as error:
         raise RuntimeError("wrapped") from error
 

@@ -190,7 +190,7 @@ def test_a_host_without_its_agent_is_a_cause(monkeypatch: pytest.MonkeyPatch) ->
     ],
 )
 def test_only_failed_hosts_that_may_be_others_get_that_remedy(kind: str, hosts: list[str], groups: str) -> None:
-    error = BrokenError("its log mentions db-1", causes=[Cause(kind, host=name) for name in hosts])
+    error = BrokenError("its log mentions db-1").with_causes([Cause(kind, host=name) for name in hosts])
     readiness = Mock(await_hosts=Mock(side_effect=error))
     with pytest.raises(BrokenError):
         await_roles(Mock(hosts={"servers": 3, "vault": 1, "db": 2}), readiness, Mock())
