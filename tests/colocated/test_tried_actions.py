@@ -14,6 +14,7 @@ from nomad_testkit import Cluster, Host
 from nomad_testkit.checks import AdvertisedAddresses, NodesReady, actions
 from nomad_testkit.errors import NothingLookedAt
 from nomad_testkit.jobs.probes import job_network
+from nomad_testkit.operations.boot.jobs import run_jobs
 from nomad_testkit.suite import test_cluster as bundled
 
 NOMAD_FILE, CONSUL_FILE = "/opt/nomad/config/zz-planted.hcl", "/opt/consul/config/zz-planted.hcl"
@@ -157,3 +158,12 @@ def test_a_certificate_that_is_about_to_expire_fails_until_it_is_reloaded(cluste
         assert f"while {path} has another" in failure
         victim.run("systemctl reload consul", sudo=True)
         bundled.test_agents_serve_current_certificates(cluster)
+
+
+def test_a_booted_client_has_to_run_a_task_of_each_driver(cluster: Cluster) -> None:
+    host, eligibility = cluster.clients[0], "nomad node eligibility -self"
+    run_jobs(cluster, host, ["raw_exec"], within=SECONDS)
+    with planted(host, f"{eligibility} -disable", f"{eligibility} -enable"):
+        found = "\n".join(failures(lambda one: run_jobs(one, host, ["docker"], within=1), cluster))
+    assert "raw_exec task: " in found, "the node offers this driver"
+    assert "docker task: " in found, "the node should offer this driver"

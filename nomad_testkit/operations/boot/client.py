@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
@@ -11,9 +11,7 @@ from typing import cast
 from nomad_testkit import setup, substitutions
 from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.checks import Verdict
-from nomad_testkit.checks.actions.calls import has_bridge, http_probes, try_calls
-from nomad_testkit.checks.actions.results import Result, Trial
-from nomad_testkit.checks.actions.tasks import STARTS, drivers_of, started
+from nomad_testkit.checks.actions.tasks import STARTS
 from nomad_testkit.checks.host_state import node_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -31,16 +29,17 @@ from nomad_testkit.errors import (
     WaitTimeout,
 )
 from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.jobs.probes import Probe, driver_states
+from nomad_testkit.jobs.probes import driver_states
 from nomad_testkit.operations.boot import NO_KVM, NOT_BOOTED, in_effect
 from nomad_testkit.operations.boot.console import STOPPED
 from nomad_testkit.operations.boot.in_effect import Finding
+from nomad_testkit.operations.boot.jobs import run_jobs
 from nomad_testkit.operations.boot.launch import virtual_twin
 from nomad_testkit.operations.boot.observation import Observation, observe
 from nomad_testkit.operations.boot.progress import NO_ADDRESS, BootProgress
 from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.joining import DRIVER_MISSING, Joining, seconds_to_boot
-from nomad_testkit.operations.reboot.coming_back import Expected, failure_of, not_tried
+from nomad_testkit.operations.reboot.coming_back import Expected, failure_of
 from nomad_testkit.operations.reboot.hosts import client_groups, remove_nodes
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.base import as_target, find_instances
@@ -186,21 +185,8 @@ class VirtualClient:
 
     def run_jobs(self) -> None:
         """Require that a task of each driver runs, and that one in each kind of network answers."""
-        cluster, host, within = self.cluster, self._joined_host(), self.slowness * STARTS
-        node = once_started(lambda: node_of(cluster, host))
-        # No driver gets a second task: on an emulated host, one of exec takes a minute.
-        serving = {probe.driver for probe in http_probes(node)} if drivers_of(node) else set()
-        others = [(host, Probe(node, name)) for name in drivers_of(node) if name not in serving]
         with self._explained("cannot run jobs"):
-            with suppress(NothingLookedAt):  # its tasks run, but the security groups admit no caller
-                try_calls(cluster, within=within, only=host)
-            if others or not serving:
-                trial = Trial(cluster, "a task of each driver completes in a virtual machine")
-                with started(cluster, "batch", others, within) as tasks:
-                    results = [Result(host, f"{one.probe.driver} task", one.outcome) for one in tasks]
-                    trial.conclude(results, needs="a driver for a probe job")
-        if not has_bridge(node):
-            not_tried(cluster, f"bridge network on {host.name}", "needs the CNI plugins")
+            run_jobs(self.cluster, self._joined_host(), self.drivers, within=self.slowness * STARTS)
 
     def reboot(self, within: float) -> None:
         """Reboot it, and require that it is what it was before."""
