@@ -32,6 +32,7 @@ from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.jobs.probes import driver_states
 from nomad_testkit.operations.boot import NO_KVM, NOT_BOOTED, in_effect
 from nomad_testkit.operations.boot.console import STOPPED
+from nomad_testkit.operations.boot.excuses import excuse
 from nomad_testkit.operations.boot.in_effect import Finding
 from nomad_testkit.operations.boot.jobs import run_jobs
 from nomad_testkit.operations.boot.launch import virtual_twin
@@ -216,13 +217,14 @@ class VirtualClient:
             if isinstance(error, NothingLookedAt):
                 raise
             seen = self._last_look()
-            if unsupported := self._unsupported(seen, error.causes):
-                raise NotBooted(unsupported) from None
+            if why := self._excuse(seen, error.causes):
+                raise NotBooted(why) from None
             reason = error.seen if isinstance(error, BrokenError | WaitTimeout) else str(error)
             lines = reason.splitlines()
             if seen:
                 lines = self._with_explanations(lines, seen, error.causes)
             lines[0] = f"{self.host or self.progress.instance_id} {what} as a virtual machine: {lines[0]}"
+            lines += [f"perhaps related: {one}" for one in self.progress.machine["unsupported"]]
             lines.append(f"its whole console: {self.keep_console()}")
             raise CheckFailed(redact("\n".join(lines))).with_causes(error.causes) from None
 
@@ -232,12 +234,12 @@ class VirtualClient:
         except TestkitError:  # it has not reached its root
             return None
 
-    def _unsupported(self, seen: Observation | None, causes: Sequence[Cause]) -> str:
-        """Return what the host has needed, and only a container or EC2 has; empty if it is at fault itself."""
-        if seen and seen.lines("ena-only") and any(cause.kind == NO_ADDRESS for cause in causes):
-            return f"{seen.lines('ena-only')[0]} configures only interfaces with the driver ena, which QEMU lacks"
-        # It explains nothing that has happened before the root was mounted.
-        return "; ".join(self.progress.machine["unsupported"]) if seen else ""
+    def _excuse(self, seen: Observation | None, causes: Sequence[Cause]) -> str:
+        # A missing device explains nothing before the root is mounted, and a host that has joined does not need it.
+        if seen is None or self.has_joined:
+            return ""
+        machine = self.progress.machine
+        return excuse(seen, causes, machine["unsupported"], needs_ena=machine["nitro"])
 
     def _with_explanations(self, lines: list[str], seen: Observation, causes: Sequence[Cause]) -> list[str]:
         found = [one.found for one in self._findings(seen) if one.rule != in_effect.NOT_TESTED]

@@ -6,9 +6,11 @@ import sys
 import pytest
 
 from nomad_testkit.ec2.machines.spec import POWERED_ON
-from nomad_testkit.errors import MachineError
+from nomad_testkit.errors import Cause, MachineError
 from nomad_testkit.operations.boot import console, in_effect
+from nomad_testkit.operations.boot.excuses import excuse
 from nomad_testkit.operations.boot.observation import Observation, parse
+from nomad_testkit.operations.boot.progress import NO_ADDRESS
 
 PANIC = "[    2.1] Kernel panic - not syncing: VFS: Unable to mount root fs on unknown-block(0,0)"
 ROOT = "PARTUUID=ab / ext4 rw 0 1"
@@ -120,6 +122,24 @@ def test_a_password_in_fstab_is_not_shown() -> None:
     assert [one.found for one in in_effect.mounts(seen)] == [
         "the network file system of /etc/fstab, line 1 (//files/a /a cifs)"
     ]
+
+
+@pytest.mark.parametrize(
+    ("changes", "cause", "expected"),
+    [
+        ({}, "timeout", "no /dev/sdf"),
+        ({"failed-units": ["cloud-final.service:/lib/cloud-final.service"]}, "user-data-failed", "no /dev/sdf"),
+        ({"fstab": [ROOT, "/dev/sdf /data ext4 defaults"]}, console.STOPPED, "no /dev/sdf"),
+        ({"controllers": ["cpuset cpu"]}, "timeout", ""),
+        ({}, NO_ADDRESS, ""),
+        ({"ena-only": ["/etc/a.network"]}, NO_ADDRESS, "/etc/a.network configures only interfaces with the driver ena"),
+    ],
+)
+def test_a_missing_volume_excuses_only_what_it_can_cause(
+    changes: dict[str, list[str]], cause: str, expected: str
+) -> None:
+    found = excuse(Observation({**SOUND, **changes}), [Cause(cause)], ["no /dev/sdf"], needs_ena=True)
+    assert found.partition(",")[0] == expected
 
 
 def test_a_look_that_ends_early_judges_nothing() -> None:
