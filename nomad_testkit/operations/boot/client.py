@@ -27,6 +27,7 @@ from nomad_testkit.errors import (
     NothingLookedAt,
     TestkitError,
     WaitTimeout,
+    headline,
 )
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.jobs.probes import driver_states
@@ -63,7 +64,7 @@ def virtual_client(cluster: Cluster, artifacts: Path, *, may_emulate: bool) -> I
     """Launch the client, and remove it afterwards. Raises NotBooted, DeployError and AWS_ERRORS."""
     ec2 = cast(EmbeddedTarget, cluster.target).ec2
     model, facts = _choose_model(cluster, ec2)
-    setup.install_programs(*accelerator.PROGRAMS)
+    _install_qemu(is_required=may_emulate)
     has_kvm = accelerator.kvm_works()
     if not (has_kvm or may_emulate):
         raise NotBooted(NO_KVM)
@@ -81,6 +82,16 @@ def virtual_client(cluster: Cluster, artifacts: Path, *, may_emulate: bool) -> I
             remove_nodes(cluster, client.host.known_agents)
         if cluster.save is not None:
             cluster.save(cluster)
+
+
+def _install_qemu(*, is_required: bool) -> None:
+    try:
+        setup.install_programs(*accelerator.PROGRAMS)
+    except TestkitError as error:
+        if is_required:
+            raise
+        # Nobody has asked for the boot, and this says nothing about the AMI.
+        raise NotBooted(f"QEMU could not be installed: {headline(error)}") from None
 
 
 def _choose_model(cluster: Cluster, ec2: EmbeddedEc2) -> tuple[Host, BootFacts]:

@@ -5,9 +5,10 @@ import sys
 
 import pytest
 
+from nomad_testkit import setup
 from nomad_testkit.ec2.machines.spec import POWERED_ON
-from nomad_testkit.errors import Cause, MachineError
-from nomad_testkit.operations.boot import console, in_effect
+from nomad_testkit.errors import Cause, MachineError, TestkitError
+from nomad_testkit.operations.boot import client, console, in_effect
 from nomad_testkit.operations.boot.excuses import excuse
 from nomad_testkit.operations.boot.observation import Observation, parse
 from nomad_testkit.operations.boot.progress import NO_ADDRESS
@@ -140,6 +141,19 @@ def test_a_missing_volume_excuses_only_what_it_can_cause(
 ) -> None:
     found = excuse(Observation({**SOUND, **changes}), [Cause(cause)], ["no /dev/sdf"], needs_ena=True)
     assert found.partition(",")[0] == expected
+
+
+@pytest.mark.parametrize(("is_required", "expected"), [(True, TestkitError), (False, client.NotBooted)])
+def test_qemu_has_to_be_installable_only_if_the_boot_was_asked_for(
+    monkeypatch: pytest.MonkeyPatch, is_required: bool, expected: type[TestkitError]
+) -> None:
+    def refuse(*_: str) -> None:
+        raise TestkitError("apt-get has no mirror")
+
+    monkeypatch.setattr(setup, "install_programs", refuse)
+    with pytest.raises(TestkitError, match="no mirror") as caught:
+        client._install_qemu(is_required=is_required)
+    assert caught.type is expected
 
 
 def test_a_look_that_ends_early_judges_nothing() -> None:
