@@ -109,6 +109,6 @@ def test_sigkill_of_the_cloud_ends_it(image: LocalImage, tmp_path: Path) -> None
 
 def test_a_working_accelerator_is_told_from_a_broken_one() -> None:
     assert accelerator.runs_firmware(accelerator.EMULATED)
-    assert accelerator.runs_firmware(accelerator.WITH_KVM) == accelerator.kvm_works()
+    assert not accelerator.runs_firmware(("-accel", "none-such"))
     if os.environ.get("EXPECT_KVM"):  # the weekly workflow, which alone runs that path
         assert accelerator.kvm_works()

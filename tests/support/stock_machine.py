@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from nomad_testkit.ec2.machines.qemu import accelerator
 
 PACKAGES = (
     # What Debian's installer and its cloud images have beside the packages that are "important".
@@ -61,7 +62,7 @@ def _qemu(folder: Path) -> Iterator[str | Path]:
     (kernel,), (initrd,) = ((folder / "root/boot").glob(f"{name}-*") for name in ("vmlinuz", "initrd.img"))
     options = KERNEL_OPTIONS
     yield "qemu-system-x86_64"
-    if re.search(r"^flags\s*:.*\b(vmx|svm)\b", Path("/proc/cpuinfo").read_text(), re.MULTILINE):
+    if accelerator.kvm_works():
         yield from ("-accel", "kvm", "-cpu", "host", "-smp", "2")
     else:
         # 57-bit addresses would make each emulated access to memory longer. A second processor can execute a stale

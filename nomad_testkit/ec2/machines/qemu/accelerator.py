@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 from pathlib import Path
 
 from nomad_testkit import programs
@@ -14,6 +15,7 @@ QEMU = "qemu-system-x86_64"
 PROGRAMS = (QEMU, programs.UEFI_FIRMWARE, "sfdisk", "mkfs.ext4", "mcopy")
 """What a virtual machine needs."""
 KVM = Path("/dev/kvm")
+_CPUINFO = Path("/proc/cpuinfo")
 _CREATE_VM = 0xAE01
 _TRIAL_SECONDS = 30.0
 
@@ -25,9 +27,18 @@ EMULATED_SLOWNESS = 6.0
 """The factor of the time limits for an emulated host."""
 
 
+def has_hardware_virtualization(cpuinfo: str) -> bool:
+    """Return whether the processor has Intel's or AMD's extension.
+
+    Some cloud machines have /dev/kvm without one (PVM). There the kernel interprets a stock guest's instructions, many
+    times slower than QEMU emulates them, and a sound AMI never finishes its boot.
+    """
+    return re.search(r"^flags\s*:.*\b(vmx|svm)\b", cpuinfo, re.MULTILINE) is not None
+
+
 def has_kvm() -> bool:
-    """Return whether the kernel creates a virtual machine; this needs no QEMU."""
-    if os.uname().machine != "x86_64":
+    """Return whether the kernel creates a virtual machine that the processor runs; this needs no QEMU."""
+    if os.uname().machine != "x86_64" or not has_hardware_virtualization(_CPUINFO.read_text()):
         return False
     try:
         with closing_fd(os.open(KVM, os.O_RDWR | os.O_CLOEXEC)) as device:
