@@ -37,6 +37,7 @@ _PLAIN_VALUE = re.compile(r"true|false|null|None|(\d{1,5}(\.\d+)?(ns|µs|ms|s|m|
 _OF_ACTIVITY = re.compile(
     r"\.(grpc|memberlist|serf|rpc|xds|cache|fsm|snapshot|replication)\.|NumLogs|oldestLogAge|snapshotIndex"
     r"|blocked_evals\.(job|cpu|memory)|\.broker\.\w+\."
+    r"|\.client\.consul\.|\.allocs\.reschedule\.|\.event_broker\.|\.rejection_tracker\.|\.leaf-certs\."
 )
 """Gauges that the agents set after an event, or less often than in every interval."""
 _OF_HARDWARE = re.compile(r"(unique|cpu|memory|numa|kernel\.(version|landlock)|platform\.aws\.(ami-id|placement))\b")

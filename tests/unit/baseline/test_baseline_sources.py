@@ -188,6 +188,21 @@ def test_a_unit_that_starts_on_demand_is_active_only_at_times() -> None:
     assert host.active_units(units, general) == {"dbus.service": AT_TIMES, "docker.service": True}
 
 
+@pytest.mark.parametrize(
+    "name",
+    [
+        "nomad.client.consul.checks",
+        "nomad.client.consul.services",
+        "nomad.scheduler.allocs.reschedule.attempted",
+        "nomad.nomad.event_broker.subscription.request_offset",
+        "consul.leaf-certs.entries_count",
+    ],
+)
+def test_a_gauge_that_an_event_sets_is_not_recorded(name: str) -> None:
+    answer = {"Gauges": [{"Name": name}, {"Name": "nomad.client.allocations.running"}]}
+    assert agents.gauges(answer, general) == {"nomad.client.allocations.running": True}
+
+
 def test_only_metrics_of_both_last_intervals_are_regular() -> None:
     found = merging.over_intervals([{"old": True}, {"both": True}, {"both": True, "new": True}])
     assert found == {"old": AT_TIMES, "both": True, "new": AT_TIMES}
