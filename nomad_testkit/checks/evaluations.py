@@ -8,6 +8,8 @@ from typing import Any
 
 BY_CLASS = "computed class ineligible"
 """The filter that names only a class of nodes (scheduler/feasible.go)."""
+_COLLIDING = "network: port collision"
+"""Among a node's own allocations (scheduler/rank.go); a port of the job is a "reserved port collision"."""
 _ONE_A_NODE = ("distinct_hosts", "distinct_property")
 
 
@@ -27,6 +29,11 @@ class PlacementFailure:
     def exhausted(self) -> bool:
         """Whether some nodes have too little left of a resource."""
         return bool(self.metric.get("DimensionExhausted"))
+
+    @property
+    def met_colliding_ports(self) -> bool:
+        """Whether two allocations of some node have the same port, so that it takes no further one."""
+        return _COLLIDING in (self.metric.get("DimensionExhausted") or {})
 
     @property
     def found_no_node(self) -> bool:

@@ -12,7 +12,7 @@ from nomad_testkit.checks.capacity import first_few
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.deployments import why_failed, why_it_waits
 from nomad_testkit.checks.job_state import Goal, JobState
-from nomad_testkit.checks.placement import lacks_room, nowhere, why_not_placed
+from nomad_testkit.checks.placement import lacks_room, nowhere, open_failures, why_not_placed
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged, seen_in
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
@@ -197,6 +197,9 @@ def judge_placement(state: JobState, *, growth: str = "", has_consul: bool = Fal
     # A client that has started before its Consul agent finds it at a later fingerprint.
     if has_consul and "${attr.consul.version}" in why:
         return Pending(f"waits for clients to find their Consul agent: {why}")
+    # A client that was down restarts its lost allocations beside their replacements, until it learns to stop them.
+    if any(failure.met_colliding_ports for failure in open_failures(state.decisive)):
+        return Pending(f"waits for an allocation to stop: {why}")
     return Broken(f"cannot be placed: {why}")
 
 

@@ -482,3 +482,19 @@ def test_a_job_waits_for_clients_to_find_consul_if_there_is_one(agents: tuple[st
         pending("find their Consul agent") if "consul" in agents else broken("cannot be placed", "consul.version")
     )
     assert AllocationsRunning(cluster.job).verdict(cluster) == expected
+
+
+@pytest.mark.parametrize(
+    ("dimension", "expected"),
+    [
+        ("network: port collision", pending("waits for an allocation to stop")),
+        ("network: reserved port collision http=80", broken("cannot be placed")),
+    ],
+)
+def test_a_job_waits_while_the_ports_of_other_allocations_collide(dimension: str, expected: object) -> None:
+    cluster = recorded("unplaceable-constraint")
+    for path, by_host in cluster.answers["nomad"].items():
+        for evaluation in (one for answer in by_host.values() if "/evaluations" in path for one in answer["body"]):
+            for metric in (evaluation["FailedTGAllocs"] or {}).values():
+                metric["DimensionExhausted"] = {dimension: 1}
+    assert AllocationsRunning(cluster.job).verdict(cluster) == expected
