@@ -39,6 +39,7 @@ def test_the_second_night_rolls_out_from_the_first(
     mirror = cli_configuration(get_provider_mirror(Cache(), print), tmp_path_factory.mktemp("opentofu"))
     monkeypatch.setenv("TF_CLI_CONFIG_FILE", str(mirror))
     monkeypatch.setenv("PATH", f"{get_opentofu(Cache(), print).parent}:{os.environ['PATH']}")
+    (project.folder / "conftest.py").unlink()  # it would deploy a bundled example instead of the repository's Terraform
     shutil.copytree(Path(__file__).with_name(kind), project.folder, dirs_exist_ok=True)
 
     first, passed = night(project)
