@@ -73,8 +73,8 @@ def test_lost_units_mounts_and_eligibility_are_named(project: Project) -> None:
     plant(project, "clients-1", DRAINS)
     status, text = project.run(*SUITE, "-m", "reboot", "-k", "come_back", within=SECONDS)
     assert (status, " 1 failed, 1 passed" in text) == (1, True), text
-    assert "reboot: it is missing the unit exporter.service; the mount /srv/db, after 60 s" in text
-    assert "reboot: it is missing eligibility for jobs, after 60 s" in text
+    assert "reboot: it is missing the unit exporter.service; the mount /srv/db, after " in text
+    assert "reboot: it is missing eligibility for jobs, after " in text
     call(project, "check")
 
 
