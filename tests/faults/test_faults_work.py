@@ -164,12 +164,13 @@ def test_a_clock_is_shifted_where_it_is_the_hosts_own(nomad_cluster: Cluster, no
 
 @contextmanager
 def planted(host: Host, defect: str, repair: str) -> Iterator[None]:
-    """Plant a defect that shows at the next start of an agent; afterwards repair it and restart both."""
+    """Plant a defect that shows at the next start of an agent; afterwards repair it and restart the host's agents."""
+    units = "$(systemctl list-unit-files --no-legend consul.service nomad.service | cut -d ' ' -f 1)"
     host.run(defect, sudo=True)
     try:
         yield
     finally:
-        host.run(f"{repair}; systemctl reset-failed; systemctl restart consul nomad", sudo=True, timeout=330)
+        host.run(f"{repair}; systemctl reset-failed; systemctl restart {units}", sudo=True, timeout=330)
 
 
 VOLUME = "/opt/nomad/config/zz-volume.hcl"
