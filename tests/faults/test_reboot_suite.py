@@ -1,5 +1,6 @@
 """`-m reboot` on a cluster that is up: it passes on a sound one, and names each kind of loss."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -38,6 +39,13 @@ until consul acl set-agent-token agent "$(cat $CONSUL_HTTP_TOKEN_FILE)"; do slee
 def call(project: Project, *arguments: str) -> None:
     run = project.start_module("nomad_testkit", *arguments)
     assert run.await_end(SECONDS) == 0, run.text
+
+
+@pytest.fixture(autouse=True)
+def down_afterwards(project: Project) -> Iterator[None]:
+    """A cluster that is up outlives the project's processes."""
+    yield
+    call(project, "down", "dev")
 
 
 def up(project: Project, example: str, servers: int) -> None:
