@@ -39,7 +39,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Self
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # nomad_testkit.setup imports this module on a Python that is too old, in order to say so
+    from typing import Self
 
 
 @dataclass(frozen=True)
