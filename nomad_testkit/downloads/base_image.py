@@ -107,11 +107,26 @@ def _mirror() -> str | None:
     return own[1] if own and release.get("ID") == "debian" else None
 
 
+def _confinement() -> tuple[str, ...]:
+    """Return the prefix of a command with which its mounts and processes end with this one, even after SIGKILL.
+
+    It is empty where namespaces are refused, as in the build of a container image; mounts are refused there too.
+    """
+    prefix = ("setpriv", "--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+    try:
+        programs.run(*prefix, "true")
+    except TestkitError:
+        return ()
+    return prefix
+
+
 def _make(folder: Path, progress: Progress) -> None:
     mirror = _mirror()
     progress(f"making the base image: Debian {SUITE} from {mirror or 'the default mirror'}")
     suites = (SUITE, f"{SUITE}-updates") if mirror else ()
+    confinement = _confinement()
     command = [
+        *confinement,
         "mmdebstrap",
         "--mode=root",
         "--variant=minbase",
@@ -134,14 +149,19 @@ def _make(folder: Path, progress: Progress) -> None:
         env={**os.environ, "LC_ALL": "C.UTF-8"},
         umask=0o022,
     ) as process:
+        assert process.stderr is not None
         try:
-            assert process.stderr is not None
             for line in process.stderr:
                 last.append(line.rstrip())
                 if line.startswith("I: "):
                     progress(f"base image: {line[3:].strip()}")
         except BaseException:
-            process.terminate()  # else it would write to a folder that the cache removes
+            # Else it would write to a folder that the cache removes.
+            if confinement:
+                process.kill()  # unshare ignores SIGTERM
+                process.stderr.read()  # until the last process of its namespace has ended
+            else:
+                process.terminate()
             raise
     if process.returncode:
         words = "\n".join(last) or "(nothing)"

@@ -30,7 +30,7 @@ def made_by_mmdebstrap(release: str, archive: Path, *packages: str, hook: str = 
         keys = ubuntu_keys(ubuntu, archive.with_name("keys"))
         mirror = [f"deb [signed-by={keys}] {ubuntu} {release} main universe"]
         options.append('--aptopt=APT::Sandbox::User "root"')  # nobody else can read the folder of the keys
-    command = ["mmdebstrap", *options, release, str(archive), *mirror]
+    command = ["unshare", "--mount", "mmdebstrap", *options, release, str(archive), *mirror]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-2000:]
     return archive

@@ -18,6 +18,7 @@ from nomad_testkit.downloads import base_image as module
 from nomad_testkit.downloads.base_image import base_image, image_key, preflight
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ImageError
+from nomad_testkit.files.locks import FileLock
 
 IMAGE_FILES = Path(module.__file__).with_name("image_files")
 PROGRAMS = IMAGE_FILES / "tree/usr/lib/embedded-ec2"
@@ -139,7 +140,7 @@ def test_failure_quotes_mmdebstrap_with_the_mirror(tmp_path: Path, path: Path, m
 
 
 def test_interrupt_ends_mmdebstrap(tmp_path: Path, path: Path) -> None:
-    fake_mmdebstrap(path, f'echo $$ > {tmp_path}/pid; echo "I: downloading" >&2; exec sleep 600')
+    fake_mmdebstrap(path, f'exec 9> {tmp_path}/lock; flock 9; echo "I: downloading" >&2; exec sleep 600')
 
     def interrupt(line: str) -> None:
         if "downloading" in line:
@@ -147,8 +148,7 @@ def test_interrupt_ends_mmdebstrap(tmp_path: Path, path: Path) -> None:
 
     with pytest.raises(KeyboardInterrupt):
         base_image(Cache(tmp_path / "cache"), interrupt)
-    with pytest.raises(ProcessLookupError):
-        os.kill(int((tmp_path / "pid").read_text()), 0)
+    eventually("the end of mmdebstrap", FileLock(tmp_path / "lock").try_acquire)
 
 
 CLOUD_INIT = {
