@@ -62,6 +62,9 @@ class Inquiry:
     def _on(self, bench: Bench) -> Investigation:
         symptom, versions = bench.symptom, self.trials.versions
         old_name, new_name = versions.old_name, versions.new_name
+        if bench.old_needs_mix and self.why_no_mixes:
+            sentence = f"No culprit is proven: a rollout to {old_name} cannot be tried; {self.why_no_mixes}."
+            return Investigation("inconclusive", sentence, tuple(self.repository()))
         old = bench.old()
         known = old.keys or frozenset()
         # A deployment ends at its first failure, whereas a test may report several.

@@ -23,6 +23,7 @@ from nomad_testkit.nightly.suites import ami_options
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import format_duration
+from nomad_testkit.targets.embedded.imported import imported_image
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Deadline
 
@@ -55,6 +56,8 @@ def investigate(
         why_no_mixes = (
             f"AMIs on AWS cannot be mixed, but `nomad-testkit ami diff {_first_pair(versions)}` compares them"
         )
+    elif unstored := [ami for ami in (*versions.old.values(), *versions.new.values()) if not imported_image(ami)]:
+        why_no_mixes = f"{unstored[0]} cannot be mixed, since it was not built or imported on this machine"
     progress(f"searching for the culprit, for at most {format_duration(seconds)}")
     try:
         with workspace(project.settings.target, progress) as space:

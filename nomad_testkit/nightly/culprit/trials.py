@@ -102,11 +102,16 @@ class Bench:
     _least_timeout: float = _LEAST_TIMEOUT
     _longest_wait: float | None = None
 
+    @property
+    def old_needs_mix(self) -> bool:
+        """Whether the old AMIs are tried as a mix without changes: a rollout needs another id to go to."""
+        return bool(self.symptom.is_rollout and self.trials.versions.old and self.trials.workspace.is_embedded)
+
     def old(self) -> Tried:
         """Try the old version."""
         versions = self.trials.versions
-        if self.symptom.is_rollout and versions.old and self.trials.workspace.is_embedded:
-            tried = self._mixed(versions.old_name, (), is_added=True)  # a rollout needs another id to go to
+        if self.old_needs_mix:
+            tried = self._mixed(versions.old_name, (), is_added=True)
         elif versions.old_example:
             tried = self._run(versions.old_name, infrastructure_options(versions.old_example))
         else:

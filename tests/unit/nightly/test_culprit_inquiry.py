@@ -248,6 +248,17 @@ def test_trouble_of_the_search_is_a_result(night: Night) -> None:
     assert night.found().lines()[0].endswith(f"the search failed: {night.old} is not stored on this machine")
 
 
+@pytest.mark.parametrize(
+    ("test", "result", "trials"), [(PASSED.nodeid, "reproducible", 2), ("test_rollout.py::a", "inconclusive", 0)]
+)
+def test_the_bundled_ami_is_not_mixed(night: Night, test: str, result: str, trials: int) -> None:
+    night.built = replace(night.built, start=Start({"": "ami-bundled"}))
+    night.behaves = lambda session: PASSED if session.given("ami") == ["ami-bundled"] else failed("a")
+    found = night.found(failed("a", test=test))
+    assert (found.result, len(night.sessions)) == (result, trials)
+    assert found.sentence.endswith("ami-bundled cannot be mixed, since it was not built or imported on this machine.")
+
+
 def test_a_failed_deployment_comes_first_and_a_rollout_last() -> None:
     tests = [
         failed("c", test="test_rollout.py::c", seconds=0),
