@@ -328,7 +328,8 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
         active = self.active_instances()
         wanted = (self.desired_capacity or 0) + (self.refreshes[-1].surplus if self.refreshes else 0)
         extra = sum(member.purchase.weight for member in active) - wanted
-        if extra < 0 and "Launch" not in self._suspended_processes:
+        delayed = self.refreshes and self.refreshes[-1].delays_launches
+        if extra < 0 and "Launch" not in self._suspended_processes and not delayed:
             try:
                 self._launch(purchases(self._source.mixed_instances_policy, wanted, [one.purchase for one in active]))
             except (EC2ClientError, AutoscalingClientError) as error:

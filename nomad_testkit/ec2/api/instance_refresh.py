@@ -21,6 +21,12 @@ from nomad_testkit.ec2.api.scaling_activities import REFRESH
 
 PATIENCE = 3600.0
 """Seconds that a refresh waits for protected members, for those in standby and for new ones, before it fails."""
+BOOT_SECONDS = 30.0
+"""About how long after a termination its replacement runs its user data on AWS; here that takes two seconds.
+
+A server that joins so soon is told that the terminated one is alive. With `bootstrap_expect`, Nomad then asks that one
+for its peers, and for a minute or more forwards no request to the leader (`maybeBootstrap` in its nomad/serf.go).
+"""
 _CHECKPOINT_DELAY = 3600
 
 
@@ -60,6 +66,7 @@ class InstanceRefresh:
         if self.preferences["AutoRollback"] and (why := self._irreversible()):
             raise ValidationError(f"The request isn't valid. The AutoRollback parameter cannot be set: {why}")
         self.alarm = Alarm(group.ec2_backend.hardware.lock, self.advance)
+        self._launch_at = 0.0
         self._original = {state.instance.id for state in group.instance_states}
         self._plan([state for state in self._members() if not self._matches(state)])
         self._checkpoints = list(self.preferences.get("CheckpointPercentages") or [100])
@@ -109,6 +116,11 @@ class InstanceRefresh:
         return min(max(more, int(first and self._least() >= self._group.desired_capacity)), len(self._due()))
 
     @property
+    def delays_launches(self) -> bool:
+        """Whether it has terminated a member so recently that on AWS the replacement would still be booting."""
+        return self.status in ("InProgress", "RollbackInProgress") and time.monotonic() < self._launch_at
+
+    @property
     def instances_to_update(self) -> int:
         """The number of instances that are not replaced yet, or whose replacement still warms up."""
         if self.rollback_details:
@@ -142,10 +154,11 @@ class InstanceRefresh:
         elif self.status == "Baking":
             self._succeed()
         else:
+            began = time.monotonic()  # what falls due during this look still gets its alarm
             self._replace()
             self.status_reason = self._waits_for()
             if self.status_reason:
-                self._wait()
+                self._wait(began)
             else:
                 self._reach_checkpoint()
 
@@ -157,6 +170,8 @@ class InstanceRefresh:
             spare = max(spare, 1)  # or a small group would never be refreshed
         if due and spare > 0 and not self._group.terminating:
             self._progress_at = time.monotonic()
+            # With a shorter warm-up, the group's owner says that its hosts boot faster.
+            self._launch_at = self._progress_at + min(BOOT_SECONDS, self.preferences["InstanceWarmup"])
             self._group.terminate(due[:spare], REFRESH)
         self._group.balance()
 
@@ -175,12 +190,12 @@ class InstanceRefresh:
             return f"Waiting for remaining instances to be available. For example: {left[0].instance.id} is {state}."
         return None
 
-    def _wait(self) -> None:
-        """Advance again once the next member has warmed up; fail if nothing has come of an hour."""
-        now, warmup = time.monotonic(), self.preferences["InstanceWarmup"]
+    def _wait(self, now: float) -> None:
+        """Advance again once a member has warmed up or can be launched; fail if nothing has come of an hour."""
+        warmup = self.preferences["InstanceWarmup"]
         ends = [state.in_service_at + warmup for state in self._warming() if state.lifecycle_state == "InService"]
         hooked = self._group.terminating or any(one.lifecycle_state == "Pending:Wait" for one in self._warming())
-        if ends := [end for end in ends if end > now]:
+        if ends := [end for end in (*ends, self._launch_at) if end > now]:
             self._progress_at = min(ends)
             self.alarm.set(min(ends) - now + 0.01)
         elif hooked:  # a hook has its own time-out

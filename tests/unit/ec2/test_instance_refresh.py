@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from api_lab import Lab, refused
+from eventually import eventually
 
 from nomad_testkit.ec2.api import instance_refresh
 
@@ -114,16 +115,48 @@ def test_a_refresh_waits_for_each_terminating_member(lab: Lab) -> None:
     assert group.status == "Successful"
 
 
-def test_the_warmup_follows_the_launch_hook_and_a_cancellation_waits(lab: Lab) -> None:
+def test_the_warmup_follows_the_launch_hook_and_a_cancellation_waits(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     group = Group(lab, 2)
     group.hook("LAUNCHING")
     group.start(desired=True, InstanceWarmup=HOUR)
+    group.after(instance_refresh.BOOT_SECONDS, monkeypatch)
     group.work()
     group.scaling.cancel_instance_refresh(**GROUP)
     assert group.status == "Cancelling"
     group.complete(InstanceId=group.ids("Pending:Wait")[0])
     assert (group.status, group.refresh["InstancesToUpdate"], group.versions) == ("Cancelled", 2, ["1", "2", "1"])
     refused("ActiveInstanceRefreshNotFound", group.scaling.cancel_instance_refresh, **GROUP)
+
+
+@pytest.mark.parametrize("least", [90, 100], ids=["terminate first", "launch first"])
+def test_a_replacement_comes_no_sooner_than_on_aws(lab: Lab, monkeypatch: pytest.MonkeyPatch, least: int) -> None:
+    monkeypatch.setattr(instance_refresh, "BOOT_SECONDS", HOUR)
+    group = Group(lab, 2)
+    group.start(MinHealthyPercentage=least, InstanceWarmup=2 * HOUR)
+    if least == 100:
+        group.work()
+        group.after(2 * HOUR + 1, monkeypatch)
+    assert (len(group.shutting_down()), group.ids("Pending")) == (1, [])
+    group.lab.api.terminated(group.shutting_down()[0], None)
+    assert (group.status, group.ids("Pending")) == ("InProgress", [])
+    group.after(HOUR + 1, monkeypatch)
+    assert len(group.ids("Pending")) == 1
+
+
+def test_a_short_warmup_shortens_the_delay_of_a_replacement(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(instance_refresh, "BOOT_SECONDS", HOUR)
+    group = Group(lab, 1)
+    group.start(InstanceWarmup=1)
+    eventually("the replacement", lambda: group.ids("Pending"))
+
+
+def test_a_cancellation_launches_the_delayed_replacement(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(instance_refresh, "BOOT_SECONDS", HOUR)
+    group = Group(lab, 1)
+    group.start(InstanceWarmup=HOUR)
+    group.scaling.cancel_instance_refresh(**GROUP)
+    group.work()
+    assert (group.status, len(group.ids())) == ("Cancelled", 1)
 
 
 def test_members_that_match_are_skipped(lab: Lab) -> None:
