@@ -58,12 +58,14 @@ def up(as_json: bool, **given: Any) -> None:
 @json_option
 def list_(as_json: bool) -> None:
     """List the embedded EC2s on this machine and their contents."""
+    from nomad_testkit.targets.aws.errors import AWS_ERRORS
+
     clouds = []
     for name in _names():
         try:
             with _attached(name) as ec2:
                 clouds.append(_describe(ec2))
-        except TestkitError as error:
+        except (TestkitError, *AWS_ERRORS) as error:
             if name in _names():  # else it has just ended
                 say(f"{name} cannot be described: {error}")
     rows = [["CLOUD", "REGION", "ENDPOINT", "CONTENT"]]

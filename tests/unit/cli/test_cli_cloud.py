@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from api_lab import CREDENTIALS, cloud_lab
+from botocore.exceptions import EndpointConnectionError
 from command_line import call, json_answer
 from eventually import eventually
 
@@ -54,6 +55,18 @@ def test_a_cloud_that_ends_while_all_are_listed_is_none(tmp_path: Path, monkeypa
     listed = iter([["cloud-253"]])
     monkeypatch.setattr(cloud, "_names", lambda: next(listed, []))
     assert json_answer("cloud", "list") == {"clouds": []}
+
+
+def test_a_cloud_that_stops_answering_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def client(service: str) -> None:
+        raise EndpointConnectionError(endpoint_url="http://127.31.255.1/")
+
+    monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path))
+    monkeypatch.setattr(cloud, "_names", lambda: ["cloud-253"])
+    monkeypatch.setattr(cloud, "_attached", lambda name: nullcontext(SimpleNamespace(client=client)))
+    result = call("cloud", "list")
+    assert result.exit_code == 0
+    assert "cloud-253 cannot be described: Could not connect" in result.stderr
 
 
 def test_its_variables_beat_the_endpoints_of_a_users_shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
