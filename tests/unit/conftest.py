@@ -44,7 +44,11 @@ HIDDEN |= {
 
 @pytest.fixture(scope="session")
 def _required_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("bin")
+    # `isolated` sets up each fixture for each test: a folder for each would take more inodes than a disk has.
+    folder = tmp_path_factory.getbasetemp() / "required-programs"
+    if folder.exists():
+        return folder
+    folder.mkdir()
     found = {path.name: path for place in reversed(os.get_exec_path()) for path in Path(place).absolute().glob("*")}
     for name in found.keys() - HIDDEN:
         (folder / name).symlink_to(found[name])
