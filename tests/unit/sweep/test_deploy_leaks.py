@@ -28,8 +28,11 @@ from nomad_testkit.wait import Deadline
 NEAR, FAR = "us-east-1", "eu-west-1"
 REGIONS: dict[str, Client] = {region: partial(make_client, region=region) for region in (NEAR, FAR)}
 AGE = timedelta(hours=6)
-LATER = datetime.now(UTC) + timedelta(hours=7)
-"""When what the tests create is old enough."""
+
+
+def later() -> datetime:
+    """Return a time at which what the test has created is old enough."""
+    return datetime.now(UTC) + timedelta(hours=7)
 
 
 @pytest.fixture(autouse=True)
@@ -74,8 +77,8 @@ def roles() -> set[str]:
     return {one["RoleName"] for one in REGIONS[NEAR]("iam").list_roles()["Roles"]}
 
 
-def lost(now: datetime = LATER, **how: Any) -> list[LostRun]:
-    return find_lost(REGIONS, older_than=AGE, now=now, **how)
+def lost(now: datetime | None = None, **how: Any) -> list[LostRun]:
+    return find_lost(REGIONS, older_than=AGE, now=now or later(), **how)
 
 
 def call(*arguments: str) -> Result:
@@ -211,8 +214,8 @@ def test_a_journal_tells_of_what_the_tags_index_does_not_show_yet(tmp_path: Path
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(shown, "get_paginator", lambda what: Empty() if "security" in what else real(what))
-        assert find_lost({NEAR: REGIONS[NEAR]}, older_than=AGE, now=LATER) == []
-        (run,) = find_lost({NEAR: REGIONS[NEAR]}, older_than=AGE, now=LATER, journals={OLD: journal})
+        assert find_lost({NEAR: REGIONS[NEAR]}, older_than=AGE, now=later()) == []
+        (run,) = find_lost({NEAR: REGIONS[NEAR]}, older_than=AGE, now=later(), journals={OLD: journal})
         destroy_lost(run, REGIONS, journal=journal)
     assert groups() == {"mine"}
 
@@ -244,7 +247,7 @@ def test_the_command_lists_and_destroys(monkeypatch: pytest.MonkeyPatch) -> None
     assert lock.try_acquire()
     try:
         assert "there is nothing to destroy" in call("--older-than", "6h").output
-        monkeypatch.setattr("nomad_testkit.sweep.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: LATER))
+        monkeypatch.setattr("nomad_testkit.sweep.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: later()))
         listed = call("--older-than", "6h", "--dry-run").output
         assert f"us-east-1: instance {left}\n" in listed
         assert "would be destroyed" in listed
