@@ -22,6 +22,10 @@ from nomad_testkit.errors import AgentApiError, Cause, HostError, NeedsAccess
 from nomad_testkit.wait import Broken, Ok, Pending, causes_in
 
 _START_SECONDS = 20.0
+_CLOSED_SESSION = "session open: session shutdown"
+"""The answer of a server that still forwards over the connection of a client's earlier process, which it can do for
+minutes after the client has connected to another server (also seen in https://github.com/hashicorp/nomad/issues/8224).
+"""
 
 
 def agents_on(cluster: Any, host: Host) -> list[AgentName]:
@@ -55,13 +59,19 @@ def _silence(cluster: Any, nodes: Mapping[str, Row], host: Host, agent: AgentNam
     except NeedsAccess:  # only the servers can tell of a connected cluster's host without SSH
         return ""
     except (AgentApiError, HostError) as error:
-        is_refusal = isinstance(error, AgentApiError) and error.status == FORBIDDEN and is_shared(cluster)
-        return "" if is_refusal and _answers(host, agent) else f"{agent} does not respond ({error})"
+        if isinstance(error, AgentApiError) and _is_not_forwarded(cluster, error) and _answers(host, agent):
+            return ""
+        return f"{agent} does not respond ({error})"
     return ""
 
 
+def _is_not_forwarded(cluster: Any, error: AgentApiError) -> bool:
+    """Return whether a server has not asked the client at all, for a reason that is not the client's."""
+    return _CLOSED_SESSION in error.message or (error.status == FORBIDDEN and is_shared(cluster))
+
+
 def _answers(host: Host, agent: AgentName) -> bool:
-    """Ask an agent itself, for a token that may not read a node's statistics."""
+    """Ask an agent itself for the leader, which a client has to get from a server."""
     with suppress(AgentApiError, HostError):
         return bool(host.api(agent).leader())
     return False
