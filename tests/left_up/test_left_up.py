@@ -14,10 +14,19 @@ from pathlib import Path
 import pytest
 from own_packer import get_packer
 from plain_agents import PlainCluster, call, network
+from tutorial import with_opentofu, write_tutorial
 
 CHECKOUT = Path(__file__).parents[2]
-RELEASES = {"0.1": "d6973f5", "0.2": "640c02b", "0.3": "9c87e51c", "0.4": "a9a73895", "0.5": "ae23439a"}
+RELEASES = {
+    "0.1": "d6973f5",
+    "0.2": "640c02b",
+    "0.3": "9c87e51c",
+    "0.4": "a9a73895",
+    "0.5": "ae23439a",
+    "0.6": "94a244e8",
+}
 WITHOUT_CONNECT = ("0.1", "0.2")
+WITH_BASELINES = ("0.6",)
 CORRECTED_KEYS = {".variables.AWS_SECRET_ACCESS_KEY"}
 """Keys that `--json` must not print: 0.1 printed this secret, and `env` names its file instead."""
 SMALL = ("--servers", "1", "--timeout", "600")
@@ -170,3 +179,17 @@ def test_a_connected_cluster_is_used_and_forgotten(release: str, tmp_path: Path)
         attached = ("-m", "pytest", "-p", "no:cacheprovider", "--nomad-attach", "prod", str(test))
         assert "1 passed" in inside.run(sys.executable, *attached, env=env).stdout
         assert "nothing was destroyed" in call(inside, env, "down", "prod").stdout
+
+
+@pytest.mark.parametrize("release", WITH_BASELINES)
+def test_a_night_goes_on_from_the_last_good_one(release: str, tmp_path: Path) -> None:
+    earlier = installed(release, tmp_path)
+    write_tutorial(earlier.folder)
+    environment = {**earlier.environment, **with_opentofu(tmp_path)}
+    first, second = (
+        json.loads(Release(programs, earlier.folder, environment).kit("nightly", "--json"))
+        for programs in (earlier.programs, Path(sys.executable).parent)
+    )
+    assert (second["releasable"], second["from_ami"]) == (True, first["ami"])
+    assert (second["losses"], second["not_compared"]) == ([], [])
+    assert json_keys(first) <= json_keys(second)
