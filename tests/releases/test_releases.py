@@ -13,6 +13,7 @@ import shlex
 import shutil
 import sqlite3
 import sys
+import tomllib
 import warnings
 from collections.abc import Iterator
 from contextlib import closing
@@ -25,8 +26,9 @@ from unittest.mock import Mock
 import click
 import pytest
 import release_surface
+from packaging.version import Version
 
-from nomad_testkit import Cluster, Example, Settings, audit
+from nomad_testkit import Cluster, Example, Settings, __version__, audit
 from nomad_testkit.cli import main
 from nomad_testkit.report.history.store import RunHistory
 from nomad_testkit.runs.run import Run
@@ -123,6 +125,12 @@ def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     assert len(lines) > 600
     broken = {line: why for line in lines if (why := lacking(line)) and line not in CORRECTED}
     assert broken == {}
+
+
+def test_the_version_is_above_every_archived_release() -> None:
+    """Otherwise the next release would report the number of the last one."""
+    assert tomllib.loads((HERE.parents[1] / "pyproject.toml").read_text())["project"]["version"] == __version__
+    assert Version(__version__) > max(map(Version, RELEASES))
 
 
 def test_settings_after_those_of_0_4_are_keyword_only() -> None:
