@@ -54,7 +54,7 @@ from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found
 from nomad_testkit.targets.aws.patience import patiently
-from nomad_testkit.targets.base import LaunchRequest, Target, find_image, snapshots_of
+from nomad_testkit.targets.base import LaunchRequest, Target, find_image, is_real_account, snapshots_of
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
@@ -138,10 +138,10 @@ def built(
             ami = sources.supplied(partial(_build, binary, recipe, complete, target, progress, made))
         run.journal.created(IMAGE, name, ami)
         simulated.state(run.run_id)
-        if template is None and target.is_real_account:
+        if template is None and is_real_account(target):
             _support_tokens(target.client("ec2"), ami, progress)
         yield BuiltAmi(ami, run.run_id)
-        if target.is_real_account and _is_kept(run, settings):
+        if is_real_account(target) and _is_kept(run, settings):
             _keep(run, made, target, progress)
 
 
@@ -153,7 +153,7 @@ def validated(
         endpoint_url=target.endpoint_url, region=target.region, credentials=target.credentials
     )
     allowed = settings.allow_outside or ()
-    if "hcp_packer_registry" not in allowed and not (target.is_real_account and AS_IT_IS in allowed):
+    if "hcp_packer_registry" not in allowed and not (is_real_account(target) and AS_IT_IS in allowed):
         environment["HCP_PACKER_REGISTRY"] = "off"  # environment variables alone make Packer publish a build
     is_bundled = given.path.resolve() == default_template().resolve()
     prepare = partial(Prepared.of, given, settings, target, environment, progress, choose_build=choose_build)
@@ -356,7 +356,7 @@ def claim(run: Run, made: Made, tags: Mapping[str, str], target: Target) -> None
         ec2 = client("ec2")
         amis = [ami for ami, where in made.images.items() if where == region]
         try:
-            if target.is_real_account:
+            if is_real_account(target):
                 amis += _unreported(ec2, run.run_id, tags)
         except AWS_ERRORS as error:
             faults.append(f"{region} cannot be searched for what Packer left: {describe_error(error)}")

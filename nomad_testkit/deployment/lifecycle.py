@@ -30,7 +30,7 @@ from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.settings import Settings
 from nomad_testkit.substitutions import collected
 from nomad_testkit.targets import prepare_image
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import Target, is_real_account
 from nomad_testkit.targets.embedded.built_with import record_builds
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
@@ -90,7 +90,7 @@ def _deploy(provisioner: Provisioner, request: Request, boot: Boot, hosts: list[
         boot.ended("resources created; hosts are booting")
         make, secrets = partial(_add_host, hosts, machines, request.settings, target), machines.secrets
         deliver_to = partial(deliver, secrets, machines.roles, boot.deadline) if secrets and secrets.for_hosts else None
-        alone = target.is_real_account and AUTO_JOIN not in (request.settings.allow_outside or ())
+        alone = is_real_account(target) and AUTO_JOIN not in (request.settings.allow_outside or ())
         with Readiness(provisioner, boot, machines.roles, make, deliver_to, alone=alone) as wait:
             machines, booted = provisioner.await_hosts(machines, wait)
             cluster = replace(cluster_of(provisioner, machines, booted), timings=wait.timings, timeline=boot.timeline())

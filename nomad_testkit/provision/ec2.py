@@ -19,7 +19,7 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.tag_search import Scope
-from nomad_testkit.targets.base import Target, as_target, find_instances, group_of
+from nomad_testkit.targets.base import Target, as_target, find_instances, group_of, is_real_account
 from nomad_testkit.targets.login.description import Login
 from nomad_testkit.wait import Deadline
 
@@ -66,7 +66,7 @@ def login_user(example: Example, settings: Settings, target: Target, ami: str | 
 
 def jump_host(context: Context) -> str:
     """Return the host through which the user wants to reach an account's hosts; empty for none."""
-    return (context.target.is_real_account and context.settings.aws_jump_host) or ""
+    return (is_real_account(context.target) and context.settings.aws_jump_host) or ""
 
 
 def store_login(

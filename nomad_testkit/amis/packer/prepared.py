@@ -21,7 +21,7 @@ from nomad_testkit.errors import MISSING, PreflightError
 from nomad_testkit.events import Progress
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.settings import Settings
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import Target, is_real_account
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 
@@ -53,7 +53,7 @@ class Prepared:
         """Create nothing in the target. Raise PreflightError, UsageError and PackerError as `build.built` does."""
         allowed = settings.allow_outside or ()
         embedded = target if isinstance(target, EmbeddedTarget) else None
-        is_guarded = target.is_real_account and AS_IT_IS not in allowed
+        is_guarded = is_real_account(target) and AS_IT_IS not in allowed
         outline, choice = Outline.read(given.argument(FIRST_WITH_PLUGINS)), None
         get_packer = partial(choose, given.path, progress, from_path=from_path)
         if is_guarded or not outline.unread:

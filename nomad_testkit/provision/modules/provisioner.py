@@ -17,7 +17,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.other_regions import destroy_copies
 from nomad_testkit.sweep.tag_search import Scope
-from nomad_testkit.targets.base import LaunchRequest
+from nomad_testkit.targets.base import LaunchRequest, is_real_account
 from nomad_testkit.wait import Deadline
 
 
@@ -76,7 +76,7 @@ class Modules(Ec2Provisioner):
 
     def destroy(self, progress: Progress) -> list[str]:
         """Sweep the run's resources. Raise TeardownError if something is left."""
-        if not self.target.is_real_account:
+        if not is_real_account(self.target):
             return self.sweep(progress)
         try:
             copies = destroy_copies(self.run, self.target, progress)

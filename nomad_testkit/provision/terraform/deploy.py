@@ -62,7 +62,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups
-from nomad_testkit.targets.base import Target, find_instances, instances
+from nomad_testkit.targets.base import Target, find_instances, instances, is_real_account
 from nomad_testkit.wait import Deadline
 
 DESTROY_SECONDS = 1800.0
@@ -107,7 +107,7 @@ def apply_terraform(
         try:
             _apply_stages(workspace, runner, example, context, deadline, progress)
         except TerraformError as error:
-            if not target.is_real_account and not deadline.passed:
+            if not is_real_account(target) and not deadline.passed:
                 explain_failure(error, runner, example, replace(context.settings, region=target.region))
             if deadline.passed:
                 error.add_note("The setting timeout (--nomad-timeout) gives a deployment more time.")
@@ -152,7 +152,7 @@ def _apply_stages(
 ) -> None:
     """Apply the addresses of the setting `apply_first`, if it has any, and then everything."""
     run, target, first = context.run, context.target, context.settings.apply_first
-    in_account = target.is_real_account  # which may hold what the configuration describes
+    in_account = is_real_account(target)  # which may hold what the configuration describes
     with nullcontext() if in_account else reporting_stand_in(workspace, target, run.run_id, context.progress):
         if not in_account:
             fetch_looked_up_images(workspace, runner, example, context, deadline)
@@ -206,7 +206,7 @@ def guarded_copy(
 
     workspace, needs_key_pair = prepare(example, tool, context, init)
     choose_stand_in(workspace, example, target, run_id, stand_in)
-    if target.is_real_account:  # an account of the user, and maybe one of several
+    if is_real_account(target):  # an account of the user, and maybe one of several
         guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
         ignore_run_tags(workspace.directory, {RUN_TAG: run_id, **context.tags})
     else:
@@ -232,7 +232,7 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str
         tool = checked(workspace.tool)
     except TestkitError:  # the program that wrote the state is gone, so another has to do
         tool = find_tool(None, workspace.directory)
-    if not target.is_real_account and made_by_terraform(run.folder):  # earlier releases applied it without the guard
+    if not is_real_account(target) and made_by_terraform(run.folder):  # earlier releases applied it without the guard
         guard_proxy(workspace.directory)
     with _running(workspace, tool, run.run_id, target, {}) as runner:
         deadline = Deadline.after(DESTROY_SECONDS)
@@ -246,7 +246,7 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str
         gone = workspace.destroy(
             runner,
             remedy=remedy,
-            embedded=not target.is_real_account,
+            embedded=not is_real_account(target),
             deadline=deadline,
             progress=progress,
         )
@@ -338,7 +338,7 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
     Raise ExampleError or SettingsError for what the user has to set, and DeployError for an unknown AMI.
     """
     run_id, target, settings = context.run.run_id, context.target, context.settings
-    values = Values(example, Module.read(example.folder), settings, embedded=not target.is_real_account)
+    values = Values(example, Module.read(example.folder), settings, embedded=not is_real_account(target))
     refuse(values, target.region)
     if values.embedded and values.chosen_image:
         target.image(example)  # its error says more than the provider's

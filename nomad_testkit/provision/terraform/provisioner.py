@@ -34,6 +34,7 @@ from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.tag_search import Scope, home_clients
+from nomad_testkit.targets.base import is_real_account
 from nomad_testkit.wait import Deadline
 
 _SECONDS = 900.0
@@ -70,7 +71,7 @@ class Terraform(Ec2Provisioner):
         self.target.check_capacity(None, progress=context.progress)
         example = with_setup(example, context, deadline, step)
         tags = terraform_tags(example)
-        if not self.target.is_real_account:  # on AWS the plan tells more, and all refusals are reported together
+        if not is_real_account(self.target):  # on AWS the plan tells more, and all refusals are reported together
             refuse_tags_in_use(tags, self.target, self.run.run_id)
         claim_tags(tags, context, deadline)
         failed = partial(self._adopt_partial, example, context)
@@ -128,7 +129,7 @@ class Terraform(Ec2Provisioner):
         return [*gone, *self._sweep(progress), *release_setup(self.run, self.target, progress)]
 
     def _sweep(self, progress: Progress) -> list[str]:
-        if not self.target.is_real_account:
+        if not is_real_account(self.target):
             return self.sweep(progress)
         home = home_clients(self.target.region, self.target.endpoint_url)
         return self.sweep(

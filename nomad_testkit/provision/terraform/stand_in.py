@@ -20,7 +20,7 @@ from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.providers import PREFIX, aws_providers
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import STATE, Workspace
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import Target, is_real_account
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.example import Example
@@ -152,5 +152,5 @@ def summary(addresses: Sequence[str]) -> str:
 
 def report_recorded(state: State, target: Target, progress: Progress) -> None:
     """Report the resources of an applied state that were only recorded; on AWS, all are real."""
-    if not target.is_real_account and (addresses := recorded(state)):
+    if not is_real_account(target) and (addresses := recorded(state)):
         substitutions.state(summary(addresses), progress)

@@ -26,7 +26,7 @@ from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import Target, is_real_account
 
 logger = logging.getLogger(__name__)
 
@@ -84,7 +84,7 @@ def state_kept(workspace: Workspace, context: Context) -> Iterator[None]:
 
     Raise DeployError, before the block, if AWS fails. Credentials that may not create the bucket only get a warning.
     """
-    bucket = _created(context) if context.target.is_real_account else None
+    bucket = _created(context) if is_real_account(context.target) else None
     if bucket is None:
         yield
         return

@@ -34,7 +34,7 @@ from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run, state_path
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.tag_search import Scope
-from nomad_testkit.targets.base import Target
+from nomad_testkit.targets.base import Target, is_real_account
 from nomad_testkit.wait import Deadline
 
 HOME = "setup"
@@ -51,7 +51,7 @@ def with_setup(example: TerraformExample, context: Context, deadline: Deadline, 
     Raise SettingsError or ExampleError before anything is created, and TerraformError if the apply fails.
     """
     run, target, settings = context.run, context.target, context.settings
-    if settings.setup and target.is_real_account:
+    if settings.setup and is_real_account(target):
         context.progress(f"{settings.setup} is not applied: on AWS, the example uses what the account has")
         return example
     if (setup := read_setup(example, settings)) is None:

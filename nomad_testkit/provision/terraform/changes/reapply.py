@@ -76,7 +76,7 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
-from nomad_testkit.targets.base import as_target
+from nomad_testkit.targets.base import as_target, is_real_account
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
@@ -162,7 +162,7 @@ def reapply(
         if ami:
             example = with_new_image(example, settings, target, besides=variables)
         context = Context(run, public_line(run.key_path), target, run_tags(cluster), settings, say)
-        if not target.is_real_account:
+        if not is_real_account(target):
             refuse_tags_in_use(terraform_tags(example), target, run.run_id)
         cluster.refresh()
 
@@ -277,7 +277,7 @@ class _NextApply:
         changes = changes_in(plan, Output(self._workspace.secrets).hide)
         listed = ", ".join(f"{change.action} {change.address}" for change in changes)
         self.context.progress(f"the plan of {self.folder}: {listed or 'no changes'}")
-        if self.context.target.is_real_account:
+        if is_real_account(self.context.target):
             guard_plan(plan, self._workspace, self.example, self.context, self._state, applied=applied)
             inherit_adopted(self._workspace, self.earlier)
         self._guard_quorum(plan, applied)
@@ -306,7 +306,7 @@ class _NextApply:
     @property
     def _may_look_up_other_images(self) -> bool:
         """Whether the embedded EC2 may have to provide images that the earlier version did not look up."""
-        return self.is_next_version and not self.context.target.is_real_account
+        return self.is_next_version and not is_real_account(self.context.target)
 
     def _runner(self) -> AbstractContextManager[Runner]:
         return running_again(self._workspace, self.context.run.run_id, self.context.target, self.context.tags)
@@ -315,7 +315,7 @@ class _NextApply:
         try:
             return saved_plan(self._workspace, runner, self._workspace.folder / PLAN, self.deadline, targets) or {}
         except TerraformError as error:
-            if not self.context.target.is_real_account and runner.failures:
+            if not is_real_account(self.context.target) and runner.failures:
                 explain_failure(error, runner, self.example, self.context.settings)
             raise
 

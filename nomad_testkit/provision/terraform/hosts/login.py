@@ -17,7 +17,7 @@ from nomad_testkit.provision.terraform.hosts.credential_sources import mask_like
 from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
-from nomad_testkit.targets.base import Target, find_image
+from nomad_testkit.targets.base import Target, find_image, is_real_account
 
 _USERS = {
     "ubuntu": "ubuntu",
@@ -79,7 +79,7 @@ def _users(target: Target, of_roles: Collection[str], images: Iterable[str]) -> 
     for image_id in images:
         facts: Mapping[str, Any] = {}
         with suppress(*AWS_ERRORS):
-            facts = (target.is_real_account and find_image(target.client("ec2"), image_id)) or {}
+            facts = (is_real_account(target) and find_image(target.client("ec2"), image_id)) or {}
         text = f"{facts.get('Name', '')} {facts.get('Description', '')}".lower()
         user = next((user for words, user in _USERS.items() if re.search(words, text)), None)
         if user is None and image_id in of_roles:  # each may be of another distribution

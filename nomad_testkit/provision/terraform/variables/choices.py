@@ -19,7 +19,7 @@ from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE, in_envi
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import NO_DOWNLOADS, Settings
-from nomad_testkit.targets.base import Target, find_image
+from nomad_testkit.targets.base import Target, find_image, is_real_account
 
 
 def choices_of(example: TerraformExample, settings: Settings) -> dict[str, Any]:
@@ -105,7 +105,7 @@ def with_new_image(
     example: TerraformExample, settings: Settings, target: Target, *, besides: Collection[str]
 ) -> TerraformExample:
     """Put the AMI of the settings also into the variables that were given by name, which a run would leave alone."""
-    values = Values(replace(example, given={}), Module.read(example.folder), settings, not target.is_real_account)
+    values = Values(replace(example, given={}), Module.read(example.folder), settings, not is_real_account(target))
     images = values.images(target)
     named = {*example.given, "ami_id"} - {*besides}  # as with the setting `ami`, upstream's variable counts as given
     return example.replace(**{name: image for name, image in images.items() if name in named})
