@@ -110,9 +110,9 @@ agent() (  # name, unit, binary, data directory, process id, then the configurat
     tr '\0' ' ' < /proc/$pid/cmdline | has_secret && as_nobody test -r /proc/$pid/cmdline && echo secret
     section $name.output
     for one in /proc/$pid/fd/1 /proc/$pid/fd/2; do [ ! -f $one ] || readlink $one; done
-    section $name.changes  # the uptime, the time, the start of the process in ticks, and when each file changed
+    section $name.changes  # the uptime, the time, the start of the process in ticks, and each file's mtime and ctime
     echo $(cut -d ' ' -f 1 /proc/uptime) $(date +%s.%N) $(sed 's/.*) //' /proc/$pid/stat | cut -d ' ' -f 20)
-    [ $# = 0 ] || find -L "$@" -maxdepth 1 -printf '%C@ %p\n'
+    [ $# = 0 ] || find -L "$@" -maxdepth 1 -printf '%T@ %C@ %p\n'
     section $name.udp
     [ -z "$rules" ] || journalctl -q _PID=$pid --since -2min -n 5000 -o cat | grep -c 'UDP probes failed'
     section $name.unreadable

@@ -171,7 +171,8 @@ def config_invalid(agent: AgentFacts) -> Iterator[Text]:
     if _OF_THE_COMMAND_LINE.search(output):
         raise NotChecked(f"{agent.name} cannot validate its files without its command line")
     doubt = _prepared(agent)
-    if not _changed(agent, 0) and not agent.section("binary").endswith(" (deleted)") and "denied" not in output:
+    is_written = any(_changed(agent, 0).values())
+    if not is_written and not agent.section("binary").endswith(" (deleted)") and "denied" not in output:
         doubt = "that it fails with its command line; it has started with these files"
     lines = [line.strip() for line in output.splitlines() if line.strip() and not line.startswith("WARNING")]
     yield unless(doubt, f"{agent.name} rejects its configuration: {without_values(' '.join(lines))[:400]}")
@@ -183,14 +184,23 @@ def _prepared(agent: AgentFacts) -> str:
     return "that the unit's ExecStartPre does not write the file anew" if commands else ""
 
 
-def _changed(agent: AgentFacts, slack: float) -> list[str]:
-    """List the files and directories of the configuration that have changed since the agent started."""
+def _changed(agent: AgentFacts, slack: float) -> dict[str, bool]:
+    """Map the configuration's paths that may have changed since the agent started to whether they were written.
+
+    A file that is moved or unpacked keeps its mtime, and gets a new ctime. But so does every file in /etc when the exec
+    driver links it into a task's root, so a ctime alone is only a reason to compare the settings.
+    """
     clocks, *files = agent.section("changes").splitlines() or [""]
     if len(words := clocks.split()) != 3:
-        return []
+        return {}
     uptime, now, ticks = map(float, words)
-    started = now - uptime + ticks / 100
-    return [path for at, _, path in (line.partition(" ") for line in files) if float(at) > started + slack]
+    since = now - uptime + ticks / 100 + slack
+    changed = {}
+    for line in files:
+        mtime, ctime, path = line.split(" ", 2)
+        if float(ctime) > since:
+            changed[path] = since < float(mtime) <= float(ctime)  # an archive may give a date in the future
+    return changed
 
 
 @rule(
@@ -222,8 +232,9 @@ def change_pending(agent: AgentFacts) -> Iterator[Text]:
         yield f"{agent.unit['Id']} has another command line than the running {agent.name} (ExecStart)"
     if not (changed := _changed(agent, _START_SECONDS)) or agent.section("validate").partition("\n")[0] != "0":
         return  # config-invalid reports files that the agent rejects
-    for file in agent.setting("Files", ()):
-        if file.startswith("/") and file not in agent.on_disk.files and posixpath.dirname(file) in changed:
+    loaded = agent.setting("Files", ())
+    for file in loaded:
+        if file.startswith("/") and file not in agent.on_disk.files and changed.get(posixpath.dirname(file)):
             yield f"{file} was removed while {agent.name} runs"
     reported = known(agent.observed)["config" if agent.name == "nomad" else "DebugConfig"]
     for file in (file for file in agent.on_disk.files if file in changed):
@@ -231,7 +242,9 @@ def change_pending(agent: AgentFacts) -> Iterator[Text]:
         differing = [one for one in settings if one[2] is not None and one[1].lower() != one[2].lower()]
         for name, value, running in differing:
             yield f"{file} has {name} = {value}, and {agent.name} runs with {running or 'none'}"
-        if not differing and any(running is None and not _RELOADED.fullmatch(name) for name, _, running in settings):
+        is_added = changed.get(posixpath.dirname(file)) and loaded and file not in loaded
+        is_unknown = any(running is None and not _RELOADED.fullmatch(name) for name, _, running in settings)
+        if (changed[file] or is_added) and is_unknown and not differing:
             yield Suspicion(f"{file} was written after {agent.name} started", "that a setting in it is not in effect")
 
 
