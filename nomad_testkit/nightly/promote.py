@@ -32,6 +32,7 @@ COPY_SECONDS = 3600.0
 PARAMETER_SECONDS = 120.0
 """SSM validates an AMI's id after PutParameter has returned, and reports a refusal only as an event."""
 _DATA_TYPE = "aws:ec2:image"
+_MOST_TAGS = 50
 _AMI_NAME = re.compile(r"[A-Za-z0-9()\[\] ./'@_-]{3,128}")
 _PARAMETER = re.compile(r"(?!/?(aws|ssm))([\w.-]+|(/[\w.-]+){1,15})", re.ASCII | re.IGNORECASE)
 _LONGEST_KEY, _LONGEST_VALUE = 128, 256
@@ -101,7 +102,8 @@ def promote(settings: Settings, amis: Sequence[str], names: Names, progress: Pro
         _refuse([_not_one_set(images)])
         promotions = [_Promotion(image, _names_of(image, names), session, progress) for image in images.values()]
         _require_distinct([one.names for one in promotions])
-        _refuse([reason for one in promotions for reason in (one.check_copy(), one.check_parameter())])
+        checks = (_Promotion.check_tags, _Promotion.check_copy, _Promotion.check_parameter)
+        _refuse([check(one) for one in promotions for check in checks])
         outcome = "the promotion is not complete; run the command again to finish it"
         # A copy takes minutes. The parameters come last, so that those of a set change within seconds of each other.
         for step in (_Promotion.protect, _Promotion.copy, _Promotion.await_copy, _Promotion.tag, _Promotion.point):
@@ -181,6 +183,15 @@ class _Promotion:
         self.since = ""
         self.copy_id: str | None = None
         self.previous: str | None = None
+        self.data_type = _DATA_TYPE
+
+    def check_tags(self) -> str | None:
+        """Return why the AMI has no room for its new tags."""
+        marked = {tag["Key"] for tag in self.image["Tags"] if not tag["Key"].startswith("aws:")} | {PROMOTED_TAG}
+        published = (marked - {RUN_TAG, EXPIRES_TAG}) | self.names.tags.keys()
+        if (count := max(len(marked), len(published))) > _MOST_TAGS:
+            return f"{self.ami} would have {count} tags, expected at most {_MOST_TAGS}"
+        return None
 
     def check_copy(self) -> str | None:
         """Look for the copy of an earlier call, and return why none can be made."""
@@ -190,17 +201,41 @@ class _Promotion:
         for image in self.ec2.describe_images(Owners=["self"], Filters=[{"Name": "name", "Values": [name]}])["Images"]:
             if tag_value(image.get("Tags", ()), ID_TAG) != self.ami or image["ImageId"] == self.ami:
                 return f"{image['ImageId']} has the name {name!r} already; choose a new one, such as one with a version"
+            if image["State"] not in ("pending", "available"):
+                return f"the copy {image['ImageId']} is {image['State']}; deregister it, and run the command again"
             self.copy_id = image["ImageId"]
         return None
 
     def check_parameter(self) -> str | None:
         """Read the parameter's present AMI, and return why it cannot be written."""
-        found = self._parameter()
-        if found and found["Type"] != "String":
-            return f"the parameter {self.names.parameter} is a {found['Type']}, expected a String"
-        if found and found["Value"] != self.ami and re.fullmatch("ami-[0-9a-f]+", found["Value"]):
+        name, found = self.names.parameter, self._parameter()
+        if not found:
+            return None
+        if found["Type"] != "String":
+            return f"the parameter {name} is a {found['Type']}, expected a String"
+        self.data_type = found.get("DataType", "text")  # SSM refuses to change it
+        if self.data_type not in ("text", _DATA_TYPE):
+            return f"the parameter {name} has the data type {self.data_type}, expected text or {_DATA_TYPE}"
+        if pattern := self._unmet_pattern():
+            return f"the parameter {name} allows only values that match {pattern}, and {self.ami} does not"
+        if found["Value"] != self.ami and re.fullmatch("ami-[0-9a-f]+", found["Value"]):
             self.previous = found["Value"]
         return None
+
+    def _unmet_pattern(self) -> str:
+        """Return the parameter's AllowedPattern if it excludes the AMI's id."""
+        name = self.names.parameter
+        try:
+            versions = self.client("ssm").get_paginator("get_parameter_history").paginate(Name=name)
+            latest = max(versions.search("Parameters[]"), key=lambda one: one["Version"])
+            pattern = str(latest.get("AllowedPattern", ""))
+            return "" if re.search(pattern, self.ami) else pattern
+        except re.error:
+            why = "it has syntax that only SSM knows"
+        except AWS_ERRORS as error:  # the policy of release 0.6 does not allow the request
+            why = describe_error(error)
+        self.progress(f"warning: the allowed pattern of {name} is not checked: {why}")
+        return ""
 
     def _parameter(self) -> Mapping[str, Any]:
         if self.names.parameter is None:
@@ -266,7 +301,7 @@ class _Promotion:
         if name is None or isinstance(probe(), Ok):
             return
         put = partial(self.client("ssm").put_parameter, Name=name, Value=self.ami, Type="String", Overwrite=True)
-        patiently(partial(put, DataType=_DATA_TYPE))
+        patiently(partial(put, DataType=self.data_type))
         try:
             wait_until(f"the parameter {name}", probe, deadline=Deadline.after(PARAMETER_SECONDS), longest=5)
         except WaitTimeout as error:

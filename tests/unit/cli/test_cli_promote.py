@@ -204,6 +204,24 @@ def test_a_secret_parameter_is_not_overwritten(account: Account) -> None:
     assert (result.exit_code, account.writes, "is a SecureString" in result.stderr) == (1, [], True)
 
 
+@pytest.mark.parametrize("may_read_history", [True, False])
+def test_a_parameter_keeps_its_data_type(account: Account, may_read_history: bool) -> None:
+    account.lab.client("ssm").put_parameter(Name=account.parameter, Value=AMI, Type="String", AllowedPattern="^ami-.*")
+    if not may_read_history:
+        account.log_in(policy_text("promote").replace("GetParameterHistory", "GetParameter"))
+    result = call("promote", ami := account.built(), *account.everything)
+    assert (result.exit_code, account.value()["Value"], account.value()["DataType"]) == (0, ami, "text")
+    assert ("is not checked" in result.stderr) != may_read_history
+
+
+def test_all_that_aws_would_refuse_is_reported_before_the_first_write(account: Account) -> None:
+    account.lab.client("ssm").put_parameter(Name=account.parameter, Value="7", Type="String", AllowedPattern=r"^\d+$")
+    result = call("promote", account.built(), *account.everything, *(f"--tag=t{number}=x" for number in range(48)))
+    assert (result.exit_code, account.writes) == (1, [])
+    assert "tags, expected at most 50" in result.stderr
+    assert "allows only values that match" in result.stderr
+
+
 def test_a_parameter_that_ssm_does_not_accept_is_an_error(account: Account) -> None:
     account.monkeypatch.setattr(promotion, "PARAMETER_SECONDS", 0)
     account.lost = "PutParameter"
