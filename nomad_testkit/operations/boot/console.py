@@ -19,6 +19,7 @@ _MOVES_TO_A_LINE = re.compile(r"\x1b\[\d*(;0*1)?H")
 """Only to its first column: the BIOS also places the cursor in the middle of a word."""
 _ESCAPES = re.compile(r"\x1b(\[[0-9;?=!]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[()].|.)|[\x00-\x08\x0b-\x1f\x7f]")
 _TIME = re.compile(r"^\[\s*\d+\.\d+\] ")
+_NO_ROOT = "Kernel panic - not syncing: VFS"
 _WITHOUT_INITRAMFS = "attempting initrdless boot"
 """Ubuntu tries this first. If the kernel panics, the next boot has an initramfs."""
 
@@ -85,22 +86,29 @@ def plain(output: str) -> str:
 
 
 def boots(console: str) -> int:
-    """Count the boots that have begun."""
-    return console.count(POWERED_ON)
+    """Count the boots that have begun. An attempt without an initramfs and its fallback are one."""
+    attempts = console.split(POWERED_ON)[1:]
+    return len(attempts) - sum(_NO_ROOT in attempt for attempt in attempts[:-1])
 
 
 def fatal(console: str, screen: str, *, kernel: str) -> Broken | None:
     """Judge the latest boot by the serial console and the firmware's screen; None while it may still succeed."""
-    earlier, _, latest = plain(console).rpartition(POWERED_ON)
-    texts = (plain(screen), latest)
-    # A boot that has failed may have ended in a reboot before anybody looked.
-    for text in (earlier.rpartition(POWERED_ON)[2], *texts):
-        if _WITHOUT_INITRAMFS in text and "Kernel panic" in text:
-            continue
+    *_, before, previous, serial = ["", "", *plain(console).split(POWERED_ON)]
+    latest = f"{plain(screen)}\n{serial}"
+    # A boot that has failed may have ended in a reboot before anybody looked. Its screen is gone by then, so only the
+    # next boot shows whether it had a fallback.
+    judged = []
+    has_fallen_back = _NO_ROOT in previous and _NO_ROOT not in before
+    if not has_fallen_back:
+        judged.append(previous)
+    may_fall_back = _WITHOUT_INITRAMFS in latest and "Kernel panic" in latest and _NO_ROOT not in previous
+    if not may_fall_back:
+        judged.append(latest)
+    for text in judged:
         if found := _fatal_in(text.splitlines(), kernel):
             return found
     if boots(console) > MOST_BOOTS:
-        last = "\n".join(f"    {line}" for line in earlier.splitlines()[-_MOST_CLUES:])
+        last = "\n".join(f"    {line}" for line in previous.strip().splitlines()[-_MOST_CLUES:])
         return Broken(f"it reboots again and again; the last boot ended with:\n{last}", Cause("boot-loop"))
     return None
 

@@ -2,10 +2,13 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from nomad_testkit import setup
+from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.qemu.image import boot_facts
 from nomad_testkit.ec2.machines.spec import POWERED_ON
 from nomad_testkit.errors import Cause, MachineError, TestkitError
 from nomad_testkit.operations.boot import client, console, in_effect
@@ -37,7 +40,13 @@ def boots(*texts: str) -> str:
         (boots(""), "Boot failed: not a bootable disk\nNo bootable device.", "the firmware: Boot failed"),
         (boots(""), "error: symbol `grub_calloc' not found.\x1b[9;1Hgrub rescue> ", "GRUB: error: symbol"),
         (boots(f"[    1.0] Initramfs unpacking failed: bad\n{PANIC}"), "", "/boot/initrd.img-6.1"),
-        (boots(PANIC, ""), "", "the kernel: Kernel panic"),
+        (boots(PANIC, PANIC, ""), "", "the kernel: Kernel panic"),
+        (boots("Kernel panic - not syncing: Attempted to kill init!", ""), "", "the kernel: Kernel panic"),
+        (boots(PANIC, PANIC), "attempting initrdless boot.", "the kernel: Kernel panic"),
+        (boots(PANIC), "attempting initrdless boot.", ""),
+        (boots(PANIC, "login:"), "", ""),
+        (boots(*[PANIC, "reboot: Restarting system"] * 3), "", ""),
+        (boots(*[PANIC, "reboot: Restarting system"] * 6), "", "reboots again and again"),
         (boots("\x1b[1;31mYou are in emergency mode.\x1b[0m"), "", "systemd: You are in emergency mode"),
         (boots(*["reboot: Restarting system"] * 6), "", "reboots again and again"),
         (boots("Initramfs unpacking failed: Decoding failed\n[FAILED] Failed to start a.service"), "", ""),
@@ -165,3 +174,27 @@ def test_a_process_that_only_recovers_can_undo_the_launch() -> None:
     code = "import nomad_testkit.faults.recovery as recovery; print(*recovery.UNDO, sep='\\n')"
     known = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert {"launch containers", "terminate virtual machines", "restore group size"} <= set(known.splitlines())
+
+
+@pytest.mark.parametrize(
+    ("kernel", "nvme_in", "has_initramfs", "is_skipped"),
+    [
+        ("5.15.0-1-kvm", "dep", False, True),
+        ("5.15.0-1-kvm", "none", True, True),
+        ("6.8.0-1-generic", "dep", False, True),
+        ("6.8.0-1-generic", "dep", True, False),
+        ("6.8.0-1-generic", "builtin", False, False),
+        ("6.8.0-1-aws", "dep", False, False),
+        ("6.1.0-1-amd64", "dep", False, False),
+    ],
+)
+def test_only_a_stand_in_is_excused_from_nvme(
+    tmp_path: Path, kernel: str, nvme_in: str, has_initramfs: bool, is_skipped: bool
+) -> None:
+    names = [f"boot/vmlinuz-{kernel}", "usr/bin/grub-mkimage", f"lib/modules/{kernel}/modules.{nvme_in}"]
+    if has_initramfs:
+        names.append(f"boot/initrd.img-{kernel}")
+    for name in names:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("kernel/drivers/nvme/host/nvme.ko\nkernel/drivers/net/virtio_net.ko\n")
+    assert ("NVMe" in boot_facts(HostRoot(tmp_path)).obstacle) == is_skipped

@@ -185,8 +185,9 @@ class QemuGuest:
     def describe(self) -> dict[str, Any]:
         """Return what EC2's API does not tell: the whole console, the firmware's screen, and how it runs."""
         return {
-            "console": log_end(self._folder / "console.log", _MOST_LOG_BYTES),
+            # The screen first: a reboot clears it, and the console must not be that of the boot before.
             "screen": log_end(self._folder / "jail" / hardware.SCREEN, _MOST_LOG_BYTES),
+            "console": log_end(self._folder / "console.log", _MOST_LOG_BYTES),
             "kvm": self._kvm,
             "nitro": self._spec.nvme,
             "has_volumes": bool(self._spec.volumes),

@@ -21,6 +21,8 @@ from nomad_testkit.programs import run
 NO_KERNEL = "the AMI has no kernel"
 TUN = Path("/dev/net/tun")
 _CONVERTIBLE = ("ext2", "ext3", "ext4")
+_NOT_FOR_EC2 = ("-kvm", "-generic")
+"""The kernels of Ubuntu's cloud images, which stand in for its AMIs. Any other kernel has to boot from NVMe."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +93,15 @@ def _obstacle(root: HostRoot, layout: Layout) -> str:
         return "the AMI has a kernel, but neither a vendor's boot code nor GRUB"
     if root.is_file(f"lib/modules/{kernel}/modules.dep") and not find_module(root, kernel, "virtio_net"):
         return f"the kernel {kernel} lacks virtio_net, which stands in for ENA"
+    if kernel.endswith(_NOT_FOR_EC2) and not _mounts_nvme(root, kernel):
+        return f"the kernel {kernel} of Ubuntu's generic image cannot mount a root on NVMe; its AMIs have linux-aws"
     if not TUN.exists():
         return f"this machine has no {TUN}"
     return ""
+
+
+def _mounts_nvme(root: HostRoot, kernel: str) -> bool:
+    """Return whether a kernel has the driver built in, or as a module that an initramfs can load."""
+    if "/nvme.ko" in root.text(f"lib/modules/{kernel}/modules.builtin"):
+        return True
+    return root.is_file(f"boot/initrd.img-{kernel}") and bool(find_module(root, kernel, "nvme"))
