@@ -119,7 +119,7 @@ def _chosen_junit(request: Request, config: Any) -> Path | None:
 def _allows_workers(config: Any, settings: Settings) -> bool:
     if not config.pluginmanager.has_plugin("xdist") or config.option.numprocesses is not None:
         return False
-    if config.option.maxfail:  # pytest-xdist would end the session as an interrupted one, without a verdict
+    if config.option.maxfail:  # the other worker would finish its whole rollout first
         return False
     # Workers have no terminal.
     needs_terminal = settings.pause or config.getoption("usepdb", False) or config.getoption("capture", "") == "no"

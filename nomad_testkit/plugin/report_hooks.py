@@ -111,6 +111,7 @@ class Reporter:
         self._config, self._began = config, time.time()
         self._collector: Collector | None = None
         self._uncollected = False
+        self._has_reached_maxfail = False
         self._said: list[str] = []
         self._causes: list[str] = []
 
@@ -156,6 +157,14 @@ class Reporter:
         if self.page is not None:
             self.collector.add_problem(redacted(str(excrepr)))
 
+    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
+        """Tell Ctrl-C from the interrupt with which pytest-xdist ends a session at --maxfail."""
+        if distributed := self._config.pluginmanager.getplugin("dsession"):
+            from xdist.dsession import Interrupted
+
+            has_enough = 0 < (distributed.maxfail or 0) <= distributed.countfailures
+            self._has_reached_maxfail = has_enough and isinstance(excinfo.value, Interrupted)
+
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any, error: object) -> None:
         """Add a worker's last events, and whether it died."""
@@ -167,6 +176,8 @@ class Reporter:
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> Generator[None, object, object]:
         """Write the page and the history. This hook is innermost: after all teardowns, before the summary."""
+        if self._has_reached_maxfail and is_night(self._config):
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
         xml: str | None = self._config.getoption("xmlpath", None)
         if xml and self._collector is not None:
             keep_private(xml)  # before pytest writes it
@@ -221,7 +232,7 @@ class Reporter:
 
     def _outcome(self, session: pytest.Session) -> RunOutcome:
         status = session.exitstatus
-        if status == pytest.ExitCode.INTERRUPTED and not self._uncollected:
+        if status == pytest.ExitCode.INTERRUPTED and not (self._uncollected or self._has_reached_maxfail):
             return "interrupted"
         if status == pytest.ExitCode.NO_TESTS_COLLECTED:
             return "nothing"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 from fake_clusters import deployments_alone, run
 
+from nomad_testkit.nightly.suites import run_session
 from nomad_testkit.report.history.store import RunHistory
 
 if TYPE_CHECKING:
@@ -203,6 +204,17 @@ def test_an_interrupted_run_says_so(project: pytest.Pytester, monkeypatch: pytes
     else:
         assert headline(found) == "Interrupted before the first test ended"
         assert "its deployment was interrupted" in text(found)
+
+
+@pytest.mark.parametrize(
+    ("ending", "status", "outcome"), [("assert 0", 1, "failed"), ("raise KeyboardInterrupt", 2, "interrupted")]
+)
+def test_workers_that_stop_at_a_failure_give_a_night_its_verdict(
+    project: pytest.Pytester, ending: str, status: int, outcome: str
+) -> None:
+    file = project.makepyfile(test_own=f"def test_own(): {ending}")
+    tested = run_session([str(file), "-k", "test_own.py", "-n", "2", "-x", "--nomad-report=report.html"], quiet=True)
+    assert (tested.status, tested.report and tested.report.outcome) == (status, outcome)
 
 
 def test_a_failed_deployment_is_shown(project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
