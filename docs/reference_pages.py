@@ -38,7 +38,7 @@ TABLES = FOLDER / "tables"
 COMMAND = "python docs/reference_pages.py"
 OTHER_VARIABLES = (
     ("nomad_testkit.downloads.cache", "ENVIRONMENT_VARIABLE"),
-    ("nomad_testkit.runs.run", "ENVIRONMENT_VARIABLE"),
+    ("nomad_testkit.files.state", "ENVIRONMENT_VARIABLE"),
     ("nomad_testkit.downloads.base_image", "MIRROR_VARIABLE"),
     ("nomad_testkit.downloads.source_images.published", "KEY_VARIABLE"),
     ("nomad_testkit.downloads.agents.release", "SITE_VARIABLE"),

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
-from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.files.ownership import replace_user_file
+from nomad_testkit.files.private import private_folder
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.example import Example
@@ -34,6 +35,8 @@ OBSERVATION = "observation"
 
 SUITES = "the suites"
 """The name of the group with the results of a night's tests, which belong to no host."""
+_LARGEST = 16 << 20
+"""The bytes of a file. A group of hosts takes some 40 KiB."""
 
 
 def kind_of(section: str) -> str:
@@ -91,7 +94,7 @@ class Record:
         """Read the result of `describe`. Raise KeyError, TypeError, ValueError or AttributeError."""
         groups = {
             name: Group(
-                sections={key: dict(values) for key, values in group["sections"].items()},
+                sections={key: _facts(key, values) for key, values in group["sections"].items()},
                 hosts=int(group.get("hosts", 0)),
                 roles=tuple(group.get("roles", ())),
                 unseen=dict(group.get("unseen", {})),
@@ -103,15 +106,34 @@ class Record:
         return cls(groups, str(facts.get("target", "")), str(facts.get("example", "")))
 
 
+def _facts(section: str, stored: Mapping[str, Any]) -> Facts:
+    for value in stored.values():
+        items = value if isinstance(value, list) else [value]
+        if any(isinstance(item, list | dict) for item in items):
+            raise ValueError(f"a nested value in the section {section!r}")
+    return dict(stored)
+
+
+def _load(file: Path) -> Any:
+    with file.open("rb") as opened:
+        content = opened.read(_LARGEST + 1)
+    if len(content) > _LARGEST:
+        raise ValueError(f"more than {_LARGEST >> 20} MiB")
+    try:
+        return json.loads(content)
+    except RecursionError:
+        raise ValueError("lists or objects that are nested too deeply") from None
+
+
 def read_file(file: Path) -> dict[str, Any]:
     """Return the content of a record's file. Raise UsageError."""
     try:
-        facts: dict[str, Any] = json.loads(file.read_bytes())
+        facts: dict[str, Any] = _load(file)
         require_format(file, facts, error=UsageError)
         Record.from_description(facts)
     except OSError as error:
         raise UsageError(f"the baseline {file} cannot be read: {error.strerror}") from error
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
+    except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
         found = f"no {error}" if isinstance(error, KeyError) else str(error)
         raise UsageError(
             f"{file}: expected a baseline that nomad_testkit wrote, found {found}; restore or delete it"
@@ -128,6 +150,6 @@ def write_record(record: Record, file: Path, **more: Any) -> None:
     """Write a record with `more` facts, whole or not at all. Raise TestkitError."""
     try:
         private_folder(file.parent)
-        replace_private(file, json.dumps(numbered({**more, **record.describe()}), indent=1) + "\n")
+        replace_user_file(file, json.dumps(numbered({**more, **record.describe()}), indent=1) + "\n")
     except OSError as error:
         raise TestkitError(f"the baseline cannot be written to {file}: {error.strerror}") from error

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from nomad_testkit.files.ownership import return_to_caller
+
 
 def owner_only(path: str | os.PathLike[str], flags: int) -> int:
     """Open a file for its owner alone; for the `opener` of `open`.
@@ -17,6 +19,7 @@ def owner_only(path: str | os.PathLike[str], flags: int) -> int:
     """
     descriptor = os.open(path, flags | os.O_CLOEXEC, 0o600)
     os.fchmod(descriptor, 0o600)
+    return_to_caller(Path(path))
     return descriptor
 
 
@@ -49,6 +52,7 @@ def private_folder(path: Path) -> Path:
     for folder in reversed([path, *path.parents]):  # the mode of Path.mkdir is not that of the parents it makes
         if not folder.is_dir():
             folder.mkdir(mode=0o700, exist_ok=True)
+            return_to_caller(folder)
     return path
 
 

@@ -26,7 +26,10 @@ def origin(environ: Mapping[str, str], folder: Path) -> Origin:
     if environ.get("GITLAB_CI") == "true":
         commit, branch, job = (environ.get(f"CI_{name}", "") for name in ("COMMIT_SHA", "COMMIT_REF_NAME", "JOB_URL"))
         return Origin(commit, branch, _web(job))
-    commit = _git(folder, "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*")
+    commit = _git(folder, "describe", "--always", "--abbrev=40", "--exclude=*")
+    # Not its option --dirty, which would rewrite the index, under sudo as root's.
+    if commit and _git(folder, "status", "--porcelain", "--untracked-files=no"):
+        commit += "-dirty"
     return Origin(commit, _git(folder, "branch", "--show-current") if commit else "")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 import re
 import secrets
 import shutil
@@ -14,30 +13,22 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from platformdirs import user_state_path
-
 from nomad_testkit.errors import TestkitError, UsageError, WaitTimeout, near_miss
 from nomad_testkit.extensions import SECRETS, load
 from nomad_testkit.files.locks import FileLock, locked_folder
 from nomad_testkit.files.private import create_private, private_folder
+from nomad_testkit.files.state import ENVIRONMENT_VARIABLE as ENVIRONMENT_VARIABLE
+from nomad_testkit.files.state import state_path as state_path
 from nomad_testkit.runs.journal import Journal
 from nomad_testkit.runs.record import amend_record, read_record, write_record
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
 
-ENVIRONMENT_VARIABLE = "NOMAD_TESTKIT_STATE"
-"""The folder for runs, their journals, SSH keys and history (default: ~/.local/state/nomad-testkit)."""
 _NAME = "name"
 _LOCK = "used.lock"
 _LOOK_SECONDS = 1.0
 _RUN_ID = re.compile(r"nt-[0-9]{8}-[0-9a-f]{6}")
-
-
-def state_path() -> Path:
-    """Return the folder for what outlives a process: $NOMAD_TESTKIT_STATE, or the user's state folder."""
-    named = os.environ.get(ENVIRONMENT_VARIABLE)
-    return Path(named).absolute() if named else user_state_path("nomad-testkit")
 
 
 def run_folder(run_id: str) -> Path:

@@ -12,6 +12,7 @@ import click
 from nomad_testkit.cli.group import FAILED, answer, json_option, main, say
 from nomad_testkit.cli.options import Whole, say_ignored
 from nomad_testkit.errors import SettingsError
+from nomad_testkit.files.ownership import return_to_caller
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import table as settings_table
 
@@ -96,6 +97,7 @@ def deploy(
         click.echo(text, err=as_json)
     if save:
         save.write_text(dump(measured), encoding="utf-8")
+        return_to_caller(save)
     if WORSE in text:
         raise SystemExit(FAILED)
 

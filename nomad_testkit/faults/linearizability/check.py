@@ -27,6 +27,7 @@ from nomad_testkit.faults.linearizability.history import Operation, OperationHis
 from nomad_testkit.faults.linearizability.kv_clients import ANSWER_SECONDS, Reads, Server, read_everything, run_clients
 from nomad_testkit.faults.linearizability.sequence import Done, FaultStep, carry_out, steps
 from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.files.ownership import return_to_caller
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -179,7 +180,9 @@ def _folder(artifacts: Path | None, cluster: Cluster, seed: int) -> Iterator[Pat
             yield Path(name)
         return
     above = private_folder(artifacts / cluster.run_id)
-    yield Path(tempfile.mkdtemp(prefix=f"linearizability-{seed}-", dir=above))
+    folder = Path(tempfile.mkdtemp(prefix=f"linearizability-{seed}-", dir=above))
+    return_to_caller(folder)
+    yield folder
 
 
 def _nothing(history: OperationHistory, done: Sequence[Done], *, faults_due: bool) -> str:
