@@ -26,7 +26,7 @@ from nomad_testkit.baseline.record import (
     Value,
     kind_of,
 )
-from nomad_testkit.baseline.sources.agents import VERSION
+from nomad_testkit.baseline.sources.agents import VERSION, respelled
 from nomad_testkit.baseline.sources.findings import is_new, known_as, rule_of
 from nomad_testkit.baseline.wording import in_words
 from nomad_testkit.errors import Cause, CheckFailed
@@ -163,6 +163,8 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
         return
     if kind == FINDINGS:
         before, now = _under_common_keys(before, now)
+    if kind == CONFIG:
+        before = respelled(before, now)
     keys = sorted({*before, *now})
     if kind == TASK and before.get(TASK_STARTS) != now.get(TASK_STARTS):  # all else only follows from that
         keys = [TASK_STARTS]

@@ -23,6 +23,7 @@ _NOT_COMPARED = re.compile(
     # Which file has a setting does not matter.
     r"|Files|ConfigPaths"
 )
+_FIRST_ITEM = re.compile(r"\.0(?=\.|$)")
 _FREE_FORM = re.compile(
     r"(?i)(^|\.)(\w*meta|options|config|\w*CAConfig|env|\w*headers?|watches|checks|\w*tags|\w*labels)(\.|$)"
 )
@@ -73,6 +74,17 @@ def _label(item: Any, number: int) -> str:
     """Name an item of a list so that another item before it changes nothing."""
     name = (item.get("Name") or item.get("ID")) if isinstance(item, Mapping) else None
     return name if isinstance(name, str) else str(number)
+
+
+def respelled(old: Facts, new: Facts) -> Facts:
+    """Return old settings under their new keys. A version may report a block as an object, or as a list with one.
+
+    >>> respelled({"Config.auth.0.helper": "ecr", "Config.gc.0.image": True}, {"Config.auth.helper": "ecr"})
+    {'Config.auth.helper': 'ecr', 'Config.gc.0.image': True}
+    """
+    new_keys = {_FIRST_ITEM.sub("", key): key for key in new if key not in old}
+    renamed = {key: new_keys.get(_FIRST_ITEM.sub("", key), key) for key in old if key not in new}
+    return {renamed.get(key, key): value for key, value in old.items()}
 
 
 def _scalar(path: str, value: Any, general: General) -> Value:

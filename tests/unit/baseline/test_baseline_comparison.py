@@ -11,6 +11,7 @@ from nomad_testkit.audit import Finding
 from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.baseline.comparison import compare, has_finding, lines, require_no_loss
 from nomad_testkit.baseline.record import AT_TIMES, VARIES, Group, Record, read_record, write_record
+from nomad_testkit.baseline.sources.agents import configuration
 from nomad_testkit.baseline.sources.findings import facts_of, not_checked
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED
 from nomad_testkit.errors import CheckFailed, UsageError
@@ -183,6 +184,25 @@ def test_a_rollout_accepts_what_the_reviewed_baseline_has_lost_too() -> None:
     assert [one.covers(loss) for one in accepting] == [False, False, True, True]
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ([{"enabled": True}], {"enabled": True, "selinuxlabel": None}, SAME),
+        ({"enabled": True}, [{"enabled": True}], SAME),
+        ([{"inner": [{"enabled": True}]}], {"inner": {"enabled": True}}, SAME),
+        ([{"enabled": True}], {"enabled": False}, LOSS),
+        ([{"enabled": True}], None, LOSS),
+        ([{"enabled": True}, {"enabled": True}], {"enabled": True}, LOSS),
+    ],
+)
+def test_a_list_with_one_block_equals_that_block(old: object, new: object, expected: str) -> None:
+    def reported(block: object) -> Record:
+        answer = {"config": {"Version": "2.0.3", "Plugins": [{"Name": "docker", "Config": {"volumes": block}}]}}
+        return record({"config nomad": configuration("nomad", answer, str)})
+
+    assert outcome(reported(old), reported(new)) == expected
+
+
 def test_a_record_is_read_as_it_was_written(tmp_path: Path) -> None:
     written = record({"node": {"a": [1], "b": None}}, routes="needs `ip`")
     write_record(replace(written, details={("clients", "node", "a"): "a line of a log"}), file := tmp_path / "a/b.json")
@@ -198,6 +218,9 @@ def test_a_record_is_read_as_it_was_written(tmp_path: Path) -> None:
         ("", "expected a baseline"),
         ("<<<<<<< HEAD", "expected a baseline"),
         ("[]", "expected a baseline"),
+        pytest.param("[" * 200_000, "nested too deeply", id="deep"),
+        ('{"groups": {"a": {"sections": {"node": {"b": [[]]}}}}}', "a nested value in the section 'node'"),
+        ('{"groups": {"a": {"sections": {}, "hosts": 1e999}}}', "expected a baseline"),
         ("{}", "found no 'groups'"),
         ('{"groups": {}}', "no group of hosts"),
         ('{"format": 2, "release": "0.9"}', "has format 2, expected at most 1; install nomad_testkit 0.9"),
@@ -208,3 +231,10 @@ def test_a_damaged_record_is_refused(tmp_path: Path, text: str, error: str) -> N
     with pytest.raises(UsageError, match=error) as caught:
         read_record(file)
     assert str(file) in str(caught.value)
+
+
+def test_an_oversized_record_is_not_read(tmp_path: Path) -> None:
+    with (file := tmp_path / "baseline.json").open("wb") as opened:
+        opened.truncate(17 << 20)
+    with pytest.raises(UsageError, match="found more than 16 MiB"):
+        read_record(file)
