@@ -17,7 +17,8 @@ from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.own_requirement import own_requirement
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
-from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
+from nomad_testkit.files.ownership import inherit_owner, user_folder
+from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, pytest_file, read_keys, refuse_foreign
 
 if TYPE_CHECKING:
     from nomad_testkit.cli.obstacles.review import Review
@@ -184,8 +185,26 @@ def adopt(folder: Path, found: RepositorySettings, ci: str, configured: Path | N
             place = _INCLUDED
         if not (configured and os.path.lexists(folder / place)):
             workflow = (examples_dir() / "nightly" / name).read_text()
+            if version := _terraform_version(found):
+                workflow = workflow.replace('TOOLS: ""', f'TOOLS: "terraform/{version}"')
+                found.notes.append(f"the workflow installs Terraform {version}, as on this machine; see TOOLS in it")
             files[folder / place] = re.sub(rf"(?m){_NIGHTLY}$", command, workflow)
     return _write(folder, files) if files else [], command
+
+
+def _terraform_version(found: RepositorySettings) -> str:
+    """Return the version of the Terraform that a night uses here; empty for OpenTofu, which it downloads itself."""
+    from nomad_testkit.provision.terraform.config.module_tree import source_files
+    from nomad_testkit.provision.terraform.tool import tool_at_hand
+
+    with suppress(TestkitError, OSError):  # it is listed as an obstacle
+        if found.example and source_files(folder := found.root / found.example):
+            ini = IniFiles.find(found.root)
+            refuse_foreign(ini.files, found.root)
+            tool = tool_at_hand(ini.settings({}, os.environ).terraform, folder)
+            if tool and tool.product == "Terraform":
+                return tool.version
+    return ""
 
 
 def _job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
@@ -236,16 +255,18 @@ def _write(folder: Path, files: dict[Path, str], example: Path | None = None) ->
     written: list[Path] = []
     made = [place for place in (folder, *folder.parents) if not place.exists()]
     try:
-        folder.mkdir(parents=True, exist_ok=True)
+        user_folder(folder)
         if example:
             written.append(cluster)
             shutil.copytree(example, cluster)
+            inherit_owner(cluster, *sorted(cluster.rglob("*")))
         if not os.path.lexists(folder / "requirements.txt"):
             files[folder / "requirements.txt"] = own_requirement().text()
         for path, text in files.items():
-            path.parent.mkdir(parents=True, exist_ok=True)
+            user_folder(path.parent)
             written.append(path)
             path.write_text(text)
+            inherit_owner(path)
     except OSError as error:
         for path in written:
             shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,6 +14,8 @@ from nomad_testkit.redaction import redact
 
 _GIT_SECONDS = 20.0
 _MOST = 30
+_BY_PRODUCTS = {"__pycache__", ".terraform", "nomad-testkit.tar.zst", "nomad-testkit.unpacked"}
+"""What Python, Terraform and the bundled workflows leave in a checkout."""
 
 
 def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
@@ -22,22 +25,27 @@ def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
         return ["The commit of the last good night is unknown."]
     since = found[0]
 
-    def git(*arguments: str) -> list[str]:
-        options = ("--no-optional-locks", "-c", "core.quotePath=false")
-        return run("git", *options, *arguments, cwd=folder, seconds=_GIT_SECONDS).splitlines()
+    def git(*arguments: str) -> str:
+        return run("git", "--no-optional-locks", *arguments, cwd=folder, seconds=_GIT_SECONDS)
+
+    def entries(command: str, *arguments: str) -> list[str]:
+        return [entry for entry in git(command, "-z", *arguments).split("\0") if entry]
 
     try:
-        (top,) = git("rev-parse", "--show-toplevel")
-        commits = git("log", "--format=%h %s", f"{since}..HEAD", "--")
-        changed = git("diff", "--name-only", "--no-relative", since, "--")
-        untracked = git("ls-files", "--others", "--exclude-standard", "--full-name", "--", ":/")
-        uncommitted = {*git("diff", "--name-only", "--no-relative", "HEAD", "--"), *untracked}
+        top = git("rev-parse", "--show-toplevel").removesuffix("\n")
+        commits = entries("log", "--format=%h %s", f"{since}..HEAD", "--")
+        committed = entries("diff", "--name-only", "--no-relative", since, "HEAD", "--")
+        # Not `git diff`, which would rewrite the index, under sudo as root's.
+        status = entries("status", "--porcelain", "--no-renames", "--untracked-files=all")
     except TestkitError:
         remedy = "a shallow clone needs more history, such as fetch-depth: 0"
         return [f"The last good night had the commit {since[:12]}, which git does not find here; {remedy}."]
+    edited = {line[3:] for line in status if not line.startswith("??")}
+    untracked = [line[3:] for line in status if line.startswith("??") and not _is_by_product(Path(top), line[3:])]
+    uncommitted = {*edited, *untracked}
     files = [
         f"{file} (uncommitted)" if file in uncommitted else file
-        for file in sorted({*changed, *untracked})
+        for file in dict.fromkeys([*sorted({*committed, *edited}), *untracked])
         if not Path(top, file).is_relative_to(artifacts.resolve())
     ]
     if not (commits or files):
@@ -46,6 +54,14 @@ def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
         *_listed(f"Commits since the last good night ({since[:12]}):", commits),
         *_listed("Files changed since the last good night:", files),
     ]
+
+
+def _is_by_product(top: Path, file: str) -> bool:
+    """Return whether an untracked file is from a tool, or in a virtual environment."""
+    path = Path(file)
+    if _BY_PRODUCTS.intersection(path.parts):
+        return True
+    return any(os.path.exists(top / folder / "pyvenv.cfg") for folder in (path, *path.parents[:-1]))  # noqa: PTH110
 
 
 def _listed(title: str, lines: Sequence[str]) -> list[str]:

@@ -1,6 +1,7 @@
 """`init` in a repository that has Terraform or Packer files."""
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -138,3 +139,19 @@ def test_a_path_that_an_ini_file_cannot_have_is_refused(tmp_path: Path) -> None:
 def test_an_example_that_is_asked_for_is_copied_all_the_same(tmp_path: Path) -> None:
     write(tmp_path, {"main.tf": HOSTS})
     assert "my-cluster" in json_answer("init", str(tmp_path), "--example", "consul-cluster")["files"]
+
+
+@pytest.mark.parametrize(("ci", "history"), [("github", "fetch-depth: 0"), ("gitlab", 'GIT_DEPTH: "0"')])
+@pytest.mark.parametrize(
+    ("program", "version", "tools"),
+    [("terraform", "Terraform v1.15.5", "terraform/1.15.5"), ("tofu", "OpenTofu v1.11.5", "")],
+)
+def test_the_workflow_has_the_history_and_the_terraform_of_this_machine(
+    ci: str, history: str, program: str, version: str, tools: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(tmp_path, {"team/main.tf": HOSTS, program: f"#!/bin/sh\necho {version}\n"})
+    (tmp_path / program).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    name = json_answer("init", str(tmp_path / "team"), "--ci", ci)["files"][0]
+    workflow = (tmp_path / "team" / name).read_text()
+    assert (f'TOOLS: "{tools}"' in workflow, history in workflow) == (True, True)

@@ -284,14 +284,16 @@ def test_commits_and_files_since_the_last_good_night_are_listed(tmp_path: Path) 
     git("init")
     good, later = commit("main.tf"), commit("boot.sh")
     (artifacts := tmp_path / "artifacts").mkdir()
-    for file in ("main.tf", "new.tf", "artifacts/report.html"):
+    (tmp_path / "env/lib").mkdir(parents=True)
+    by_products = ("artifacts/report.html", "env/pyvenv.cfg", "env/lib/six.py", "nomad-testkit.tar.zst")
+    for file in ("main.tf", "a new.tf", *by_products):
         (tmp_path / file).write_text("b")
     assert changes_since(f"{good}-dirty", tmp_path, artifacts=artifacts)[1:] == [
         f"  {later[:7]} Add boot.sh",
         "Files changed since the last good night:",
         "  boot.sh",
         "  main.tf (uncommitted)",
-        "  new.tf (uncommitted)",
+        "  a new.tf (uncommitted)",
     ]
     assert "shallow clone" in changes_since("0" * 40, tmp_path, artifacts=artifacts)[0]
     assert "unknown" in changes_since("--output=a", tmp_path, artifacts=artifacts)[0]

@@ -1,0 +1,62 @@
+"""What root writes into a user's repository is the user's. These tests need root."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from command_line import call
+
+from nomad_testkit.baseline.record import Group, Record, write_record
+from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.nightly.culprit.repository import changes_since
+from nomad_testkit.report.origin import origin
+
+USER = 4711
+RECORD = Record({"clients": Group({})})
+
+
+@pytest.fixture
+def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    git = "git init -q; git add .; git -c user.name=a -c user.email=a@example.com commit -qm one"
+    subprocess.run(f"echo a > notes; {git}; chown -R {USER}:{USER} .", shell=True, cwd=tmp_path, check=True)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("SUDO_UID", str(USER))
+    return tmp_path
+
+
+def not_the_users(folder: Path) -> list[str]:
+    return sorted(path.name for path in folder.rglob("*") if (path.stat().st_uid, path.stat().st_gid) != (USER, USER))
+
+
+def test_new_files_are_the_users(repository: Path) -> None:
+    assert call("init", "tests/nomad").exit_code == 0
+    write_record(RECORD, repository / "baselines/embedded.json")
+    assert subprocess.call([sys.executable, "-m", "nomad_testkit", "nightly", "--", "--no-such-option"]) == 2
+    assert (repository / "nomad-artifacts/report.html").stat().st_mode & 0o777 == 0o600
+    assert not_the_users(repository) == []
+
+
+def test_a_baseline_keeps_its_owner_and_mode(repository: Path) -> None:
+    (file := repository / "notes").chmod(0o664)
+    os.chown(file, 12, 13)
+    write_record(RECORD, file)
+    assert (file.stat().st_uid, file.stat().st_gid, file.stat().st_mode & 0o777) == (12, 13, 0o664)
+
+
+def test_gits_index_is_not_rewritten(repository: Path) -> None:
+    assert "has not changed" in changes_since(origin({}, repository).commit, repository, artifacts=Path("none"))[0]
+    assert not_the_users(repository) == []
+
+
+def test_the_state_stays_roots(repository: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", "state")
+    replace_private(private_folder(repository / "state/runs") / "key", "")
+    assert not_the_users(repository) == ["key", "runs", "state"]
+
+
+def test_no_other_user_gets_a_private_file(repository: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SUDO_UID", "12")
+    replace_private(repository / "report.html", "")
+    assert not_the_users(repository) == ["report.html"]
