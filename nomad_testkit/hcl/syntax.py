@@ -73,6 +73,8 @@ def load_json(text: str, make_object: Callable[[list[tuple[str, Any]]], dict[str
         document = json.loads(text, object_pairs_hook=make_object)
     except json.JSONDecodeError as error:  # it holds the whole text
         raise ParseError("invalid JSON", error.lineno, error.colno) from None
+    except RecursionError:
+        raise ParseError("JSON that is nested too deeply", 1, 1) from None
     objects = document if isinstance(document, list) else [document]
     if not all(isinstance(one, dict) for one in objects):
         raise ParseError("JSON of another type", 1, 1)

@@ -1,28 +1,33 @@
 """Find the specifications that lie among a project's jobs: of namespaces, node pools, policies, variables, volumes.
 
-Nomad gives them no suffix, so their kind follows from what is at their top level.
+Nomad requires no suffix, so their kind follows from what is at their top level.
 """
 
 from __future__ import annotations
 
 import json
+import logging
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
+from nomad_testkit import substitutions
 from nomad_testkit.errors import UsageError
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError
 from nomad_testkit.jobs.files import read_text
+
+logger = logging.getLogger(__name__)
 
 Kind = Literal["namespace", "node pool", "ACL policy", "variable", "host volume", "CSI volume"]
 KINDS: tuple[Kind, ...] = ("namespace", "node pool", "ACL policy", "variable", "host volume", "CSI volume")
 """Each may need those before it."""
 
 _LARGEST = 1 << 18
+_OF_VARIABLES = (".nv.json", ".nv.hcl")
+"""The suffixes that `nomad var init` gives."""
 _HINT = re.compile(r"""(?mi)^[\s{]*"?(items|node_pool|namespace|host_volume|plugin|name|type)"?\s*[={":]""")
 _OF_NAMESPACE = {"name", "description", "quota", "meta", "capabilities", "node_pool_config", "vault", "consul"}
 _OF_POLICY = {"namespace", "node", "node_pool", "agent", "operator", "quota", "host_volume", "plugin", "sentinel"}
@@ -48,17 +53,25 @@ def specifications(files: Iterable[Path]) -> list[Specification]:
     """Return those of some files that are specifications, in the order in which they are applied."""
     found: list[Specification] = []
     for file in files:
-        with suppress(OSError, UsageError, ParseError, ValueError, RecursionError):  # it is something else
-            if file.is_file() and file.stat().st_size <= _LARGEST:
+        try:
+            if file.is_file():
                 found += _read(file)
+        except (OSError, UsageError, ValueError, TypeError, RecursionError) as error:
+            if file.name.endswith(_OF_VARIABLES):  # any other file may be something else
+                # Only these two are known not to quote the file, which has secrets.
+                why = error if isinstance(error, ParseError | UsageError) else "it cannot be read as one"
+                substitutions.state(f"the variable in {file.name} is not applied: {why}", logger.warning)
     return sorted(found, key=lambda one: KINDS.index(one.kind))
 
 
 def _read(file: Path) -> Iterator[Specification]:
+    if file.stat().st_size > _LARGEST:
+        raise UsageError(f"it has more than {_LARGEST >> 10} KiB")
     text = read_text(file)
-    if not _HINT.search(text) or re.search(r'(?m)^\s*job\s+"', text):  # parsing a job would only cost time
-        return
     is_json = text.lstrip().startswith("{")
+    is_likely = _HINT.search(text) and not re.search(r'(?m)^\s*job\s+"', text)
+    if not (is_json or is_likely):  # HCL is slow to parse
+        return
     top = Block.parse(text, str(file), is_json=is_json)
     keys = {key.lower(): key for key in top.keys()}  # noqa: SIM118 - it is no dict
 

@@ -235,7 +235,7 @@ def _json_template(file: Path) -> dict[str, Any]:
     """Read a JSON object; empty if the file has none."""
     try:
         return dict(json.loads(file.read_bytes()))
-    except (OSError, TypeError, ValueError):
+    except (OSError, TypeError, ValueError, RecursionError):
         return {}
 
 

@@ -66,7 +66,7 @@ def load(path: Path) -> list[Measurement]:
         for facts in measured:
             require_format(path, facts)
         return [Measurement(**{name: value for name, value in facts.items() if name in known}) for facts in measured]
-    except TypeError as error:
+    except (TypeError, RecursionError) as error:
         raise ValueError(str(error)) from None
 
 

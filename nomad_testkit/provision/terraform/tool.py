@@ -29,7 +29,7 @@ OPTION = "--nomad-terraform FILE"
 LOCK_FILE = ".terraform.lock.hcl"
 _END = (2, 0)
 """The first version of both that may be incompatible."""
-_REQUIRED = re.compile(r'(?m)^[^#/\n]*\brequired_version"?\s*[=:]\s*"([^"]*)"')
+_REQUIRED = re.compile(r'(?m)(?:^[^#/\n]*\brequired_version\s*=|"required_version"\s*:)\s*"([^"]*)"')
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ import logging
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -191,11 +192,20 @@ def discovery_arguments(folder: Path) -> list[tuple[str, str]]:
     """
     arguments = []
     for file in source_files(folder):
-        for block in re.split(r"^}", _text(file), flags=re.MULTILINE):
+        for block in _block_texts(file):
             given = {(prefix, which): value for prefix, which, value in _DISCOVERY.findall(block)}
             keys = {prefix: value for (prefix, which), value in given.items() if which == "key"}
             arguments += [(key, given[prefix, "value"]) for prefix, key in keys.items() if (prefix, "value") in given]
     return list(dict.fromkeys(arguments))
+
+
+def _block_texts(file: Path) -> list[str]:
+    """Split a file after each block, with an argument on each line, whatever the layout of JSON."""
+    text = _text(file)
+    if file.suffix == ".json":
+        with suppress(ValueError, RecursionError):  # Terraform reports it
+            return re.split(r"^ {0,2}}", json.dumps(json.loads(text), indent=1), flags=re.MULTILINE)
+    return re.split(r"^}", text, flags=re.MULTILINE)
 
 
 def root(folder: Path) -> Path:
