@@ -249,6 +249,10 @@ class EmbeddedEc2:
         """Remove an image of this machine's disk; its instances run on. Raises Ec2Error."""
         self._ask_apart("remove_image", image_id=image.image_id, layer=image.layers[0])
 
+    def extend_site(self, name: str, folder: Path) -> None:
+        """Let one of the sites that the cloud started with serve the files of another folder too. Raises Ec2Error."""
+        self._ask_apart("extend_site", name=name, folder=str(folder))
+
     def export_image(self, image_id: str, folder: Path) -> None:
         """Copy the whole root volume of an image to `folder`, which must not exist yet. Raises Ec2Error."""
         self._ask_apart("export_image", image_id=image_id, folder=str(folder))

@@ -173,7 +173,14 @@ class Supervisor:
                 machines.explain(view.instance_id, text)
 
         registry = self._registry(ca, explain)
-        api.serve(API_ADDRESS, ca=ca, sites=config.sites, registry=registry)
+        sites = {name: [folder] for name, folder in config.sites.items()}
+
+        def extend_site(name: str, folder: str) -> None:
+            if name not in sites:
+                raise TestkitError(f"it was started without the site {name}")
+            sites[name].append(folder)
+
+        api.serve(API_ADDRESS, ca=ca, sites=sites, registry=registry)
         MetadataService(api.instance).serve(METADATA_ADDRESS)
         resolver = Resolver(
             *(config.region, api.instance, EGRESS_RESOLVER if config.egress else None, config.sites),
@@ -183,6 +190,7 @@ class Supervisor:
         )
         resolver.serve(RESOLVER_ADDRESSES)
         self._operations["certificate"] = lambda: {"pem": ca.cert_pem}
+        self._operations["extend_site"] = extend_site
         self._operations["given_images"] = lambda: {"ids": list(api.given_images)}
         self._operations["interrupt_spot"] = api.interrupt_spot
         self._operations["machine_side"] = lambda private_ip: {"address": api.machine_side(private_ip)}

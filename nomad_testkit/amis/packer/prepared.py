@@ -14,6 +14,7 @@ from nomad_testkit.amis.packer.choice import Choice, choose
 from nomad_testkit.amis.packer.guard import AS_IT_IS
 from nomad_testkit.amis.packer.inputs import TemplateInputs
 from nomad_testkit.amis.packer.outline import Outline
+from nomad_testkit.amis.packer.pinned_agents import serve_pinned
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 from nomad_testkit.amis.packer.substitutes import open_variables
 from nomad_testkit.downloads.agents import Agent, get_agents
@@ -66,6 +67,8 @@ class Prepared:
         inputs = TemplateInputs.of(given, declared, choose_build)
         if embedded:
             inputs = replace(inputs, offered=open_variables(outline, inputs.template.only, embedded))
+        if embedded and settings.cached_releases and not inputs.takes_agents:
+            inputs = replace(inputs, served=serve_pinned(outline, inputs, settings, embedded.ec2, progress))
         agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
         unnamed = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
         ansible = Ansible.of(outline, unnamed)

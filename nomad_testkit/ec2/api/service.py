@@ -169,7 +169,7 @@ class CloudApi:
         http_port: int = 80,
         https_port: int = 443,
         ca: CertificateAuthority | None = None,
-        sites: Mapping[str, str] | None = None,
+        sites: Mapping[str, Sequence[str]] | None = None,
         registry: RegistryFront | None = None,
     ) -> None:
         """Serve HTTP and, with a CA, HTTPS; port 0 means any free port. Raises Ec2Error.
