@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -13,6 +14,7 @@ from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.cluster.disturbances import Disturbances
 from nomad_testkit.cluster.groups import group_names, largest_sizes
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.lost_quorum import LostQuorum
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.timeline import HostTimeline
@@ -318,8 +320,21 @@ class Cluster(OldCluster):
 
         server = self._leading("nomad")
         with submitted(server.nomad, job, **overrides) as made:
-            made.follow(lambda: server.nomad if server in self.nomad_servers else self.nomad, gone=self._gone)
-            yield made
+            made.follow(
+                lambda: server.nomad if server in self.nomad_servers else self.nomad,
+                gone=self._gone,
+                leaderless=self._lost_quorum.persists,
+            )
+            try:
+                yield made
+            except BaseException:
+                self._lost_quorum.look()
+                raise
+
+    @cached_property
+    def _lost_quorum(self) -> LostQuorum:
+        # A job would outlast the run in a connected cluster, so its removal is worth every wait.
+        return LostQuorum(lambda: self.is_connected or not self.roles.nomad_servers or self.leader("nomad") is not None)
 
     def _gone(self) -> set[str]:
         """Return the addresses of the hosts that no longer run; a new host may have got one of them."""

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import AgentApiError, Cause, UsageError, stable
+from nomad_testkit.errors import AgentApiError, Cause, UsageError, WaitTimeout, stable
 from nomad_testkit.jobs.copies import isolate
 from nomad_testkit.jobs.owner import OWNER, Owner
 from nomad_testkit.jobs.parsing import parse as parse
@@ -60,12 +60,19 @@ class Job(OldJob):
     def nomad(self, nomad: NomadClient) -> None:
         self.follow(lambda: nomad)
 
-    def follow(self, server: Callable[[], NomadClient], *, gone: Callable[[], Collection[str]] = tuple) -> None:
+    def follow(
+        self,
+        server: Callable[[], NomadClient],
+        *,
+        gone: Callable[[], Collection[str]] = tuple,
+        leaderless: Callable[[], bool] = bool,
+    ) -> None:
         """Call `server` for the API from now on, since a job may outlive the server that it was submitted to.
 
-        `gone` returns the addresses of hosts that no longer run, which Nomad may take minutes to notice.
+        `gone` returns the addresses of hosts that no longer run, which Nomad may take minutes to notice. `leaderless`
+        returns whether a wait for a leader has been in vain, so that `stop` need not repeat it.
         """
-        self._server, self._gone = server, gone
+        self._server, self._gone, self._leaderless = server, gone, leaderless
 
     @property
     def name(self) -> str:
@@ -171,6 +178,8 @@ class Job(OldJob):
         names the allocations that still run. A job that kept its id is left alone once somebody else has replaced it.
         Allocations on hosts that are gone are not awaited.
         """
+        if self._leaderless():
+            raise WaitTimeout(f"{self.id} is left in the cluster, which has no leader")
         deadline = within if isinstance(within, Deadline) else Deadline.after(within)
         if not wait_until(f"the owner of {self.id}", self._is_own, deadline=deadline):
             return

@@ -120,7 +120,7 @@ class Objects:
                 self._api().delete(path)
             except TestkitError as error:
                 logger.warning("%s is left in the cluster: %s", path, error)
-                if getattr(error, "status", None) is None:
+                if getattr(error, "status", None) is None or "No cluster leader" in str(error):  # so are the others
                     return
 
 

@@ -261,5 +261,5 @@ def _path(job: Job) -> str:
 def _existing(cluster: Cluster, namespace: str, job_id: str) -> Job:
     spec = once_started(lambda: cluster.nomad.in_namespace(namespace).job(job_id))
     job = Job(cluster.nomad, spec)
-    job.follow(lambda: cluster.nomad)
+    job.follow(lambda: cluster.nomad, leaderless=cluster._lost_quorum.persists)
     return job

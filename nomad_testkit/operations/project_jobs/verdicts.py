@@ -288,7 +288,7 @@ class ProvedJobs:
             row.after = Outcome(NOT_JUDGED, f"the {self._change} stopped")
             if (key := row.submission.key) and key in blamed:
                 row.fail(f"it stopped the {self._change}: {blamed[key]}")
-            elif isinstance(error, Exception) and row.watched:
+            elif isinstance(error, Exception) and row.watched and not self._cluster._lost_quorum.persists():
                 with suppress(TestkitError):  # the cluster may be broken
                     if why := stopped.failure_on_new_hosts(self._cluster, row.watched, self._nodes):
                         row.fail(why)
@@ -346,6 +346,7 @@ def _running(
             proved.submit(files, present)
             yield proved
         except BaseException as error:
+            cluster._lost_quorum.look()
             if not proved.is_reported:
                 proved.abandon(error)
             try:
