@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import replace
 from itertools import product
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -29,14 +28,18 @@ def env(name: str | None, as_json: bool) -> None:
     If the cluster's versions of nomad and consul are cached, they are put first in PATH. Variables that point to
     another cluster or account are unset. Secrets are read from owner-only files; --json prints the paths of these
     files.
+
+    For a deployed cluster, PATH also gets a wrapper with which `nomad alloc logs` and the like go through the server.
+    Nomad would first try a client's private address, which from this machine is not in the test network.
     """
     from nomad_testkit.cluster.shell_environment import cached_programs, shell_environment
 
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
         servers = leading_servers(cluster)
-        environment = shell_environment(cluster.describe(), region=cluster.target.region, servers=servers)
-        environment = replace(environment, programs=cached_programs(cluster))
+        environment = shell_environment(
+            cluster.describe(), region=cluster.target.region, servers=servers, programs=cached_programs(cluster)
+        )
     answer({"run_id": run.run_id, **environment.describe()}, str(environment), as_json=as_json)
 
 

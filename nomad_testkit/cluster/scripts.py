@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
-import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,7 +13,6 @@ from urllib.parse import urlsplit
 
 from nomad_testkit.agents.access import SHELL
 from nomad_testkit.cluster.shell_environment import cached_programs, shell_environment
-from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh.forwarding import forwarded
 
@@ -42,27 +39,13 @@ def environment_of(cluster: Cluster) -> Iterator[dict[str, str]]:
                 port = stack.enter_context(forwarded(host.tunnel_to(agent)))
                 urls[agent] = f"{url.scheme}://127.0.0.1:{port}"
                 server_names[f"{agent.upper()}_TLS_SERVER_NAME"] = host.address
-        shell = shell_environment(cluster.describe(), region=cluster.target.region, servers=urls)
+        shell = shell_environment(
+            cluster.describe(), region=cluster.target.region, servers=urls, programs=cached_programs(cluster)
+        )
         inherited = {name: value for name, value in os.environ.items() if name not in shell.unset}
         secrets = {name: file.read_text().strip() for name, file in shell.files.items()}
-        path = os.pathsep.join([*map(str, cached_programs(cluster)), os.environ.get("PATH", os.defpath)])
-        if "nomad" in urls and (nomad := shutil.which("nomad", path=path)):
-            directory = stack.enter_context(scratch_folder())
-            _write_wrapper(directory / "nomad", nomad, urls["nomad"])
-            path = os.pathsep.join([str(directory), path])
+        path = os.pathsep.join([*map(str, shell.programs), os.environ.get("PATH", os.defpath)])
         yield {**inherited, **server_names, **shell.values, **secrets, "PATH": path}
-
-
-def _write_wrapper(wrapper: Path, nomad: str, server: str) -> None:
-    """Write a `nomad` that reaches nothing but one server.
-
-    Commands such as `nomad alloc logs` first try a client's private address, which on this machine's network is a
-    stranger's, and send it the token. With a proxy that refuses them, they go through the server.
-    """
-    closed, host = "http://127.0.0.1:1", urlsplit(server).hostname
-    command = ["env", f"HTTP_PROXY={closed}", f"HTTPS_PROXY={closed}", f"NO_PROXY={host}", nomad]
-    wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
-    wrapper.chmod(0o700)
 
 
 def script_command(script: Path) -> list[str]:

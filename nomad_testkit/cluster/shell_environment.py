@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,8 @@ from nomad_testkit.targets.source import CONNECTED
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
 
+THROUGH_SERVER = Path(__file__).with_name("through_server")
+"""The folder of a `nomad` that does not call clients at their private addresses."""
 _REDIRECTING = (
     *("NOMAD_ADDR", "NOMAD_TOKEN", "NOMAD_REGION", "NOMAD_NAMESPACE", "NOMAD_CACERT", "NOMAD_CAPATH"),
     *("NOMAD_CLIENT_CERT", "NOMAD_CLIENT_KEY", "NOMAD_TLS_SERVER_NAME", "NOMAD_SKIP_VERIFY"),
@@ -80,14 +83,16 @@ def shell_environment(
     *,
     region: str,
     servers: Mapping[str, str] | None = None,
+    programs: tuple[Path, ...] = (),
 ) -> ShellEnvironment:
     """Create it from a cluster's `Run.description`.
 
-    `servers` maps agents to the URLs of the servers to use, by default the first of each.
+    `servers` maps agents to the URLs of the servers to use, by default the first of each. `programs` are folders
+    for PATH.
     """
     target = description.get("target", {})
     if target.get("name") == CONNECTED:
-        return _connected(target)
+        return replace(_connected(target), programs=programs)
     folder = description.get("secrets_path")
     secrets = RunSecrets.load(Path(folder)) if folder else None
     access = secrets.access if secrets else Credentials()
@@ -112,7 +117,12 @@ def shell_environment(
         values |= ENFORCING
         moot += [*_REDIRECTING_AWS, *bypassing(os.environ)]
     unset = tuple(name for name in moot if name in os.environ and name not in values and name not in files)
-    return ShellEnvironment(values, files, unset)
+    path = os.pathsep.join([*map(str, programs), *os.get_exec_path()])
+    if "NOMAD_ADDR" not in values or not shutil.which("nomad", path=path):
+        return ShellEnvironment(values, files, unset, programs)
+    if "://127." not in values["NOMAD_ADDR"]:  # the wrapper knows an embedded cluster by its address
+        values["TESTKIT_NOMAD_ADDR"] = values["NOMAD_ADDR"]
+    return ShellEnvironment(values, files, unset, (THROUGH_SERVER, *programs))
 
 
 def _connected(target: Mapping[str, Any]) -> ShellEnvironment:

@@ -13,6 +13,7 @@ from eventually import SECONDS, eventually
 
 from nomad_testkit.cluster import scripts
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
+from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.ssh import forwarding
 
 
@@ -61,7 +62,24 @@ def test_nomad_reaches_no_client_directly(tmp_path: Path, monkeypatch: pytest.Mo
     cluster.target.region = "us-east-1"
     with environment_of(cluster) as environment:
         why = why_it_fails(["nomad", "a b"], environment, seconds=SECONDS)
-    assert why == "exited with 1: http://127.31.0.4:4646 http://127.0.0.1:1 127.31.0.4 a b"
+    assert why == "exited with 1: http://127.31.0.4:4646 http://127.0.0.1:1 127.31.0.4:4646 a b"
+
+
+@pytest.mark.parametrize(
+    ("script", "proxy"),
+    [
+        ("nomad alloc logs", "http://127.0.0.1:1"),
+        ("NOMAD_ADDR=http://127.0.0.1:4646 nomad job action", "http://127.0.0.1:1"),
+        ("NOMAD_ADDR=https://production nomad alloc logs", "own"),
+        ("nomad job run https://example.com/web.nomad", "own"),
+        ("echo $HTTPS_PROXY", "own"),
+    ],
+)
+def test_a_shell_changes_only_how_nomad_reaches_its_cluster(tmp_path: Path, script: str, proxy: str) -> None:
+    (nomad := tmp_path / "nomad").write_text("#!/bin/sh\necho $HTTPS_PROXY")
+    nomad.chmod(0o700)
+    lines = shell_environment({}, region="eu", servers={"nomad": "https://192.0.2.1:4646"}, programs=(tmp_path,))
+    assert subprocess.getoutput(f"export HTTPS_PROXY=own\n{lines}\n{lines}\n{script}") == proxy
 
 
 @pytest.mark.parametrize(("other_user", "answer"), [(0, b"pong"), (1, b"")])
