@@ -14,6 +14,7 @@ from nomad_testkit.cli import main
 from nomad_testkit.cluster.secrets import CA, CONSUL_MANAGEMENT, KIT_CERT, KIT_KEY, NOMAD_MANAGEMENT
 from nomad_testkit.deployment.teardown import how_to_reach
 from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.modules.bundle import fixtures_dir
 from nomad_testkit.redaction import KnownSecrets
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
@@ -76,6 +77,10 @@ def test_logs_checks_and_jobs_work_through_tls_and_acls(nomad_cluster: Cluster) 
     assert "Nomad agent started" in shown(nomad_cluster, "logs", f"{group}-0", "nomad", "-n", "2000")
     checks = json.loads(shown(nomad_cluster, "check", "leader", "nodes-ready", "consul-registered", "--json"))
     assert checks["holds"] is True
-    done = json.loads(shown(nomad_cluster, "job", "run", "batch.nomad.hcl", "--var", "message=hi", "--json"))
+    done = json.loads(
+        shown(
+            nomad_cluster, "job", "run", str(fixtures_dir() / "jobs/batch.nomad.hcl"), "--var", "message=hi", "--json"
+        )
+    )
     assert {one["status"] for one in done["allocations"]} == {"complete"}
     assert "is stopped" in shown(nomad_cluster, "job", "stop", "batch", "--purge")
