@@ -48,6 +48,7 @@ def runner_in(folder: Path, servers: int) -> Iterator[Runner]:
         runner.cache.unlink(missing_ok=True)
 
 
+@pytest.mark.extensive
 def test_the_first_night_builds_tests_and_keeps_an_ami(tmp_path: Path) -> None:
     with runner_in(tmp_path, servers=1) as runner:
         assert runner.night("github"), runner.output

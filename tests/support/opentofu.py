@@ -1,10 +1,12 @@
 """OpenTofu, and its providers from conda-forge: what a user has who deploys with Terraform."""
 
 import json
+import shutil
 import tempfile
 from pathlib import Path
+from typing import Any, cast
 
-from nomad_testkit.downloads.agents.binary import machine_architecture
+from nomad_testkit.downloads.agents.binary import machine_architecture, reported_version
 from nomad_testkit.downloads.agents.conda import install_package
 from nomad_testkit.downloads.agents.tools import get_tool
 from nomad_testkit.downloads.cache import Cache
@@ -34,6 +36,13 @@ def _package(name: str, version: str, files: dict[str, str], cache: Cache, progr
 def get_opentofu(cache: Cache, progress: Progress) -> Path:
     """Return the program `tofu`."""
     return get_tool("tofu", OPENTOFU, cache=cache, progress=progress)
+
+
+def get_terraform(cache: Cache, progress: Progress, version: str) -> Path:
+    """Return the program `terraform`: that of PATH if it has this version, or else a download."""
+    if (found := shutil.which("terraform")) and reported_version(Path(found)) == ("terraform", version):
+        return Path(found)
+    return get_tool(cast(Any, "terraform"), version, cache=cache, progress=progress)
 
 
 def get_provider_mirror(cache: Cache, progress: Progress, version: str = PROVIDER, *, name: str = "aws") -> Path:

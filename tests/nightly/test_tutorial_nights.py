@@ -1,0 +1,102 @@
+"""Nights of the tutorial's repository: green, red with its culprit, and green again; and with Terraform itself."""
+
+import json
+import os
+import shutil
+import xml.etree.ElementTree as ET
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from command_line import call
+from opentofu import cli_configuration, get_provider_mirror, get_terraform
+from tutorial import with_opentofu, write_tutorial
+from workflows import Runner
+
+from nomad_testkit.downloads.cache import Cache
+
+WARNINGS = ["acls-disabled", "gossip-unencrypted", "imdsv1", "no-drain", "single-server", "tls-disabled"]
+TEMPLATE, CONFIGURATION = "packer/nomad.pkr.hcl", "terraform/main.tf"
+START = "systemctl enable --now nomad"
+
+
+@pytest.fixture
+def runner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Runner]:
+    """The CI of the tutorial's repository."""
+    write_tutorial(repository := tmp_path / "repository")
+    variables = with_opentofu(tmp_path)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    own = {"NOMAD_TESTKIT_CACHE": str(Cache().root), "HOME": str(Path.home()), "NIGHTLY_CULPRIT_TIME": "30m"}
+    made = Runner(repository, tmp_path / "m", variables | own)
+    yield made
+    shutil.rmtree(made.machine, ignore_errors=True)
+    made.cache.unlink(missing_ok=True)
+
+
+def edit(runner: Runner, name: str, old: str, new: str) -> None:
+    file = runner.repository / name
+    assert old in file.read_text()
+    file.write_text(file.read_text().replace(old, new))
+
+
+def night(runner: Runner, *, is_green: bool) -> Any:
+    assert runner.night("github") == is_green, runner.output
+    assert "there is nothing to destroy" in runner.output
+    verdict = json.loads((runner.checkout / "nomad-artifacts/night.json").read_text())
+    assert verdict["releasable"] == is_green
+    return verdict
+
+
+def junit(runner: Runner, path: str) -> list[ET.Element]:
+    return ET.parse(runner.checkout / "nomad-artifacts/junit.xml").findall(path)
+
+
+def warnings(runner: Runner) -> list[str]:
+    return sorted(one.attrib["value"].split()[0] for one in junit(runner, ".//property[@name='warning']"))
+
+
+def stored(runner: Runner) -> set[str]:
+    return {path.name for path in runner.kept.glob("state/images/ami-*")}
+
+
+def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
+    assert call("init", str(runner.repository)).exit_code == 0
+    good = night(runner, is_green=True)
+    assert warnings(runner) == WARNINGS
+
+    edit(runner, TEMPLATE, "KillMode=process\n", "KillMode=process\n      ProtectSystem=strict\n")
+    red = night(runner, is_green=False)
+    assert red["culprits"] == ["/etc/systemd/system/nomad.service"]
+    assert stored(runner) == {good["ami"], red["ami"]}
+    assert os.path.samefile(*runner.kept.glob("state/images/*/root/usr/bin/bash"))  # noqa: PTH121
+
+    edit(runner, TEMPLATE, "      ProtectSystem=strict\n", "")
+    harmless = "echo 'client { reserved { memory = 128 } }' > /etc/nomad.d/reserved.hcl"
+    edit(runner, CONFIGURATION, START, f"{harmless}\n    {START}")
+    again = night(runner, is_green=True)
+    assert (again["from_ami"], again["losses"], again["not_compared"]) == (good["ami"], [], [])
+    assert "Client.Reserved.MemoryMB" in str(again["changes"])
+    assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})
+
+
+@pytest.mark.extensive
+@pytest.mark.parametrize("version", ["1.11.4", "1.15.5"])
+def test_terraform_itself_rolls_out(
+    version: str, runner: Runner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    providers = get_provider_mirror(Cache(), print) / "registry.opentofu.org"
+    shutil.copytree(providers, tmp_path / "mirror/registry.terraform.io")
+    cli_configuration(tmp_path / "mirror", tmp_path)
+    monkeypatch.setenv("PATH", f"{get_terraform(Cache(), print, version).parent}:{os.environ['PATH']}")
+    (runner.repository / "terraform/versions.tf").write_text(f'terraform {{ required_version = "{version}" }}\n')
+    edit(runner, "pytest.ini", "nomad_servers = 1\nnomad_clients = 1", "nomad_servers = 3\nnomad_clients = 2")
+    assert call("init", str(runner.repository)).exit_code == 0
+    assert f'TOOLS: "terraform/{version}"' in (runner.repository / ".github/workflows/nomad.yml").read_text()
+
+    first, second = (night(runner, is_green=True) for _ in range(2))
+    assert second["from_ami"] == first["ami"]
+    assert f"with Terraform {version}" in runner.output
+    (rollout,) = [case for case in junit(runner, ".//testcase") if "test_rollout" in case.attrib["classname"]]
+    assert rollout.find("skipped") is None
