@@ -1,4 +1,4 @@
-# A tag such as v0.2.0 is built, checked and published. Nothing has a password: the index trusts this workflow's identity.
+# A tag such as v0.2.0 is tested, built and published. Nothing has a password: the index trusts this workflow's identity.
 name: release
 
 on:
@@ -9,6 +9,11 @@ on:
 permissions: {}
 
 jobs:
+  tests:
+    uses: ./.github/workflows/tests.yml
+    permissions:
+      contents: read
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -58,7 +63,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: build
+    needs: [tests, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     # The index's trusted publisher names this workflow and this environment, which should ask a person first.
