@@ -40,9 +40,7 @@ Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in P
 
 It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slow (default: ~/.cache/nomad-testkit)."""
 
-_WITHOUT_CLUSTERS = frozenset(
-    {"lint", "unit", "unit-quick", "unit-integration", "isolated", "newest", "tools", "mutants", "report"}
-)
+_WITHOUT_CLUSTERS = frozenset({"lint", "unit", "sessions", "isolated", "newest", "tools", "mutants", "report"})
 _SERVICES = ("docker-registry", "haproxy")
 """Debian enables these for the next boot, and the registry would listen on every address. Clouds run their own."""
 _NO_SERVICES = Path(__file__).with_name("no_services")

@@ -10,7 +10,6 @@ from machine_state import MachineState, NothingLeft
 from pytest_runs import Project, project_in
 
 HERE = Path(__file__).parent
-TOPOLOGIES = ("colocated", "separate")
 TIERS = ("quick", "integration", "extensive")
 
 
@@ -36,11 +35,6 @@ def pytest_configure() -> None:
     """Let SIGINT be heard by what tests start: a shell that runs pytest in the background has it ignored."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Import no unit tests for `pytest -m colocated`: that takes longer than the deployment, and none has a cluster."""
-    return True if config.option.markexpr in TOPOLOGIES and collection_path == HERE / "unit" else None
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -17,29 +17,34 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        environment: [extensive]
         suite:
-          - ami-extensive
-          - audit-extensive
+          - alone
+          - ami
+          - audit
           - boot
-          - docker-extensive
-          - docs
-          - faults-extensive
-          - hosts-extensive
+          - connected
+          - docker
+          - ec2
+          - faults
+          - hosts
           - images
           - isolated
           - left-up
           - machine
           - mutants
-          - nightly-extensive
-          - operations-extensive
+          - nightly
+          - operations
           - report
           - rollout
+          - sessions
           - soak
-          - terraform-extensive
+          - terraform
           - upstream
           - versions
         include:
-          - suite: latest  # in no tier, because it needs HashiCorp's release site
+          - environment: docs
+          - environment: latest  # in no tier, because it needs HashiCorp's release site
     steps:
       - uses: actions/checkout@v7
         with:
@@ -47,8 +52,9 @@ jobs:
           persist-credentials: false
       - name: Run the suite
         env:
+          ENVIRONMENT: ${{ matrix.environment }}
           SUITE: ${{ matrix.suite }}
         # In a delegated cgroup: the new Debian has no systemd that could give the hosts one.
         run: >-
           sudo systemd-run --quiet --scope --property=Delegate=yes env CI=true EXPECT_KVM=1 "PATH=$PATH"
-          .ci/fresh python3 -m nomad_testkit.setup tox -e "$SUITE"
+          .ci/fresh python3 -m nomad_testkit.setup tox -e "$ENVIRONMENT" ${SUITE:+-- "$SUITE"}

@@ -15,6 +15,7 @@ import click
 import pytest
 import reference_pages
 from documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, links, pages, tokens
+from suites import SUITES
 
 import nomad_testkit
 from nomad_testkit import plugin
@@ -93,7 +94,7 @@ def assert_environments(words: list[str]) -> None:
     for after, word in zip(words[1:], words, strict=False):
         if word == "-e":
             for name in after.split(","):
-                assert f"[testenv:{name}]" in ini
+                assert name in SUITES or re.search(rf"(?m)^\[testenv:.*\b{name}\b", ini)
 
 
 @pytest.mark.parametrize("page", pages(), ids=lambda page: str(page.relative_to(ROOT)))
@@ -104,6 +105,8 @@ def test_commands_for_bundled_suites_collect_them_outside_a_checkout(page: Path)
     markers = "|".join(name for name in plugin._MARKERS if name.isidentifier())
     selects = re.compile(rf"""\bpytest\b.* -m ["']?({markers})\b""")
     lines = [line for text in (*scripts, *spans) for line in text.splitlines() if selects.search(line)]
+    if page == ROOT / "README.md":  # its first commands run in a checkout
+        lines = [line for line in lines if not re.match("pytest -m (colocated|separate)", line)]
     assert [line for line in lines if "--pyargs nomad_testkit.suite" not in line] == []
 
 

@@ -1,52 +1,68 @@
-"""No test is forgotten: tox.ini names each folder, and has an environment for each tier that the folder uses."""
+"""No test is forgotten: each folder is in a suite, which is in each tier that the folder uses."""
 
 import configparser
 import re
+import subprocess
+import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
+import suites
 import yaml
+from suites import SUITES
 
 ROOT = Path(__file__).parents[2]
 TOX = configparser.ConfigParser(interpolation=None)
 TOX.read(ROOT / "tox.ini")
 FOLDERS = sorted({path.relative_to(ROOT / "tests").parts[0] for path in (ROOT / "tests").rglob("test_*.py")})
-PARTS = {
-    found[1]: found[2].split(",") for name in TOX.sections() if (found := re.fullmatch(r"testenv:(.*)-\{(.*)\}", name))
-}
-"""The tiers of each suite that has several."""
-LABELS = {
-    label: {name.removesuffix("-!quick") for name in names.split(", ")}
-    for names, _, label in (line.rpartition(": ") for line in TOX["testenv"]["labels"].strip().splitlines())
-}
 
 
-def suites_of(folder: str) -> set[str]:
-    commands = {name: TOX[name].get("commands", "") for name in TOX.sections() if re.fullmatch(r"testenv:[\w-]+", name)}
-    return {
-        name.removeprefix("testenv:")
-        for name, command in commands.items()
-        if re.search(rf"tests/{folder}\b", command.replace("{[folders]hosts}", TOX["folders"]["hosts"]))
-    }
+def jobs_of(workflow: str) -> Any:
+    return yaml.safe_load((ROOT / ".github/workflows" / workflow).read_text())["jobs"]
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_every_test_is_in_a_tier(folder: str) -> None:
-    suites = suites_of(folder) - {"vendor-images"}  # it needs the internet, and has a workflow of its own
-    assert suites
-    assert suites <= {*PARTS, *LABELS["quick"], *LABELS["integration"], *LABELS["extensive"]}
+    tiers = {tier for suite in SUITES.values() if suite.has(f"tests/{folder}") for tier in suite.tiers}
+    assert tiers or f"tests/{folder}" in TOX[f"testenv:{folder}"]["commands"]
     text = "".join(path.read_text() for path in (ROOT / "tests" / folder).rglob("*.py"))
-    assert ("features" in suites) == bool(re.search(r"pytest\.mark\.quick", text))
-    for suite in suites & PARTS.keys() - LABELS["integration"]:
-        assert {"integration", *re.findall(r"pytest\.mark\.(extensive)", text)} <= set(PARTS[suite])
-
-
-def test_the_readmes_command_runs_the_first_tier() -> None:
-    parts = {f"{suite}-quick" for suite, tiers in PARTS.items() if "quick" in tiers}
-    assert set(TOX["tox"]["env_list"].split(", ")) == parts | LABELS["quick"] - {"quick"}
+    marks = set(re.findall(r"pytest\.mark\.(quick|extensive)", text))
+    assert (f"tests/{folder} " in TOX["testenv:features"]["commands"]) == ("quick" in marks)
+    assert marks - {"quick"} <= tiers
 
 
 def test_the_scheduled_workflow_runs_the_last_tier() -> None:
-    (job,) = yaml.safe_load((ROOT / ".github/workflows/extensive.yml").read_text())["jobs"].values()
-    parts = {f"{suite}-extensive" for suite, tiers in PARTS.items() if "extensive" in tiers}
-    assert set(job["strategy"]["matrix"]["suite"]) == parts | LABELS["extensive"] - {"extensive"}
+    (job,) = jobs_of("extensive.yml").values()
+    assert set(job["strategy"]["matrix"]["suite"]) == {name for name in SUITES if "extensive" in SUITES[name].tiers}
+
+
+def test_a_release_needs_the_tests() -> None:
+    release = jobs_of("release.yml")
+    assert release["tests"]["uses"] == "./.github/workflows/tests.yml"
+    assert "tests" in release["publish"]["needs"]
+    assert jobs_of("tests.yml")["tests"]["steps"][-1]["run"].endswith(" .ci/run")
+
+
+@pytest.mark.parametrize(("last", "status"), [("true", 0), ("false", 1)])
+def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str, status: int) -> None:
+    (tmp_path / "support").mkdir()
+    for name in ("suites.py", "time_limit.py", "artifact_scan.py"):
+        (tmp_path / "support" / name).symlink_to(Path(suites.__file__).with_name(name))
+    (tmp_path / "suites.toml").write_text(f"""
+        alone = {{hosts = false, command = "echo", alone = true, tiers = ["integration", "extensive"]}}
+        one = {{hosts = false, command = "{last}"}}
+        other = {{hosts = false, command = "false", tiers = ["integration"]}}
+    """)
+    command = [sys.executable, tmp_path / "support/suites.py", "--tier", "extensive", "--", "-q"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, re.findall(r"==> (\w+)", done.stdout)) == (status, ["one", "alone"])
+    assert "--tier=extensive -q" in done.stdout
+
+
+@pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
+def test_pytest_in_a_checkout_selects_only_the_bundled_suite(options: tuple[str, ...], topology: str) -> None:
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--collect-only", "-q", *options]
+    tests = [line for line in subprocess.check_output(command, cwd=ROOT, text=True).splitlines() if "::" in line]
+    assert {Path(test).parts[:2] for test in tests} == {("nomad_testkit", "suite")}
+    assert set(re.findall(r"\[(colocated|separate|encrypted)", str(tests))) == {topology}

@@ -1,0 +1,145 @@
+"""Run suites of tests/suites.toml: ``python suites.py [--tier TIER] [SUITE...] [-- PYTEST_ARGUMENT...]``.
+
+With neither a tier nor a suite, pytest gets only the arguments, after the set-up of the suites that have their paths.
+"""
+
+import argparse
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import threading
+import time
+import tomllib
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+HERE = Path(__file__).parent
+AT_ONCE = 2
+"""With three, the agents starve on two processors."""
+
+
+@dataclass(frozen=True)
+class Suite:
+    """A table of suites.toml."""
+
+    name: str
+    command: str
+    """By default, pytest on the folder of its name."""
+    tiers: Sequence[str] = ("extensive",)
+    """With several, `tier_of` in tests/conftest.py decides which tests each has."""
+    install: Sequence[str] = ()
+    """Programs and files for `python -m nomad_testkit.setup --install`."""
+    packer: bool = False
+    hosts: bool = True
+    nomads: Sequence[str] = ()
+    """The further versions of Nomad that it deploys."""
+    alone: bool = False
+    """Whether it needs the machine to itself."""
+    minutes: int = 45
+    """When it is interrupted."""
+
+    def has(self, path: str) -> bool:
+        """Return whether it runs tests of a file or folder."""
+        given = Path(path.partition("::")[0])
+        own = [Path(word) for word in shlex.split(self.command) if word.startswith("tests/")]
+        return any(given.is_relative_to(one) or one.is_relative_to(given) for one in own)
+
+    def prepare(self) -> None:
+        """Install and download what it needs, so that this counts for no time limit of a test."""
+        doctor = ["-m", "nomad_testkit", "doctor", "--fix", "--quiet"]
+        steps = []
+        if self.install:
+            steps.append(["-m", "nomad_testkit.setup", "--install", *self.install])
+        if self.packer:
+            steps.append([str(HERE / "own_packer.py")])
+        if self.hosts:
+            steps += [doctor, *([*doctor, "--nomad-version", version] for version in self.nomads)]
+        for step in steps:
+            if status := subprocess.call([sys.executable, *step]):
+                sys.exit(status)
+
+    def become(self, tier: str | None, arguments: Sequence[str]) -> NoReturn:
+        """Replace this process by its session."""
+        command = shlex.split(self.command)
+        if tier and len(self.tiers) > 1:
+            command.append(f"--tier={tier}")
+        # Suites do not see each other's runs: tests list all that there are.
+        os.environ["NOMAD_TESTKIT_STATE"] = str(Path(sys.prefix, "state", self.name))
+        limited = [sys.executable, str(HERE / "time_limit.py"), str(60 * self.minutes)]
+        os.execv(sys.executable, [*limited, *command, *arguments])
+
+
+SUITES = {
+    name: Suite(name, **{"command": f"pytest tests/{name}", **table})
+    for name, table in tomllib.loads((HERE.parent / "suites.toml").read_text()).items()
+}
+
+
+def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
+    """Run suites in processes of their own, print each whole when it ends, and return 0 if all have passed."""
+    started: list[subprocess.Popen[bytes]] = []
+    results: dict[str, tuple[int, float]] = {}
+    interrupted, printing = threading.Event(), threading.Lock()
+
+    def interrupt(*_: object) -> None:
+        interrupted.set()
+        for process in started:
+            process.send_signal(signal.SIGINT)
+
+    def run(suite: Suite) -> None:
+        if interrupted.is_set():
+            return
+        began = time.monotonic()
+        command = ["setpriv", "--pdeathsig", "INT", sys.executable, __file__, suite.name, *options]
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        started.append(process)
+        output, _ = process.communicate()
+        results[suite.name] = process.returncode, time.monotonic() - began
+        with printing:
+            print(f"==> {suite.name}\n{output.decode(errors='replace')}", flush=True)
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, interrupt)
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        list(pool.map(run, [suite for suite in suites if not suite.alone]))
+    for suite in suites:
+        if suite.alone:
+            run(suite)
+
+    for name, (status, seconds) in results.items():
+        print(f"  {name}: {'FAILED' if status else 'passed'} in {seconds:.0f} s")
+    return int(interrupted.is_set() or any(status for status, _ in results.values()))
+
+
+def main(words: list[str]) -> int:
+    """Run what the command line chooses."""
+    end = words.index("--") if "--" in words else len(words)
+    arguments = words[end + 1 :]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--tier", choices=("integration", "extensive"))
+    parser.add_argument("names", nargs="*", metavar="SUITE")
+    chosen = parser.parse_args(words[:end])
+    if unknown := [name for name in chosen.names if name not in SUITES]:
+        parser.error(f"found {', '.join(unknown)}, expected some of {', '.join(SUITES)}")
+
+    if not (chosen.tier or chosen.names):
+        paths = [os.path.relpath(word) for word in arguments if "tests" in word]
+        own = Suite("pytest", "pytest", minutes=180)
+        for suite in [one for one in SUITES.values() if any(map(one.has, paths))] or [own]:
+            suite.prepare()
+        own.become(None, arguments)
+    suites = [SUITES[name] for name in chosen.names] or [one for one in SUITES.values() if chosen.tier in one.tiers]
+    if len(suites) == 1:
+        suites[0].prepare()
+        suites[0].become(chosen.tier, arguments)
+    tier = ["--tier", chosen.tier] if chosen.tier else []
+    return run_several(suites, [*tier, "--", *arguments])
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
