@@ -194,11 +194,11 @@ def uv_settings(pip_config: str) -> dict[str, str]:
 
 
 def environment(command: Sequence[str], tox: Path, pip_config: str) -> Mapping[str, str]:
-    """Return the command's environment, with tox first in PATH; tox runs a tier two suites at a time.
+    """Return the command's environment, with tox first in PATH; the first tier runs two environments at a time.
 
-    With three, their agents starve on two processors. A named suite runs alone, and shows its output live.
+    With three, their agents starve on two processors. The other tiers run their suites in pairs themselves.
     """
-    at_once = {"TOX_PARALLEL": "2"} if _runs_tiers(command) else {}
+    at_once = {"TOX_PARALLEL": "2"} if list(command) == ["tox"] else {}
     path = os.pathsep.join([str(tox / "bin"), os.environ.get("PATH", os.defpath)])
     # tox keeps its installers' command lines in .tox/NAME/log; a CI shows them, since its files are gone afterwards.
     quiet = {} if os.environ.get("CI") else {"TOX_QUIET": "1"}

@@ -15,12 +15,16 @@ TIERS = ("quick", "integration", "extensive")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=("all", *TIERS), default="all", help="run only the tests of this tier")
+    parser.addoption(
+        "--main", action="append", metavar="PART", help="limit the second tier to tests with this in their id"
+    )
 
 
 def tier_of(item: pytest.Item) -> str:
     """Return the tier of a test's marker. The faults run on two topologies, and the second is extensive.
 
-    Tests without hosts are quick, except those that start whole pytest sessions.
+    Tests without hosts are quick, except those that start whole pytest sessions. Of a suite's other tests, the second
+    tier has those that `main` in suites.toml names.
     """
     marks = {mark.name for mark in item.iter_markers()}
     topology = item.callspec.params.get("nomad_topology") if hasattr(item, "callspec") else None
@@ -28,7 +32,10 @@ def tier_of(item: pytest.Item) -> str:
         return "extensive"
     if {HERE / "unit", HERE / "releases"} & set(item.path.parents):
         return "integration" if "pytester" in getattr(item, "fixturenames", ()) else "quick"
-    return "quick" if "quick" in marks else "integration"
+    if "quick" in marks:
+        return "quick"
+    main = item.config.getoption("main", None) or [""]
+    return "integration" if any(part in item.nodeid for part in main) else "extensive"
 
 
 def pytest_configure() -> None:
@@ -43,6 +50,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
     A bundled test that a module here imports, to share its cluster, runs only here.
     """
+    for part in config.getoption("main", None) or ():
+        if not any(part in item.nodeid for item in items):
+            raise pytest.UsageError(f"no test has {part} in its id; correct `main` in tests/suites.toml")
     ours = {item.function for item in items if HERE in item.path.parents and isinstance(item, pytest.Function)}
     unwanted = {item for item in items if HERE not in item.path.parents and getattr(item, "function", None) in ours}
     if (tier := config.getoption("tier", "all")) != "all":

@@ -31,15 +31,16 @@ jobs:
           - images
           - isolated
           - left-up
+          - linearizability
           - machine
           - mutants
           - nightly
           - operations
           - report
           - rollout
-          - sessions
           - soak
           - terraform
+          - topologies
           - upstream
           - versions
         include:

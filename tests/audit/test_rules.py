@@ -182,6 +182,7 @@ def test_a_rule_that_cannot_ask_an_agent_does_not_pass(after: Report) -> None:
     assert {"dev-mode", "remote-execution"} <= set(after.not_checked), "Consul is down on one host"
 
 
+@pytest.mark.extensive
 @pytest.mark.usefixtures("after")
 def test_servers_that_leave_make_the_voters_even_and_then_single(cluster: Cluster) -> None:
     chosen = [rule for rule in rules() if rule.id in ("even-voters", "single-server")]

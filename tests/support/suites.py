@@ -32,6 +32,8 @@ class Suite:
     """By default, pytest on the folder of its name."""
     tiers: Sequence[str] = ("extensive",)
     """With several, `tier_of` in tests/conftest.py decides which tests each has."""
+    main: Sequence[str] = ()
+    """Parts of the ids of the tests that the second tier has; the third has the others. Without it, markers decide."""
     install: Sequence[str] = ()
     """Programs and files for `python -m nomad_testkit.setup --install`."""
     packer: bool = False
@@ -67,7 +69,7 @@ class Suite:
         """Replace this process by its session."""
         command = shlex.split(self.command)
         if tier and len(self.tiers) > 1:
-            command.append(f"--tier={tier}")
+            command += [f"--tier={tier}", *(f"--main={part}" for part in self.main)]
         # Suites do not see each other's runs: tests list all that there are.
         os.environ["NOMAD_TESTKIT_STATE"] = str(Path(sys.prefix, "state", self.name))
         limited = [sys.executable, str(HERE / "time_limit.py"), str(60 * self.minutes)]

@@ -143,7 +143,7 @@ def test_without_a_command_it_shows_its_usage() -> None:
     ("command", "own", "at_once"),
     [
         ("tox", {}, "2"),
-        ("tox -m integration", {}, "2"),
+        ("tox -m integration", {}, None),
         ("tox", {"TOX_PARALLEL": "0"}, "0"),
         ("tox -e unit", {}, None),
         ("pytest", {}, None),
