@@ -9,7 +9,7 @@ from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import numbered, require_format
-from nomad_testkit.files.private import replace_private
+from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.redaction import redact
 
 FILE = "substitutions.json"
@@ -20,7 +20,7 @@ def store_substitutions(folder: Path, lines: Sequence[str]) -> None:
     if lines:
         every = dict.fromkeys([*stored_substitutions(folder), *map(redact, lines)])
         with _writing(folder / FILE):
-            folder.mkdir(parents=True, exist_ok=True)
+            private_folder(folder)
             replace_private(folder / FILE, json.dumps(numbered({"substitutions": list(every)}), indent=1))
 
 

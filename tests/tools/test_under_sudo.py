@@ -11,7 +11,9 @@ from command_line import call
 from nomad_testkit.baseline.record import Group, Record, write_record
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly.culprit.repository import changes_since
+from nomad_testkit.nightly.suites import run_session
 from nomad_testkit.report.origin import origin
+from nomad_testkit.runs.substituted import store_substitutions
 
 USER = 4711
 RECORD = Record({"clients": Group({})})
@@ -35,6 +37,13 @@ def test_new_files_are_the_users(repository: Path) -> None:
     write_record(RECORD, repository / "baselines/embedded.json")
     assert subprocess.call([sys.executable, "-m", "nomad_testkit", "nightly", "--", "--no-such-option"]) == 2
     assert (repository / "nomad-artifacts/report.html").stat().st_mode & 0o777 == 0o600
+    assert not_the_users(repository) == []
+
+
+def test_a_nights_session_leaves_its_files_to_the_user(repository: Path) -> None:
+    store_substitutions(repository / "nomad-artifacts", ["kernel not booted"])
+    run_session(["-k", "no_such_test", "--rootdir=.", "--nomad-report=a/report.html"], quiet=True)
+    assert (repository / ".pytest_cache").is_dir()
     assert not_the_users(repository) == []
 
 
