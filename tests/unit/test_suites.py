@@ -54,7 +54,7 @@ def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str
         one = {{hosts = false, command = "{last}"}}
         other = {{hosts = false, command = "false", tiers = ["integration"]}}
     """)
-    command = [sys.executable, tmp_path / "support/suites.py", "--tier", "extensive", "--", "-q"]
+    command = [sys.executable, f"{tmp_path}/support/suites.py", "--tier", "extensive", "--", "-q"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, re.findall(r"==> (\w+)", done.stdout)) == (status, ["one", "alone"])
     assert "--tier=extensive -q" in done.stdout
