@@ -25,6 +25,7 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     subprocess.run(f"echo a > notes; {git}; chown -R {USER}:{USER} .", shell=True, cwd=tmp_path, check=True)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SUDO_UID", str(USER))
+    monkeypatch.delenv("TOX_ENV_DIR", raising=False)  # pytest would keep its cache there
     return tmp_path
 
 
