@@ -25,6 +25,10 @@ _LINES = Path(__file__).with_suffix(".txt").read_text().splitlines()
 _PAIRS = [line.split() for line in _LINES if line and not line.startswith("#")]
 MODULES = {old: new for old, new in _PAIRS if ":" not in old}
 NAMES = {old.replace(":", "."): new for old, new in _PAIRS if ":" in old}
+PUBLISHED_BELOW = {
+    f"operations.{name}": f"scenarios.rollout.rehearsal:{name}" for name in ("Baseline", "rehearsal", "take_baseline")
+}
+"""Public names whose code is in a higher layer than their module. They are current, and do not warn."""
 NEED_NAMES = {"terraform": "reapply"}
 """Needs that were named after a provisioner. They do not warn, since they stand in markers."""
 
@@ -53,11 +57,13 @@ def provide_old_names(module: str, successor: ModuleType | None = None) -> None:
 
     def __getattr__(name: str) -> Any:
         old = f"{module}.{name}"
-        if (new := NAMES.get(old.removeprefix(f"{_PACKAGE}."))) is None:
+        short = old.removeprefix(f"{_PACKAGE}.")
+        if (new := NAMES.get(short) or PUBLISHED_BELOW.get(short)) is None:
             if successor is not None and hasattr(successor, name):
                 return getattr(successor, name)
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
-        deprecated(old, f"{_PACKAGE}.{new}")
+        if short in NAMES:
+            deprecated(old, f"{_PACKAGE}.{new}")
         from pkgutil import resolve_name
 
         return resolve_name(f"{_PACKAGE}.{new}")

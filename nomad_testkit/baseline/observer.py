@@ -28,11 +28,11 @@ from nomad_testkit.baseline.record import (
     recorded_name,
 )
 from nomad_testkit.baseline.sources import findings
-from nomad_testkit.checks.actions.tasks import STARTS, Started, drivers_of, started, usable_clients
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.errors import WaitTimeout
 from nomad_testkit.jobs.probes import Probe
 from nomad_testkit.redaction import redact
+from nomad_testkit.scenarios.actions.tasks import STARTS, Started, drivers_of, started, usable_clients
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ import click
 from nomad_testkit import setup
 from nomad_testkit.cli.group import FAILED, answer, json_option, main, say, with_own_options
 from nomad_testkit.cli.options import repository_files, settings_of, settings_options
-from nomad_testkit.cli.project_needs import on_demand_in_use, project_needs
 from nomad_testkit.errors import FOUND, LATER, MISSING, PreflightError, Requirement
 from nomad_testkit.files.disk_space import writable_folder
+from nomad_testkit.onboarding.project_needs import on_demand_in_use, project_needs
 from nomad_testkit.settings import AGENTS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.targets import requirements

@@ -335,8 +335,8 @@ def _await(submitted: Job, deadline: Deadline, run: Run, cluster: Cluster) -> No
 
 def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
     """Give a deployed service the proof of the suites, without their settling time. Raises CheckFailed."""
-    from nomad_testkit.operations.project_jobs.outcome import FAILS
-    from nomad_testkit.operations.project_jobs.proof import Proof, prove
+    from nomad_testkit.scenarios.jobs.outcome import FAILS
+    from nomad_testkit.scenarios.jobs.proof import Proof, prove
 
     if submitted.spec["Type"] in _FINITE:  # it is complete, which is all that the proof asks
         return
@@ -351,7 +351,7 @@ def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
 
 def _faults(cluster: Cluster, submitted: Job, allocations: Sequence[Allocation]) -> dict[str, str]:
     """Describe what is wrong with the services of some allocations, by id."""
-    from nomad_testkit.operations.project_jobs.health import instances_of, why_unhealthy
+    from nomad_testkit.scenarios.jobs.health import instances_of, why_unhealthy
 
     with suppress(AgentApiError):  # they only explain a wait
         instances = instances_of(cluster, submitted, allocations)

@@ -21,9 +21,9 @@ from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import SUITE, Project
 from nomad_testkit.nightly.request import Request, infrastructure_options
-from nomad_testkit.operations.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.runs.substituted import store_substitutions
+from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 

@@ -6,6 +6,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from nomad_testkit.downloads.agents import Agent, get_agent
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.operations.aging.used_cluster import Aged, aged
@@ -16,9 +18,11 @@ from nomad_testkit.operations.hosts import cut_power, replace_servers, scale
 from nomad_testkit.operations.http_traffic.flow import Traffic, traffic
 from nomad_testkit.operations.http_traffic.results import Loss
 from nomad_testkit.operations.http_traffic.sample import sample_service
-from nomad_testkit.operations.rollout.baseline import Baseline, rehearsal, take_baseline
 from nomad_testkit.operations.rollout.rolling import roll
 from nomad_testkit.operations.upgrades import upgrade
+
+if TYPE_CHECKING:
+    from nomad_testkit.scenarios.rollout.rehearsal import Baseline, rehearsal, take_baseline
 
 __all__ = [
     "Aged",

@@ -12,11 +12,11 @@ import pytest
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.jobs.search import SUFFIXES, is_job_file
-from nomad_testkit.operations.project_jobs.options import JobOptions
-from nomad_testkit.operations.project_jobs.outcome import NOT_JUDGED, Outcome
-from nomad_testkit.operations.project_jobs.sources import JobFile, read_jobs, with_spec
 from nomad_testkit.plugin.topologies import TOPOLOGIES
 from nomad_testkit.provision.terraform.jobs import rendered_jobs
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
+from nomad_testkit.scenarios.jobs.sources import JobFile, read_jobs, with_spec
 from nomad_testkit.targets.embedded.registry import job_images
 
 if TYPE_CHECKING:

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit import Cluster, Host
-from nomad_testkit.operations.basics import (
+from nomad_testkit.plugin.audit_hooks import record
+from nomad_testkit.scenarios.basics import (
     IsWaived,
     try_daily_operations,
     try_drain,
@@ -22,7 +23,6 @@ from nomad_testkit.operations.basics import (
     try_reading_secrets,
     try_restarts,
 )
-from nomad_testkit.plugin.audit_hooks import record
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver

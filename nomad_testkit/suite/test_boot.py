@@ -15,8 +15,8 @@ import pytest
 
 from nomad_testkit import Cluster, Settings, substitutions
 from nomad_testkit.amis.inspection.defects import BOOT_RULES, Defect, finds, require_none
-from nomad_testkit.operations.boot import NOT_BOOTED
-from nomad_testkit.operations.boot.client import NotBooted, VirtualClient, virtual_client
+from nomad_testkit.scenarios.boot import NOT_BOOTED
+from nomad_testkit.scenarios.boot.client import NotBooted, VirtualClient, virtual_client
 
 pytestmark = [pytest.mark.boot, pytest.mark.nomad_needs("embedded", "nomad", "shell")]
 

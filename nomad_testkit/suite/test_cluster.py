@@ -33,7 +33,10 @@ from nomad_testkit.checks import (
     Spread,
     UnitsActive,
 )
-from nomad_testkit.checks.actions import (
+from nomad_testkit.checks.entry import EntryAnswers
+from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
+from nomad_testkit.plugin.audit_hooks import record
+from nomad_testkit.scenarios.actions import (
     require_enabled_drivers,
     try_calls,
     try_handshakes,
@@ -41,10 +44,7 @@ from nomad_testkit.checks.actions import (
     try_tasks_as_nobody,
     try_writes_without_token,
 )
-from nomad_testkit.checks.entry import EntryAnswers
-from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
-from nomad_testkit.operations.project_jobs.verdicts import require_working
-from nomad_testkit.plugin.audit_hooks import record
+from nomad_testkit.scenarios.jobs.verdicts import require_working
 from nomad_testkit.suite.own_jobs import example_job_files, has_job_settings, job_options, provided_jobs
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups

@@ -14,9 +14,9 @@ from collections.abc import Mapping
 import pytest
 
 from nomad_testkit import Cluster, Settings
-from nomad_testkit.operations.project_jobs.verdicts import surviving
-from nomad_testkit.operations.reboot import hosts as reboots
-from nomad_testkit.operations.reboot.coming_back import not_tried
+from nomad_testkit.scenarios.jobs.verdicts import surviving
+from nomad_testkit.scenarios.reboot import hosts as reboots
+from nomad_testkit.scenarios.reboot.coming_back import not_tried
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 
 pytestmark = [pytest.mark.reboot, pytest.mark.nomad_needs("disruption", "shell")]

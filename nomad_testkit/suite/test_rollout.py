@@ -21,16 +21,16 @@ from nomad_testkit import Cluster, Example, Settings, diff_amis
 from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged
-from nomad_testkit.operations.rollout.baseline import prepared_rehearsal
-from nomad_testkit.provision.terraform.changes.rollout_change import Change, Impossible, starting_settings
+from nomad_testkit.scenarios.rollout.change import Change, Impossible, starting_settings
+from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
 from nomad_testkit.suite.own_clusters import hasten_votes, need_spare_server, own_cluster
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 from nomad_testkit.targets import Target, as_target, open_target
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
-    from nomad_testkit.operations.project_jobs.options import JobOptions
-    from nomad_testkit.operations.project_jobs.sources import JobFile
+    from nomad_testkit.scenarios.jobs.options import JobOptions
+    from nomad_testkit.scenarios.jobs.sources import JobFile
 
 log = logging.getLogger(__name__)
 

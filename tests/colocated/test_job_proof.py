@@ -26,10 +26,10 @@ from nomad_testkit import Cluster, substitutions
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.events import JobEvent
 from nomad_testkit.operations import drained, node_id
-from nomad_testkit.operations.project_jobs import proof
-from nomad_testkit.operations.project_jobs.options import JobOptions
-from nomad_testkit.operations.project_jobs.sources import read_jobs
-from nomad_testkit.operations.project_jobs.verdicts import ROLLOUT, require_working, surviving
+from nomad_testkit.scenarios.jobs import proof
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.jobs.sources import read_jobs
+from nomad_testkit.scenarios.jobs.verdicts import ROLLOUT, require_working, surviving
 
 Rows = dict[str, JobEvent]
 RECYCLES = 'restart {\n attempts = 100\n delay = "1s"\n mode = "delay"\n}\n'

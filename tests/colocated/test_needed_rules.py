@@ -11,10 +11,10 @@ from verdicts import pending
 
 from nomad_testkit import Cluster
 from nomad_testkit.checks import Check, Leader, NodesReady, RaftPeers, ServiceReachable, ServiceResolves, UnitsActive
-from nomad_testkit.checks.actions import try_calls
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import CheckFailed, HostError, NothingLookedAt
 from nomad_testkit.jobs.probes import probe_job
+from nomad_testkit.scenarios.actions import try_calls
 from nomad_testkit.targets import as_target
 from nomad_testkit.wait import Deadline
 

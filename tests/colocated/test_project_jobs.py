@@ -12,10 +12,10 @@ from nomad_testkit.errors import CheckFailed, DeployError
 from nomad_testkit.events import JobEvent
 from nomad_testkit.jobs.job import Job, prepare
 from nomad_testkit.operations import rehearsal
-from nomad_testkit.operations.project_jobs import proof
-from nomad_testkit.operations.project_jobs.ignored import ignored_settings
-from nomad_testkit.operations.project_jobs.sources import read_jobs
-from nomad_testkit.operations.project_jobs.verdicts import require_working, surviving
+from nomad_testkit.scenarios.jobs import proof
+from nomad_testkit.scenarios.jobs.ignored import ignored_settings
+from nomad_testkit.scenarios.jobs.sources import read_jobs
+from nomad_testkit.scenarios.jobs.verdicts import require_working, surviving
 
 
 def test_a_job_that_no_longer_works_fails_by_name_and_that_of_another_is_left_alone(

@@ -11,10 +11,11 @@ from made_certificates import self_signed
 from tried_actions import RESTART, drop_in, failures, firewall, planted, untried
 
 from nomad_testkit import Cluster, Host
-from nomad_testkit.checks import AdvertisedAddresses, NodesReady, actions
+from nomad_testkit.checks import AdvertisedAddresses, NodesReady
 from nomad_testkit.errors import NothingLookedAt
 from nomad_testkit.jobs.probes import job_network
-from nomad_testkit.operations.boot.jobs import run_jobs
+from nomad_testkit.scenarios import actions
+from nomad_testkit.scenarios.boot.jobs import run_jobs
 from nomad_testkit.suite import test_cluster as bundled
 
 NOMAD_FILE, CONSUL_FILE = "/opt/nomad/config/zz-planted.hcl", "/opt/consul/config/zz-planted.hcl"

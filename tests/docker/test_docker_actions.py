@@ -6,7 +6,8 @@ from eventually import SECONDS, eventually
 from tried_actions import RESTART, failures, firewall, planted
 
 from nomad_testkit import Cluster
-from nomad_testkit.checks import NodesReady, SameDrivers, actions
+from nomad_testkit.checks import NodesReady, SameDrivers
+from nomad_testkit.scenarios import actions
 from nomad_testkit.suite import test_cluster as bundled
 
 

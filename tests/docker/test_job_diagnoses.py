@@ -12,9 +12,9 @@ from team_jobs import BATCH, job, template, written
 from nomad_testkit import Cluster, Settings
 from nomad_testkit.errors import CheckFailed, NothingLookedAt
 from nomad_testkit.events import JobEvent, listen
-from nomad_testkit.operations.project_jobs.verdicts import require_working, surviving
-from nomad_testkit.operations.reboot.hosts import reboot_clients
 from nomad_testkit.operations.vault import Vault
+from nomad_testkit.scenarios.jobs.verdicts import require_working, surviving
+from nomad_testkit.scenarios.reboot.hosts import reboot_clients
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 from nomad_testkit.targets.embedded.registry import Registry
 

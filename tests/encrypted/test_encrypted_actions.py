@@ -9,8 +9,8 @@ from eventually import eventually
 from tried_actions import failures, planted, untried
 
 from nomad_testkit import Cluster
-from nomad_testkit.checks import actions
 from nomad_testkit.errors import CheckFailed
+from nomad_testkit.scenarios import actions
 from nomad_testkit.suite import test_cluster as bundled
 
 pytestmark = pytest.mark.encrypted

@@ -6,9 +6,9 @@ import pytest
 from team_jobs import BATCH, NO_RETRY, job, template, written
 
 from nomad_testkit import Cluster
-from nomad_testkit.operations.project_jobs.options import JobOptions
-from nomad_testkit.operations.project_jobs.sources import read_jobs
-from nomad_testkit.operations.project_jobs.verdicts import require_working
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.jobs.sources import read_jobs
+from nomad_testkit.scenarios.jobs.verdicts import require_working
 
 pytestmark = pytest.mark.encrypted
 

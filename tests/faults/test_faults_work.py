@@ -13,7 +13,7 @@ from nomad_testkit import Cluster, Host
 from nomad_testkit.checks import NodesReady, SameNodes, node_ids
 from nomad_testkit.errors import CheckFailed, FaultError
 from nomad_testkit.faults import Faults
-from nomad_testkit.operations.reboot.hosts import reboot_clients, reboot_servers
+from nomad_testkit.scenarios.reboot.hosts import reboot_clients, reboot_servers
 from nomad_testkit.suite import test_faults as bundled
 from nomad_testkit.suite.test_faults import *  # noqa: F403
 

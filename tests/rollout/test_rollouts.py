@@ -20,8 +20,8 @@ from nomad_testkit.faults.scaling import scale_in
 from nomad_testkit.jobs.job import prepare
 from nomad_testkit.operations import rehearsal, require_healthy, roll
 from nomad_testkit.operations.health import WITHIN
-from nomad_testkit.operations.project_jobs.options import JobOptions
-from nomad_testkit.provision.terraform.changes.rollout_change import Change
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.rollout.change import Change
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.suite.own_clusters import own_cluster
 from nomad_testkit.targets import as_target

@@ -12,7 +12,7 @@ from configurations import write
 from own_packer import get_packer
 from pasting import paste
 
-from nomad_testkit.cli.obstacles import night
+from nomad_testkit.onboarding.obstacles import night
 
 pytestmark = pytest.mark.extensive
 

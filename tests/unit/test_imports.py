@@ -33,9 +33,11 @@ LAYERS = """
     provision
     deployment
     amis
+    scenarios
     report
     plugin
     nightly
+    onboarding
     cli suite __main__
 """
 LEVEL = {name: level for level, name in enumerate(LAYERS.split())}
@@ -47,15 +49,15 @@ PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_t
 INSIDE = {
     "test_ami": "amis.inspection amis.inspection.defects audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
-    "test_basics": "operations.basics audit.result plugin.audit_hooks",
-    "test_boot": "amis.inspection.defects operations.boot operations.boot.client substitutions",
+    "test_basics": "scenarios.basics audit.result plugin.audit_hooks",
+    "test_boot": "amis.inspection.defects scenarios.boot scenarios.boot.client substitutions",
     "test_cluster": (
-        "targets.base agents.agent checks.actions checks.entry audit.result plugin.audit_hooks "
-        "operations.project_jobs.verdicts suite.own_jobs targets.aws.scaling_groups"
+        "targets.base agents.agent scenarios.actions checks.entry audit.result plugin.audit_hooks "
+        "scenarios.jobs.verdicts suite.own_jobs targets.aws.scaling_groups"
     ),
     "own_jobs": (
-        "downloads.agents.versions operations.project_jobs.options operations.project_jobs.outcome "
-        "operations.project_jobs.sources plugin.topologies provision.terraform.jobs jobs.search"
+        "downloads.agents.versions scenarios.jobs.options scenarios.jobs.outcome "
+        "scenarios.jobs.sources plugin.topologies provision.terraform.jobs jobs.search"
     ),
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
     "test_compare": "baseline.comparison baseline.observer baseline.record plugin.baseline_hooks",
@@ -66,10 +68,9 @@ INSIDE = {
     "test_faults": "checks.per_agent suite.own_clusters",
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
-    "test_reboot": "operations.reboot operations.reboot.coming_back operations.project_jobs.verdicts suite.own_jobs",
+    "test_reboot": "scenarios.reboot scenarios.reboot.coming_back scenarios.jobs.verdicts suite.own_jobs",
     "test_rollout": (
-        "operations.rollout.baseline provision.terraform.changes.rollout_change suite.own_clusters suite.own_jobs "
-        "baseline.acceptance"
+        "scenarios.rollout.rehearsal scenarios.rollout.change suite.own_clusters suite.own_jobs baseline.acceptance"
     ),
     "test_upgrade": "downloads.agents.versions suite.own_clusters",
 }
@@ -137,7 +138,7 @@ def test_every_module_has_a_layer() -> None:
 @pytest.mark.parametrize("path", modules(), ids=lambda path: dotted(path) or "nomad_testkit")
 def test_a_module_imports_only_what_it_may(path: Path) -> None:
     part = part_of(dotted(path))
-    found = imports_of(path.read_text(), for_types=part != "")
+    found = imports_of(path.read_text(), for_types=dotted(path) not in ("", "operations"))  # they export lazily
     assert [f"{path}:{line}: {why}" for line, imported in found if (why := objection(part, imported))] == []
 
 

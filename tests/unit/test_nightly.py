@@ -17,9 +17,9 @@ import yaml
 from workflows import INSTALLS, Runner, commands, load, write_program
 
 from nomad_testkit.cli import main
-from nomad_testkit.cli.init import adopt
-from nomad_testkit.cli.repository.settings import RepositorySettings
 from nomad_testkit.modules.bundle import examples_dir
+from nomad_testkit.onboarding.repository.settings import RepositorySettings
+from nomad_testkit.onboarding.scaffolding import adopt
 from nomad_testkit.programs import PACKAGES
 from nomad_testkit.settings import Settings, table
 from nomad_testkit.targets.aws.policy import policy_text

@@ -13,8 +13,8 @@ from nomad_testkit import Example
 from nomad_testkit.checks import ConsulAgents, Leader, RaftPeers
 from nomad_testkit.checks.diagnosis import checks_for
 from nomad_testkit.cli.check import wait_for_checks
-from nomad_testkit.cli.init import scaffold
 from nomad_testkit.deployment.lifecycle import deployed
+from nomad_testkit.onboarding.scaffolding import scaffold
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target
 

@@ -31,8 +31,8 @@ from nomad_testkit.jobs.job import Job
 from nomad_testkit.operations.drain import drain_nodes, node_ids_of, running_on
 from nomad_testkit.operations.health import await_leader, once_started, server_checks
 from nomad_testkit.operations.joining import DRIVER_MISSING
-from nomad_testkit.operations.project_jobs.stopped import blame
 from nomad_testkit.operations.rollout.balancing import Handover
+from nomad_testkit.operations.rollout.blame import blame
 from nomad_testkit.operations.rollout.new_hosts import await_new_hosts
 from nomad_testkit.operations.rollout.zones import launch_successors
 from nomad_testkit.operations.upgrades import warn_of_skipped_versions

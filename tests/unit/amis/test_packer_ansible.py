@@ -13,8 +13,8 @@ from nomad_testkit.amis.packer.choice import Choice
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.private_copy import Changes, private_copy
 from nomad_testkit.amis.packer.program import Binary, Template
-from nomad_testkit.cli.project_needs import project_needs
 from nomad_testkit.errors import MISSING
+from nomad_testkit.onboarding.project_needs import project_needs
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
 

@@ -15,7 +15,7 @@ from nomad_testkit.baseline.sources.agents import configuration
 from nomad_testkit.baseline.sources.findings import facts_of, not_checked
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED
 from nomad_testkit.errors import CheckFailed, UsageError
-from nomad_testkit.operations.rollout.baseline import new_findings
+from nomad_testkit.scenarios.rollout.rehearsal import new_findings
 
 LOSS, LISTED, SAME = "loss", "listed", "same"
 ABSENT = object()

@@ -11,15 +11,15 @@ from cryptography import x509
 from made_certificates import self_signed
 
 from nomad_testkit import Cluster, events
-from nomad_testkit.checks import actions
-from nomad_testkit.checks.actions.calls import http_probes
-from nomad_testkit.checks.actions.certificates import judge_certificate
-from nomad_testkit.checks.actions.enabled_drivers import judge_drivers
-from nomad_testkit.checks.actions.reloads import reload_errors
-from nomad_testkit.checks.actions.results import Result, Trial
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.errors import Lacking
 from nomad_testkit.jobs.probes import job_network
+from nomad_testkit.scenarios import actions
+from nomad_testkit.scenarios.actions.calls import http_probes
+from nomad_testkit.scenarios.actions.certificates import judge_certificate
+from nomad_testkit.scenarios.actions.enabled_drivers import judge_drivers
+from nomad_testkit.scenarios.actions.reloads import reload_errors
+from nomad_testkit.scenarios.actions.results import Result, Trial
 from nomad_testkit.wait import Broken, Ok, Pending
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)

@@ -12,10 +12,10 @@ from pasting import paste
 
 from nomad_testkit import programs
 from nomad_testkit.amis.build import default_template
-from nomad_testkit.cli.obstacles import configuration, night
-from nomad_testkit.cli.obstacles.night import missing_programs
 from nomad_testkit.errors import Requirement
 from nomad_testkit.examples.example import Example
+from nomad_testkit.onboarding.obstacles import configuration, night
+from nomad_testkit.onboarding.obstacles.night import missing_programs
 from nomad_testkit.provision.terraform.settings import with_region
 from nomad_testkit.redaction import HIDDEN
 from nomad_testkit.settings import Settings

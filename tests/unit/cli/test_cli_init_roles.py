@@ -6,9 +6,9 @@ import pytest
 from configurations import write
 
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.cli.obstacles.ami_sets import check_ami_sets
-from nomad_testkit.cli.obstacles.review import Review
-from nomad_testkit.cli.repository.settings import RepositorySettings
+from nomad_testkit.onboarding.obstacles.ami_sets import check_ami_sets
+from nomad_testkit.onboarding.obstacles.review import Review
+from nomad_testkit.onboarding.repository.settings import RepositorySettings
 from nomad_testkit.settings.ini_files import IniFiles
 
 

@@ -8,7 +8,7 @@ from command_line import call, json_answer
 from packaging.requirements import Requirement
 
 import nomad_testkit
-from nomad_testkit.cli.own_requirement import own_requirement
+from nomad_testkit.onboarding.own_requirement import own_requirement
 
 GIT = {"vcs_info": {"vcs": "git", "requested_revision": "main", "commit_id": "abc123"}}
 WHEEL = {"archive_info": {"hashes": {"md5": "1", "sha256": "ff"}}}

@@ -7,9 +7,9 @@ import pytest
 from configurations import write
 
 from nomad_testkit import Example
-from nomad_testkit.cli.repository.reading import ReadTemplate
 from nomad_testkit.hcl.blocks import UNKNOWN, Block
 from nomad_testkit.jobs.files import JobSource, Text, variables_of
+from nomad_testkit.onboarding.repository.reading import ReadTemplate
 from nomad_testkit.provision.terraform.config.configuration import Configuration
 
 NATIVE = 'variable "licence" {\n  type = list(string)\n  sensitive = true\n}\nvariable "num_servers" { default = 3 }\n'

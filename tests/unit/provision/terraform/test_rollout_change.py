@@ -9,8 +9,8 @@ from configurations import write
 
 from nomad_testkit.errors import CheckFailed, QuorumAtRisk, UsageError
 from nomad_testkit.examples.example import Example
-from nomad_testkit.provision.terraform.changes import rollout_change
-from nomad_testkit.provision.terraform.changes.rollout_change import Change, Impossible, starting_settings
+from nomad_testkit.scenarios.rollout import change as rollout_change
+from nomad_testkit.scenarios.rollout.change import Change, Impossible, starting_settings
 from nomad_testkit.settings import Settings
 
 NEW = {"server": "ami-3", "client": "ami-4"}

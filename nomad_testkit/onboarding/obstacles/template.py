@@ -1,0 +1,212 @@
+"""What keeps a Packer template from being built."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from nomad_testkit.amis.packer import guard
+from nomad_testkit.amis.packer.ansible import PLAYBOOK
+from nomad_testkit.amis.packer.choice import requirement
+from nomad_testkit.amis.packer.inputs import BUILD
+from nomad_testkit.amis.packer.needs import Needs
+from nomad_testkit.amis.packer.outline import Build
+from nomad_testkit.amis.packer.substitutes import open_variables
+from nomad_testkit.amis.recipe import BUILDS, Recipe
+from nomad_testkit.amis.sources import source_note, source_obstacle
+from nomad_testkit.downloads.source_images.lookup import Lookup
+from nomad_testkit.errors import MISSING
+from nomad_testkit.onboarding.obstacles.empty_account import empty_account
+from nomad_testkit.onboarding.obstacles.image import check_image
+from nomad_testkit.onboarding.obstacles.packer_validation import validate_template
+from nomad_testkit.onboarding.obstacles.review import Remedy, Review
+from nomad_testkit.onboarding.obstacles.variables import VarFiles, add_missing, note_placeholders
+from nomad_testkit.onboarding.repository.reading import Effort, ReadTemplate
+from nomad_testkit.onboarding.repository.var_files import PACKER
+from nomad_testkit.provision.terraform.config.configuration import Declared
+from nomad_testkit.settings import Settings
+
+_HCL = VarFiles("packer-variables", "nomad_template_var_file", PACKER, "nightly.pkrvars.hcl", "PKR_VAR_")
+_JSON = VarFiles("packer-variables", "nomad_template_var_file", PACKER, "nightly.pkrvars.json", "")
+_SET_BY_RUN = ("aws_region", "ec2_endpoint", "consul_version", "nomad_version")
+_PATHS = ("source", "sources", "script", "scripts", "playbook_file", "playbook_files", "playbook_dir", "role_paths")
+_ONLY = "nomad_template_only"
+
+
+def check_template(review: Review, settings: Settings) -> None:
+    """Check the templates of the settings; the bundled one has no obstacles."""
+    for recipe in Recipe.every(review.ini).values():
+        if recipe.template is not None:
+            with review.checking("settings", review.path(recipe.template)):
+                _check_recipe(review, recipe, Path(os.path.normpath(recipe.template)), settings)
+
+
+def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings) -> None:
+    read = ReadTemplate.of(path, recipe.var_files, recipe.cwd or review.root)
+    for line in read.outline.unread:  # Packer may accept what python-hcl2 does not
+        review.note(f"not searched for obstacles: a part of {review.path(path)} ({line})")
+    added = review.added
+    with review.checking("packer-variables", "the template's variables"):
+        missing = _missing_variables(read, recipe.only or "", settings)
+        add_missing(review, path, missing, _HCL if read.values.is_hcl else _JSON, {})
+        note_placeholders(review, path, read.values.variables)
+    with review.checking("packer", "the version of Packer"):
+        _check_packer(review, path)
+    builds = _chosen_builds(review, read, path, recipe.only)
+    for build in builds:
+        with review.checking("packer-paths", "the template's paths"):
+            _check_paths(review, read, build, path)
+    with review.checking("packer-syntax", "the template's validation"):
+        validate_template(review, path, recipe, settings, is_ready=review.added == added)
+    if settings.target == "embedded":
+        with review.checking("packer-lookups", "the template's data sources"):
+            _check_data(review, read, builds, settings)
+    for build in builds:
+        with review.checking("source-image", "the source image"):
+            (_check_source if settings.target == "embedded" else _check_account)(review, read, build, settings)
+        with review.checking("ami-suite", "what the template leaves in the image"):
+            check_image(review, read, build, settings)
+
+
+def _missing_variables(read: ReadTemplate, only: str, settings: Settings) -> list[Declared]:
+    unset = {name for name, value in read.values.variables.items() if value is None and name not in _SET_BY_RUN}
+    unset -= set() if "aws_region" in read.outline.defaults else {"region"}
+    if settings.target == "embedded":
+        unset -= open_variables(read.outline, only, empty_account(settings.region)).keys()
+    if not read.values.is_hcl:
+        return [Declared(name) for name in read.values.variables if name in unset]
+    required = [one for one in read.outline.declared.values() if one.required and one.name in unset]
+    return [Declared(one.name, one.type, sensitive=one.sensitive, purpose=one.description) for one in required]
+
+
+def _check_packer(review: Review, path: Path) -> None:
+    need = requirement("packer", path, lambda line: None, optional=False)
+    if need.state == MISSING:
+        review.add("packer", f"no Packer fits {review.path(path)}: {need.where}", Remedy(need.remedy))
+    elif need.where and need.make and (plugins := Needs.of(path).only_from_github):
+        review.note(f"the first build downloads {', '.join(plugins)} from GitHub; `packer init` does that beforehand")
+
+
+def _chosen_builds(review: Review, read: ReadTemplate, path: Path, only: str | None) -> list[Build]:
+    builds = read.builds
+    if only is None and len(builds) > 1 and any(one.may_match(BUILD) for one in builds.values()):
+        only = BUILD
+    chosen = [one for one in builds.values() if only is None or one.may_match(only)]
+    if builds and (not chosen or (only is None and len(chosen) > 1)):
+        best = _easiest(read.choices())
+        found = f"no build that matches {only}" if only else "several builds"
+        what = f"{review.path(path)} has {found}; choose one of {', '.join(builds)}"
+        review.add("packer-build", what, _choosing(review, best, "{}"))
+        return [builds[best]]
+    return chosen
+
+
+def _choosing(review: Review, glob: str, action: str) -> Remedy:
+    if review.ini.get(BUILDS)[0]:
+        return Remedy(action.replace("{}", f"write {shlex.quote(glob)} after the template in its line of {BUILDS}"))
+    return review.setting(_ONLY, glob, action=action)
+
+
+def _easiest(choices: Mapping[str, Effort]) -> str:
+    return min(choices, key=choices.__getitem__)
+
+
+def _check_source(review: Review, read: ReadTemplate, build: Build, settings: Settings) -> None:
+    choices, place = read.choices(), build.blocks[0].place
+    instead = []
+    if choices[best := _easiest(choices)] < Effort.UNKNOWN:
+        instead = [_choosing(review, best, "or choose a build whose source the kit has; {}")]
+    if build.type != guard.EBS:
+        review.note(f"{place}: the embedded EC2 is tested only with the builder {guard.EBS}, not with {build.type}")
+    if wanted := read.other_architecture(build):
+        what = f"{place}: the build is for {wanted}, and embedded hosts have this machine's {os.uname().machine}"
+        action = (
+            f"run the night on an {wanted} machine or with --target aws, or set the template's variables for this one"
+        )
+        review.add("architecture", what, Remedy(action), *instead)
+    elif (lookup := read.source(build)) is None:
+        review.note(f"not checked: the source image of {place}, which only Packer can compute")
+    else:
+        _check_lookup(review, lookup, place, read.login(build), settings, *instead)
+
+
+def _check_lookup(review: Review, lookup: Lookup, place: str, login: str, settings: Settings, *more: Remedy) -> None:
+    if settings.source_stand_in:
+        review.note("if a source image cannot be had, Debian 12 stands in, and the verdict says so")
+    elif text := source_obstacle(lookup, login=login):
+        what, origin, command, *_ = text.splitlines()
+        action = "or build from Debian 12 under that name, which does not test your distribution; {}"
+        stand_in = review.setting("nomad_source_stand_in", "true", action=action)
+        importing = Remedy(origin[0].lower() + origin[1:].removesuffix(":"), [command.strip()])
+        review.add("source-image", f"{place}: {what.removesuffix('.')}", importing, stand_in, *more)
+    elif text := source_note(lookup, login=login):
+        review.note(text)
+
+
+def _check_data(review: Review, read: ReadTemplate, builds: Sequence[Build], settings: Settings) -> None:
+    """Check the data sources: Packer reads all of them, also those of other builds."""
+    seen, foreign = [read.source(build) for build in builds], []
+    for block in read.outline.readable("data", 2):
+        kind, lookup = block.labels[0], read.looked_up(block)
+        if lookup in seen and lookup is not None:
+            continue
+        seen.append(lookup)
+        if lookup and (kind == "amazon-ami" or lookup.parameter.startswith("/aws/service/")):
+            _check_lookup(review, lookup, block.place, "", settings)
+        elif lookup or kind == "amazon-secretsmanager":
+            foreign.append(f"\n- data.{'.'.join(block.labels)} ({block.place})")
+    if foreign:
+        what = f"the embedded EC2 starts empty, and the template reads these from your account:{''.join(foreign)}"
+        action = "take these values from variables of the template instead, or run with --target aws"
+        review.add("packer-lookups", what, Remedy(action))
+
+
+def _check_account(review: Review, read: ReadTemplate, build: Build, settings: Settings) -> None:
+    """List what the guard refuses in an AWS account."""
+    if guard.AS_IT_IS in (settings.allow_outside or ()):
+        return
+    region = settings.region
+    if settings.source("region") == "default":  # then the account's profile has it
+        region = read.text(build.value("region")) or region
+    values = replace(read.values, variables={**read.values.variables, "aws_region": region, "region": region})
+    for one in guard.refusals(read.outline, [build], values, region=region, endpoint_url=None):
+        if one.consent:
+            name = one.consent if re.fullmatch(r"[\w-]+", one.consent) else guard.AS_IT_IS
+            review.outside.setdefault(name, f"{one.place}: {one.what}")
+        else:
+            review.add("region", f"{one.place}: {one.what}")
+
+
+def _check_paths(review: Review, read: ReadTemplate, build: Build, path: Path) -> None:
+    is_plain = (step.type == "ansible" and not block.value("command") for step, block in read.steps(build))
+    if any(is_plain):
+        review.note(f"{review.path(path)} runs Ansible; for the workflow, add `ansible` to requirements.txt")
+        if not shutil.which(PLAYBOOK):
+            what = f"{review.path(path)} runs Ansible on this machine, which has no ansible-playbook"
+            review.add("machine", what, Remedy("install it, here and in CI", ["pip install ansible"]))
+    paths = dict(_paths(read, build))
+    if not (missing := {text: place for text, place in paths.items() if not os.path.exists(read.cwd / text)}):  # noqa: PTH110
+        return
+    remedy = None
+    for folder in (one for one in (read.folder, *read.folder.parents) if one.is_relative_to(review.root)):
+        if all(os.path.exists(folder / text) for text in paths):  # noqa: PTH110
+            remedy = review.setting("nomad_template_cwd", review.path(folder), action="Packer runs elsewhere; {}")
+            break
+    places = {Path(os.path.normpath(read.cwd / text)): place for text, place in missing.items()}
+    review.add_paths("packer-paths", path, places, remedy)
+
+
+def _paths(read: ReadTemplate, build: Build) -> Iterator[tuple[str, str]]:
+    """Yield the paths on this machine that have to exist before the build, each with its place."""
+    if text := read.text(build.value("user_data_file")):
+        yield text, build.keys()["user_data_file"]
+    for _, block in read.steps(build):
+        if block.value("generated") or block.value("direction") not in (None, "upload"):
+            continue
+        for key in (key for key in _PATHS if key in block.keys()):  # noqa: SIM118
+            yield from ((text, block.keys()[key]) for text in read.texts(block.value(key)) if text)

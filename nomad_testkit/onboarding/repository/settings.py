@@ -1,0 +1,168 @@
+"""The settings that `init` writes for what it finds in a repository."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from nomad_testkit.amis.recipe import BUILDS
+from nomad_testkit.errors import TestkitError
+from nomad_testkit.jobs.templates import TERRAFORM
+from nomad_testkit.onboarding.repository import var_files
+from nomad_testkit.onboarding.repository.clusters import count_hosts, environment_of_cluster, find_clusters
+from nomad_testkit.onboarding.repository.environments import Environment
+from nomad_testkit.onboarding.repository.files import ini_path
+from nomad_testkit.onboarding.repository.jobs import FoundJobs
+from nomad_testkit.onboarding.repository.roles import RoleBuild, find_roles
+from nomad_testkit.onboarding.repository.templates import FoundTemplate, find_templates
+from nomad_testkit.provision.terraform.ami_sets.words import named_in
+from nomad_testkit.provision.terraform.config.configuration import Configuration
+from nomad_testkit.settings.ini_files import IniFiles, read_keys
+
+_OTHERS = 5
+"""The most alternatives that are listed."""
+
+
+@dataclass
+class RepositorySettings:
+    """What was found in a repository, as lines of an ini file and as notes for the user."""
+
+    root: Path
+    example: str | None = None
+    template: str | None = None
+    lines: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    jobs: list[str] = field(default_factory=list)
+
+    @classmethod
+    def find(cls, root: Path) -> RepositorySettings | None:
+        """Return None without Terraform or Packer for AWS. Raise UsageError for a path that an ini file cannot have."""
+        clusters = find_clusters(root)
+        templates = find_templates(root, clusters[0] if clusters else root)
+        if not templates and all((folder / "example.toml").exists() for folder in clusters):
+            return None
+        found = cls(root)
+        if clusters:
+            found._add_cluster(clusters)
+        else:
+            found.notes.append("found no Terraform for AWS: only the AMI is tested until you set nomad_infrastructure")
+        if not templates:
+            found.notes.append(
+                "found no Packer template for AWS: nothing is built, and the hosts boot the image that the "
+                "configuration asks for, until you set nomad_template"
+            )
+        elif roles := find_roles(templates, next(iter(clusters), None), root):
+            found._add_roles(roles, templates)
+        else:
+            found._add_template(templates)
+        found.add_jobs()
+        found.lines += [
+            "# Hosts may download packages while they are built and while they boot.",
+            "nomad_egress = true",
+        ]
+        return found
+
+    @classmethod
+    def existing(cls, root: Path, file: Path) -> RepositorySettings:
+        """Return what the settings of a repository name already. Raise SettingsError."""
+        ini = IniFiles({file: (read_keys(file) or {}).get})
+        example, template = (next(iter(ini.get(key)[0]), None) for key in ("nomad_infrastructure", "nomad_template"))
+        note = f"{file.name} has settings already, which apply"
+        return cls(root, example, template, notes=[note], jobs=ini.get("nomad_jobs")[0])
+
+    def text(self) -> str:
+        """Return the ini file."""
+        return "\n".join(["[pytest]", *self.lines, ""])
+
+    def add_jobs(self) -> None:
+        """Add the repository's job files. Their var files may be for production, so none is chosen."""
+        found = FoundJobs.find(self.root, self.root / self.example if self.example else None)
+        self.jobs = [self._path(path) for path in found.paths]
+        if self.jobs:
+            self.lines += ["# The jobs that the suites run.", "nomad_jobs =", *(f"    {path}" for path in self.jobs)]
+            self._suggest("nomad_job_var_file", found.var_files)
+            self.notes.append("the suites run every job of nomad_jobs; remove those that a test must not run")
+        if found.in_cluster:
+            names = _some(found.in_cluster)
+            self.notes.append(f"Terraform renders the jobs of {self.example}, and the suites run them: {names}")
+        for kind in dict.fromkeys(found.templates.values()):
+            names = _some([self._path(path) for path, one in found.templates.items() if one == kind])
+            unless = ", as by a nomad_job" if kind == TERRAFORM else ""
+            self.notes.append(f"passed over templates of {kind}, which have to be rendered first{unless}: {names}")
+
+    def _add_cluster(self, clusters: Sequence[Path]) -> None:
+        folder = clusters[0]
+        self.example = self._path(folder)
+        self.lines += ["# The cluster.", f"nomad_infrastructure = {self.example}"]
+        self._suggest("nomad_infrastructure", clusters[1:])
+        if environment_of_cluster(folder, self.root) == Environment.PRODUCTION:
+            self.notes.append(
+                f"{self.example} seems to be production. A night deploys a separate copy with its own state; "
+                "nomad_servers and nomad_clients can make that smaller"
+            )
+        files = var_files.find_var_files(folder, self.root, var_files.TERRAFORM, partial(count_hosts, folder))
+        declared: Collection[str] = ()
+        with suppress(TestkitError, OSError):  # it is listed as an obstacle
+            declared = Configuration.read(folder).variables
+        self._add_var_file("nomad_var_file", files, folder, declared)
+
+    def _add_template(self, templates: Sequence[FoundTemplate]) -> None:
+        template = templates[0]
+        self.template = self._path(template.path)
+        self.lines += ["# The AMI.", f"nomad_template = {self.template}"]
+        self._suggest("nomad_template", [other.path for other in templates[1:]])
+        if len(builds := template.builds) > 1:
+            first, *others = builds
+            self.lines.append(f"nomad_template_only = {first}")
+            self.lines += [f"# nomad_template_only = {build}" for build in others]
+        if template.runs_in_folder(self.root):
+            self.lines.append(f"nomad_template_cwd = {self._path(template.folder)}")
+        files = var_files.find_var_files(template.folder, self.root, var_files.PACKER)
+        self._add_var_file("nomad_template_var_file", files, template.folder, template.variables)
+
+    def _add_roles(self, roles: Mapping[str, RoleBuild], templates: Sequence[FoundTemplate]) -> None:
+        self.template = ", ".join(dict.fromkeys(self._path(build.template.path) for build in roles.values()))
+        self.lines += ["# An AMI for each role: NAME TEMPLATE [GLOB] [cwd=DIRECTORY] [var_file=FILE]...", f"{BUILDS} ="]
+        unused: list[Path] = []
+        for name, build in roles.items():
+            folder = build.template.folder
+            files = var_files.find_var_files(folder, self.root, var_files.PACKER)
+            # A file that is named after another role is not this one's.
+            own = [one for one in files if named_in(one.name, roles) in ([], [name])]
+            small = [one for one in own if var_files.environment_of_file(one, folder) == Environment.SMALL]
+            chosen = [one for one in small if var_files.assigned_in(one, build.template.variables)][:1]
+            self.lines.append(f"    {build.line(name, self.root, chosen)}")
+            unused += [one for one in own if one not in chosen and one not in unused]
+        self.notes.append(f"a night builds an AMI for each role: {', '.join(roles)}")
+        others = [RoleBuild(one, glob) for one in templates for glob in one.builds]
+        others = [one for one in others if one not in roles.values() and str(one.template.path).isprintable()]
+        self.lines += [f"#   {one.line(one.name(self.root) or 'NAME', self.root)}" for one in others[:_OTHERS]]
+        if others:
+            self.notes.append(f"also found other builds for {BUILDS}, and left them as comments")
+        self._suggest("nomad_template_var_file", unused)
+
+    def _add_var_file(self, key: str, files: Sequence[Path], folder: Path, declared: Collection[str]) -> None:
+        """Choose a file of a small environment. Any other may be for production, and so is only a comment."""
+        small = [one for one in files if var_files.environment_of_file(one, folder) == Environment.SMALL]
+        chosen = [one for one in small if var_files.assigned_in(one, declared)][:1]
+        self.lines += [f"{key} = {self._path(one)}" for one in chosen]
+        self.notes += [f"{key} is {self._path(one)}, which seems to be for a small environment" for one in chosen]
+        self._suggest(key, [one for one in files if one not in chosen])
+
+    def _suggest(self, key: str, paths: Sequence[Path]) -> None:
+        """Add alternatives as comments."""
+        usable = [path for path in paths if str(path.relative_to(self.root)).isprintable()][:_OTHERS]
+        self.lines += [f"# {key} = {self._path(path)}" for path in usable]
+        if usable:
+            self.notes.append(f"also found for {key}, and left as a comment: {', '.join(map(self._path, usable))}")
+
+    def _path(self, path: Path) -> str:
+        return ini_path(path, self.root)
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _OTHERS} more" if len(names) > _OTHERS else ""
+    return ", ".join(names[:_OTHERS]) + more

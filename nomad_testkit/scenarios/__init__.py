@@ -1,0 +1,1 @@
+"""The bodies of the bundled suites, without pytest."""

@@ -1,0 +1,191 @@
+"""A reload of each agent by its unit. `systemctl reload` mostly just sends a signal, so its status proves little."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.configuration import without_values
+from nomad_testkit.cluster.answers import FORBIDDEN
+from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.log_lines import UPDATE_CHECK
+from nomad_testkit.cluster.shell_variables import with_variables
+from nomad_testkit.errors import AgentApiError, HostError
+from nomad_testkit.files.scripts import script
+from nomad_testkit.scenarios.actions.certificates import is_outdated, self_description
+from nomad_testkit.scenarios.actions.results import PATIENCE, Outcome, Result, Trial, at_once, every_agent, settled
+from nomad_testkit.wait import Broken, Ok, Pending
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+
+SIGNAL_SECONDS = 20.0
+"""How long an agent may take to log that it got the signal."""
+_CAUGHT = re.compile(r"Caught.{1,60}hangup|Configuration reload triggered")
+"""What an agent logs before it reloads, or else `consul reload` afterwards."""
+_FAILED = re.compile(
+    r"""(?xi) ^==>\ (error|failed) | ^error\ reloading
+    | (\[ERROR\]|"@level":"error").* (reload\w*\ .{0,30}failed | failed\ to\ (reload|(convert|finalize)\ \w+\ config))
+    """
+)
+_LINES_SHOWN = 4
+
+
+def try_reloads(cluster: Cluster, *, signal_seconds: float = SIGNAL_SECONDS) -> None:
+    """Require that `systemctl reload` makes each agent load its configuration, and that the same process responds."""
+    __tracebackhide__ = True
+    trial = Trial(cluster, "every agent reloads by its unit, and responds afterwards")
+    agents = every_agent(cluster)
+    # One host of each group goes first, so that a reload that stops agents does not take the quorum with it.
+    first = list({(host.instance.group, agent): (host, agent) for host, agent in reversed(agents)}.values())[::-1]
+    stopped: set[tuple[str, AgentName]] = set()
+
+    def reload(place: tuple[Host, AgentName]) -> list[Result]:
+        host, agent = place
+        outcome: Outcome = NotLookedAt("a reload that does not stop the agent")
+        if (host.instance.group, agent) not in stopped:
+            outcome, survived = _try_at(host, agent, signal_seconds)
+            stopped.update([] if survived else [(host.instance.group, agent)])
+        return [Result(host, f"reload of {agent}", outcome)]
+
+    results = at_once(first, reload) + at_once([place for place in agents if place not in first], reload)
+    trial.conclude(results, needs="an agent")
+
+
+def _try_at(host: Host, agent: AgentName, signal_seconds: float) -> tuple[Outcome, bool]:
+    """Return the outcome, and whether the agent's process survived."""
+    if isinstance(config := settled(lambda: self_description(host, agent)), Pending):
+        return config, True
+    if not host.agent(agent).unit:
+        return NotLookedAt("a systemd unit"), True
+    if is_outdated(host, agent, config):
+        return NotLookedAt("an agent that serves the certificate in its file: a reload would hide the defect"), True
+    try:
+        reload = _Reload(host, agent, signal_seconds)
+        if not reload.runs():  # whatever stops it later is not the reload
+            return Broken(f"it cannot be reloaded: {host.unit_state(agent)}"), True
+        outcome = reload.run(config)
+        if reload.runs():
+            return outcome, True
+        return reload.restore(), False
+    except HostError as error:
+        return Broken(str(error)), True
+
+
+def reload_errors(log: str) -> list[str]:
+    """Select the lines in which an agent reports that a reload failed.
+
+    >>> reload_errors("==> Caught signal: hangup\\n==> Failed to reload configs\\n[ERROR] client: failed to read")
+    ['==> Failed to reload configs']
+    """
+    failed = (line.strip() for line in log.splitlines() if _FAILED.search(line) and not UPDATE_CHECK.match(line))
+    return list(dict.fromkeys(failed))
+
+
+class _Reload:
+    """The reload of one agent, and what it logs from now on, in the journal or in the files of its output."""
+
+    def __init__(self, host: Host, agent: AgentName, signal_seconds: float) -> None:
+        self._host, self._agent, self._signal_seconds = host, agent, signal_seconds
+        self._pid, self._unit = host.agent(agent).pid, shlex.quote(host.agent(agent).unit)
+        look = with_variables(script(__file__, "before_reload.sh"), unit=host.agent(agent).unit, pid=self._pid)
+        lines = host.run(look, sudo=True).stdout.splitlines()
+        self._facts = dict(line.partition("=")[::2] for line in lines)
+        self._commands = "; ".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors", "\n".join(lines)))
+        self._caught = 0
+        self._sizes = {n: int(size) for n in (1, 2) if (size := self._facts.get(f"Size{n}"))}
+
+    def run(self, config: Mapping[str, Any]) -> Outcome:
+        """Reload the agent, and wait until it has finished. Raises HostError."""
+        if self._facts["CanReload"] != "yes":
+            return NotLookedAt("ExecReload in the agent's unit")
+        logs_signal = self._logs_signal(config)
+        if failure := self._reload(await_signal=logs_signal):
+            return failure
+        # Neither agent logs the end of a reload. Consul's API returns the error of one; Nomad handles signals in turn,
+        # so it has finished the first reload once it logs a second.
+        failure = self._reload_by_api() if self._agent == "consul" else self._reload(await_signal=logs_signal)
+        if failure:
+            return failure
+        if silent := settled(self._responds):
+            return silent
+        log = self._log()
+        if errors := reload_errors(log):
+            return Broken(f"`systemctl reload {self._unit}` exited with 0, but the unit logged: {_shown(errors)}")
+        if not _CAUGHT.search(log):
+            return NotLookedAt("a line in the agent's log to confirm the reload, which it survived")
+        return Ok("the same process responds")
+
+    def _logs_signal(self, config: Mapping[str, Any]) -> bool:
+        """Whether a reload that reaches the agent is certain to show in the log that can be read."""
+        if self._facts["Journal"] == "0" and not self._sizes:
+            return False
+        if self._agent == "nomad":
+            return True
+        level = str((config.get("Logging") or config).get("LogLevel")).lower()
+        # Consul logs nothing about a reload through its API, which any command but `kill` may use.
+        return level in ("trace", "debug", "info") and (not self._commands or "kill" in self._commands)
+
+    def _reload(self, *, await_signal: bool) -> Broken | None:
+        done = self._host.run(f"systemctl reload {self._unit}", sudo=True, check=False, timeout=2 * PATIENCE)
+        if done.status:
+            said = _shown(self._log(own=True).splitlines() or done.stderr.splitlines())
+            return Broken(f"`systemctl reload {self._unit}` exited with {done.status}: {said}; it runs `{self._text}`")
+
+        def caught() -> Pending | None:
+            before, self._caught = self._caught, len(_CAUGHT.findall(self._log()))
+            return Pending("") if self._caught <= before and self.runs() else None
+
+        if await_signal and settled(caught, self._signal_seconds) is not None:
+            return Broken(f"`{self._text}` exited with 0, but the agent logged no SIGHUP in {self._signal_seconds:g} s")
+        return None
+
+    def _reload_by_api(self) -> Broken | None:
+        with closing(self._host.connect_through_shell("consul")) as api:
+            try:
+                api.put("/v1/agent/reload", None)
+            except AgentApiError as error:
+                if error.status not in (None, FORBIDDEN):
+                    return Broken(f"the agent cannot load its configuration: {_shown([error.message])}")
+        return None
+
+    def _responds(self) -> Pending | None:
+        if self.runs():  # else the caller reports that it has exited
+            with closing(self._host.connect_through_shell(self._agent)) as api:
+                api.agent()
+        return None
+
+    def runs(self) -> bool:
+        """Whether the process from before the reload still runs, and systemd is not stopping it."""
+        script = f"test -d /proc/{self._pid} && systemctl is-active --quiet {self._unit}"
+        return self._host.run(script, sudo=True, check=False).status == 0
+
+    def restore(self) -> Broken:
+        """Start the agent that a reload has stopped, for the sake of later tests, and return the failure."""
+        said = _shown(self._log().splitlines())
+        with suppress(HostError):
+            self._host.run(f"systemctl reset-failed {self._unit}; systemctl start {self._unit}", sudo=True)
+        return Broken(f"the agent exited after `{self._text}`: {said}")
+
+    @property
+    def _text(self) -> str:
+        return without_values(self._commands) or "SIGHUP"
+
+    def _log(self, *, own: bool = False) -> str:
+        """Return what the unit has logged since the start; with `own`, without systemd's lines."""
+        units = f"_SYSTEMD_UNIT={self._unit}" if own else f"-u {self._unit}"
+        script = ["journalctl --sync"] if own else []  # the output of a command that has just exited
+        script += [f"journalctl -q -o cat --since @{self._facts['Now']} {units}"]
+        # Both are mostly the same file.
+        sizes = {size: n for n, size in self._sizes.items()}
+        script += [f"tail -c +{size + 1} /proc/{self._pid}/fd/{n}" for size, n in sizes.items()]
+        return self._host.run("; ".join(script), sudo=True, check=False).stdout
+
+
+def _shown(lines: list[str]) -> str:
+    return " | ".join(without_values(" ".join(line.split())) for line in lines[-_LINES_SHOWN:]) or "no output"

@@ -1,0 +1,79 @@
+"""One attempt at an operation: a sequence of steps, of which the first that fails decides the result."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from nomad_testkit.cluster.answers import FORBIDDEN
+from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.errors import AgentApiError, Cause, FaultError, HostError, WaitTimeout
+from nomad_testkit.scenarios.actions.results import Outcome, Result, at_once, settled
+from nomad_testkit.scenarios.actions.tasks import STARTS
+from nomad_testkit.wait import Broken, Ok, Pending
+
+T = TypeVar("T")
+
+
+class Stopped(Exception):
+    """Ends an attempt early, with its outcome."""
+
+    def __init__(self, outcome: Pending | Broken | NotLookedAt) -> None:
+        super().__init__(outcome)
+        self.outcome = outcome
+
+
+def until(look: Callable[[], T | Pending | Broken | NotLookedAt], within: float = STARTS) -> T:
+    """Call `look` until it returns a value. Raises Stopped for any other answer, and for Pending at the deadline."""
+
+    def permitted() -> T | Pending | Broken | NotLookedAt:
+        try:
+            return look()
+        except AgentApiError as error:
+            if error.status != FORBIDDEN:
+                raise
+            return _refusal(error)
+
+    seen = settled(permitted, within)
+    if isinstance(seen, Pending):
+        raise Stopped(replace(seen, seen=f"{seen.seen} after {within:g} s"))
+    if isinstance(seen, Broken | NotLookedAt):
+        raise Stopped(seen)
+    return seen
+
+
+def _refusal(error: AgentApiError) -> NotLookedAt:
+    return NotLookedAt(f"a token with more rights ({error.message.strip()})")
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """An operation on a host. `steps` returns what was seen, or raises."""
+
+    host: Host
+    action: str
+    steps: Callable[[], str]
+    remedy: str
+    """For a failure that has no cause of its own."""
+
+    def run(self) -> Result:
+        """Try the operation."""
+        outcome: Outcome
+        try:
+            outcome = Ok(self.steps())
+        except Stopped as stopped:
+            outcome = stopped.outcome
+        except AgentApiError as error:
+            outcome = _refusal(error) if error.status == FORBIDDEN else Broken(str(error))
+        except (FaultError, HostError, WaitTimeout) as error:
+            outcome = Broken(str(error))
+        if isinstance(outcome, Pending | Broken) and not outcome.causes:
+            outcome = replace(outcome, cause=Cause("action-failed", self.action, remedy=self.remedy))
+        return Result(self.host, self.action, outcome)
+
+
+def run_all(attempts: Sequence[Attempt]) -> list[Result]:
+    """Try operations at the same time."""
+    return at_once(attempts, lambda attempt: [attempt.run()])

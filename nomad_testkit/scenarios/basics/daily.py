@@ -1,0 +1,142 @@
+"""The daily operations on tasks, jobs and agents."""
+
+from __future__ import annotations
+
+import copy
+import secrets
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.clients.snapshots import check_snapshot
+from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.responses import agents_on
+from nomad_testkit.errors import AgentApiError, UsageError
+from nomad_testkit.faults.changes import delete_data
+from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.jobs.job import Job
+from nomad_testkit.scenarios.actions.results import PATIENCE, Result, Trial, at_once
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
+from nomad_testkit.scenarios.basics.probing import (
+    Client,
+    await_allocation,
+    one_client_a_group,
+    one_host_a_group,
+    service_spec,
+    submit,
+    task_of,
+)
+from nomad_testkit.scenarios.basics.task_commands import try_commands
+from nomad_testkit.scenarios.basics.task_inputs import input_attempts
+from nomad_testkit.wait import Broken, Pending
+
+_METRICS = {"nomad": "/v1/metrics", "consul": "/v1/agent/metrics"}
+_REMEDY = "Repeat it with the agent's own command line, and read the agent's log."
+
+
+def try_daily_operations(cluster: Cluster) -> None:
+    """Require that the operations on tasks, jobs and agents work, on one host of each group."""
+    __tracebackhide__ = True
+    trial = Trial(cluster, "the daily operations work")
+    clients = one_client_a_group(cluster)
+    attempts = list(_of_agents(cluster))
+    if clients:  # the servers do most of this, so one client is enough
+        change = partial(_change, cluster, clients[0])
+        attempts.append(Attempt(clients[0].host, "job update, revert and scale", change, _REMEDY))
+    for client in clients:
+        attempts += input_attempts(cluster, client)
+
+    def run(work: Client | Attempt) -> list[Result]:
+        return [work.run()] if isinstance(work, Attempt) else try_commands(cluster, work)
+
+    work: list[Client | Attempt] = [*clients, *attempts]
+    trial.conclude(at_once(work, run), needs="an agent")
+
+
+def _of_agents(cluster: Cluster) -> Iterator[Attempt]:
+    for agent in cluster.agents:
+        server = servers_of(cluster, agent)[0]
+        yield Attempt(server, f"{agent} snapshot save", partial(_save_snapshot, server, agent), _REMEDY)
+    for host in one_host_a_group(cluster, cluster.hosts):
+        for agent in agents_on(cluster, host):
+            yield Attempt(host, f"metrics of {agent}", partial(_read_metrics, host, agent), _REMEDY)
+        if cluster.has("consul"):
+            yield Attempt(host, "consul kv", partial(_use_key, cluster, host), _REMEDY)
+
+
+def _save_snapshot(server: Host, agent: AgentName) -> str:
+    snapshot = until(server.api(agent).save_snapshot, PATIENCE)
+    try:
+        check_snapshot(snapshot, agent)
+    except UsageError as error:
+        raise Stopped(Broken(str(error))) from None
+    return f"it is intact, with {len(snapshot)} bytes"
+
+
+def _read_metrics(host: Host, agent: AgentName) -> str:
+    # Which ones it has depends on the moment and on its filters; the comparison of two nights knows them.
+    metrics = until(lambda: host.api(agent).get(_METRICS[agent]), PATIENCE)
+    if "Gauges" not in metrics:
+        raise Stopped(Broken(f"expected gauges at {_METRICS[agent]}, found {', '.join(metrics) or 'nothing'}"))
+    return f"{len(metrics['Gauges'] or ())} gauges"
+
+
+def _use_key(cluster: Cluster, host: Host) -> str:
+    key = f"nomad-testkit/basics-{secrets.token_hex(4)}"
+    with Repairs() as repairs:
+        repairs.plan(f"delete {key}", delete_data, cluster, [], prefix=key)
+        until(lambda: host.consul.put_key(key, key), PATIENCE)
+        if (found := until(lambda: host.consul.get_key(key), PATIENCE)) != key.encode():
+            raise Stopped(Broken(f"expected the value that was just written, found {found!r}"))
+    return "a key was written and read"
+
+
+def _change(cluster: Cluster, client: Client) -> str:
+    """Update a job, revert it, scale it up, and collect the allocation that the update has stopped."""
+    probe = client.probes[0]
+    with submit(cluster, service_spec([probe])) as job:
+        known: list[str] = []
+
+        def deploy(what: str, change: Callable[[], object]) -> None:
+            try:
+                change()
+                known.append(await_allocation(cluster, client.host, job, "running", besides=known))
+                until(partial(_deployed, job, len(known) - 1))
+            except Stopped as stopped:
+                if isinstance(outcome := stopped.outcome, Pending):
+                    raise Stopped(replace(outcome, seen=f"after the {what}, {outcome.seen}")) from None
+                raise
+
+        updated, path = copy.deepcopy(job.spec), f"/v1/job/{job.id}"
+        task_of(updated).setdefault("Env", {})["UPDATED"] = "yes"
+        deploy("submission", lambda: None)
+        deploy("update", lambda: job.nomad.register(updated))
+        deploy("revert", lambda: job.nomad.put(f"{path}/revert", {"JobID": job.id, "JobVersion": 0}))
+        deploy("scaling", lambda: job.nomad.put(f"{path}/scale", {"Count": 2, "Target": {"Group": probe.name}}))
+        until(partial(_collected, client.host, known[0]), PATIENCE)
+    return "each was deployed, and the client collected the first allocation"
+
+
+def _deployed(job: Job, version: int) -> Pending | Broken | None:
+    for deployment in job.nomad.job_deployments(job.id):
+        if deployment["JobVersion"] >= version and deployment["Status"] == "successful":
+            return None
+        if deployment["Status"] == "failed":
+            return Broken(f"the deployment of version {deployment['JobVersion']}: {deployment['StatusDescription']}")
+    return Pending("its deployment has not succeeded")
+
+
+def _collected(host: Host, allocation: str) -> Pending | None:
+    with suppress(AgentApiError):  # the client may have collected it by itself
+        host.nomad.send("GET", f"/v1/client/allocation/{allocation}/gc")
+    try:
+        host.nomad.get(f"/v1/client/fs/ls/{allocation}")
+    except AgentApiError as error:
+        if error.status is None:
+            raise
+        return None
+    return Pending("the client keeps the directory of a stopped allocation in spite of a garbage collection")

@@ -1,0 +1,82 @@
+"""A job of each type. The servers schedule each type separately, so one client is enough."""
+
+from __future__ import annotations
+
+import base64
+from contextlib import suppress
+from functools import partial
+
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.errors import AgentApiError
+from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.probes import MESSAGE, pinned_spec
+from nomad_testkit.scenarios.actions.results import Trial
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
+from nomad_testkit.scenarios.basics.probing import (
+    Client,
+    await_allocation,
+    one_client_a_group,
+    read_file,
+    submit,
+    task_of,
+)
+from nomad_testkit.wait import Broken
+
+_GOALS = {"service": "running", "system": "running", "batch": "complete", "sysbatch": "complete"}
+_REMEDY = "Run such a job by hand, and read `nomad job status` and the logs of the leader and of the client."
+
+
+def try_job_types(cluster: Cluster) -> None:
+    """Require that a service, system, batch, sysbatch, periodic and parameterized job runs."""
+    __tracebackhide__ = True
+    trial = Trial(cluster, "a job of each type runs")
+    attempts = []
+    for client in one_client_a_group(cluster)[:1]:
+        steps = {kind: partial(_run, cluster, client, kind) for kind in _GOALS}
+        steps["periodic"] = partial(_launch, cluster, client)
+        steps["parameterized"] = partial(_dispatch, cluster, client)
+        attempts += [Attempt(client.host, f"{kind} job", run, _REMEDY) for kind, run in steps.items()]
+    trial.conclude(run_all(attempts), needs="a client")
+
+
+def _run(cluster: Cluster, client: Client, kind: str) -> str:
+    goal = _GOALS[kind]
+    spec = pinned_spec("service" if goal == "running" else "batch", client.probes[:1])
+    spec |= {"ID": f"probe-{kind}", "Type": kind}
+    if kind in ("system", "sysbatch"):
+        del spec["TaskGroups"][0]["ReschedulePolicy"]  # Nomad refuses one
+    with submit(cluster, spec) as job:
+        try:
+            await_allocation(cluster, client.host, job, goal)
+        except Stopped:
+            # An orderly stop would wait for an evaluation, which may be just what does not work.
+            with suppress(AgentApiError):
+                if not job.allocations():
+                    job.nomad.deregister(job.id, purge=True)
+            raise
+    return f"it was {goal}"
+
+
+def _launch(cluster: Cluster, client: Client) -> str:
+    spec = pinned_spec("batch", client.probes[:1])
+    spec |= {"ID": "probe-periodic", "Periodic": {"Enabled": True, "SpecType": "cron", "Spec": "@yearly"}}
+    with submit(cluster, spec) as job:
+        evaluation = job.nomad.send("PUT", f"/v1/job/{job.id}/periodic/force").json()["EvalID"]
+        child = until(lambda: Job(job.nomad, job.nomad.job(job.nomad.get(f"/v1/evaluation/{evaluation}")["JobID"])))
+        await_allocation(cluster, client.host, child, "complete")
+    return "a forced launch completed"
+
+
+def _dispatch(cluster: Cluster, client: Client) -> str:
+    # It keeps running, since a client that is short of disk space deletes the files of a finished task at once.
+    spec = pinned_spec("service", client.probes[:1])
+    spec |= {"ID": "probe-parameterized", "ParameterizedJob": {"Payload": "required"}}
+    task_of(spec)["DispatchPayload"] = {"File": "payload"}
+    with submit(cluster, spec) as job:
+        body = {"Payload": base64.b64encode(MESSAGE.encode()).decode()}
+        child_id = job.nomad.send("PUT", f"/v1/job/{job.id}/dispatch", body).json()["DispatchedJobID"]
+        child = until(lambda: Job(job.nomad, job.nomad.job(child_id)))
+        allocation = await_allocation(cluster, client.host, child, "running")
+        if (payload := until(lambda: read_file(child, allocation, "local/payload"))) != MESSAGE:
+            raise Stopped(Broken(f"expected the payload {MESSAGE!r}, found {payload!r}"))
+    return "a dispatched job got its payload"

@@ -1,0 +1,174 @@
+"""Restart or kill an agent under systemd or supervisord, and wait until it responds again."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
+
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.cluster.agent_logs import last_errors
+from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host_watch import CRASHES
+from nomad_testkit.cluster.responses import nodes_of, response_of
+from nomad_testkit.cluster.shell_variables import with_variables
+from nomad_testkit.errors import AgentApiError, Cause
+from nomad_testkit.faults import agents as faults
+from nomad_testkit.files.scripts import script
+from nomad_testkit.scenarios.basics.attempts import Stopped, until
+from nomad_testkit.wait import Broken, Ok, Pending
+
+_RESTARTS = "Set Restart=on-failure in its unit, or autorestart=true, and let a wrapper script `exec` the agent."
+_STARVED_SECONDS = 3.0
+
+
+@dataclass(frozen=True, slots=True)
+class Supervised:
+    """A running agent, with its systemd unit or else its program in supervisord."""
+
+    cluster: Cluster
+    host: Host
+    agent: AgentName
+    pid: int
+    unit: str
+    program: str = ""
+
+    @classmethod
+    def find(cls, cluster: Cluster, host: Host, agent: AgentName) -> Supervised:
+        """Look at a host. Raises Stopped if nothing is known to start the agent again."""
+        found = host.survey().get(agent)
+        if found is None or not found.pid:
+            if found is not None and found.unit:
+                raise Stopped(Broken(f"it does not run: {host.unit_state(agent)}"))
+            raise Stopped(NotLookedAt("an agent that is a process of its host"))
+        if found.unit:
+            return cls(cluster, host, agent, found.pid, found.unit)
+        ancestors = with_variables(script(__file__, "ancestors.sh"), pid=found.pid)
+        if program := program_in(host.run(ancestors, sudo=True, check=False).stdout):
+            return cls(cluster, host, agent, found.pid, "", program)
+        raise Stopped(NotLookedAt("an agent that systemd or supervisord runs"))
+
+    def restart(self) -> None:
+        """Restart the agent as an operator does. Raises Stopped and HostError."""
+        self.cluster.disturbances.touch([self.host])
+        self._reset_start_limit()
+        if self.unit:  # a start may block until the agent has joined
+            self.host.run(f"systemctl restart --no-block {shlex.quote(self.unit)}", sudo=True)
+        else:
+            self._supervisorctl("restart")
+        until(self._has_exited)
+        until(self._is_back)
+
+    def kill(self, *, may_stay_down: bool) -> None:
+        """Kill the agent with SIGKILL, and start it if its supervisor does not. Raises Stopped and FaultError."""
+        self._reset_start_limit()
+        with self._killed():
+            until(self._has_exited)
+            state = until(self._is_respawned)
+        until(self._is_back)
+        if state and not may_stay_down:
+            cause = Cause("agent-not-restarted", self.agent, remedy=_RESTARTS)
+            raise Stopped(Broken(f"nothing started it again: {state}", cause))
+
+    def was_starved(self) -> bool:
+        """Return whether the agent's new process has mostly waited for a CPU (sched-stats in the kernel's manual)."""
+        pid = self.host.survey()[self.agent].pid
+        return is_starved(self.host.run(f"cat /proc/{pid}/task/*/schedstat", sudo=True, check=False).stdout)
+
+    def _reset_start_limit(self) -> None:
+        """Keep the starts of the boot and of this test from adding up to the unit's StartLimitBurst."""
+        units = [agent.unit for agent in self.host.known_agents.values() if agent.unit]
+        if units:
+            self.host.run(f"systemctl reset-failed {shlex.join(units)}", sudo=True, check=False)
+
+    def _killed(self) -> AbstractContextManager[object]:
+        if self.unit:
+            return faults.kill(self.cluster, self.agent, [self.host], respawn=True)
+        return self._killed_program()
+
+    @contextmanager
+    def _killed_program(self) -> Iterator[None]:
+        self.cluster.disturbances.touch([self.host])
+        try:
+            self.host.run(f"kill -KILL {self.pid}", sudo=True)
+            yield
+        finally:
+            self._supervisorctl("start")
+
+    def _supervisorctl(self, verb: str) -> str:
+        command = f"supervisorctl {verb} {shlex.quote(self.program)}"
+        return self.host.run(command, sudo=True, check=False, timeout=faults.WITHIN * 3).stdout
+
+    def _has_exited(self) -> Pending | None:
+        runs = self.host.run(f"test -d /proc/{self.pid}", sudo=True, check=False).status == 0
+        return Pending("its old process still runs") if runs else None
+
+    def _is_respawned(self) -> str | Pending:
+        """Return the supervisor's state if it has given up, and nothing once there is a new process."""
+        if state := self._given_up():
+            return state
+        return "" if self.host.survey()[self.agent].pid else Pending("it has no new process")
+
+    def _given_up(self) -> str:
+        if not self.unit:
+            state = re.search(r"\b(EXITED|FATAL|STOPPED)\b", self._supervisorctl("status"))
+            # Before it restarts a program, supervisord lists it as exited for a second.
+            if state and state[1] == "EXITED":
+                with suppress(Stopped):
+                    return until(lambda: Pending("") if "EXITED" in self._supervisorctl("status") else "", 10)
+            return f"supervisord lists {self.program} as {state[1]}" if state else ""
+        show = f"systemctl show -p ActiveState,Job,Restart,OnFailure,UpheldBy {shlex.quote(self.unit)}"
+        unit = dict(line.partition("=")[::2] for line in self.host.run(show, sudo=True).stdout.splitlines())
+        is_due = unit.get("Job", "") not in ("", "0") or unit.get("OnFailure") or unit.get("UpheldBy")
+        if unit["ActiveState"] in ("failed", "inactive") and not is_due:
+            return f"{self.unit} is {unit['ActiveState']}, with Restart={unit['Restart']}"
+        return ""
+
+    def _is_back(self) -> Pending | Broken | None:
+        nodes = {}
+        with suppress(AgentApiError):  # the agent tells why better than a server without a leader
+            if self.agent == "nomad" and self.host in self.cluster.nomad_clients:
+                reconnect(self.host)
+            self.host.api(self.agent).leader()
+            nodes = dict(nodes_of(self.cluster))
+        response = response_of(self.cluster, nodes, self.host)
+        if isinstance(response, Ok):
+            self.host.survey()  # for its new process id
+            return None
+        crashes = bool(self.unit) and self.host.unit_state(self.agent).restarts >= CRASHES
+        if isinstance(response, Pending) and (crashes or self._given_up()):
+            why = next(iter(last_errors(self.host, self.agent)), response.seen)
+            return Broken(f"it does not start again: {why}", response.cause)
+        return response
+
+
+def reconnect(client: Host) -> None:
+    """Make a Nomad client call the servers: one whose connection broke would otherwise wait for its next heartbeat."""
+    with suppress(AgentApiError):
+        client.nomad.leader()
+
+
+def program_in(output: str) -> str:
+    r"""Return the program of supervisord whose process is an agent or one of its ancestors.
+
+    >>> program_in("ancestor 9\nancestor 7\nweb RUNNING pid 77, uptime 0:01\nhc:nomad RUNNING pid 7, uptime 0:01")
+    'hc:nomad'
+    """
+    ancestors = re.findall(r"^ancestor (\d+)$", output, re.MULTILINE)
+    programs = re.findall(r"^(\S+)\s+RUNNING\s+pid (\d+),", output, re.MULTILINE)
+    return next((name for name, pid in programs if pid in ancestors), "")
+
+
+def is_starved(schedstat: str) -> bool:
+    r"""Judge the nanoseconds for which each thread of a process has run, and has waited for a CPU.
+
+    >>> is_starved("900000000 7000000000 5\n"), is_starved("900000000 800000000 5\n"), is_starved("")
+    (True, False, False)
+    """
+    threads = [[int(word) / 1e9 for word in line.split()] for line in schedstat.splitlines()]
+    ran, waited = (sum(thread[column] for thread in threads) for column in (0, 1))
+    return waited > max(2 * ran, _STARVED_SECONDS)

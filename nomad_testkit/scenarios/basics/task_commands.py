@@ -1,0 +1,108 @@
+"""The commands of `nomad alloc` on a running task. The servers forward them to its client."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.probes import MESSAGE
+from nomad_testkit.scenarios.actions.results import PATIENCE, Result
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
+from nomad_testkit.scenarios.basics.probing import (
+    TASK,
+    Client,
+    await_allocation,
+    await_process,
+    main_pids,
+    processes_of,
+    run_first,
+    service_spec,
+    signal,
+    submit,
+    task_of,
+)
+from nomad_testkit.wait import Broken, Pending
+
+_REMEDY = "Repeat the command on a task of this client, and read the client's log."
+_SIGNALLED = "got SIGUSR1"
+
+
+def try_commands(cluster: Cluster, client: Client) -> list[Result]:
+    """Try logs, fs, exec, signal and restart, with the client's cheapest driver."""
+    host, probe = client.host, client.probes[0]
+    spec, has_shell = service_spec([probe]), probe.driver != "docker"
+    if has_shell:  # a signal ends `wait`, and with it the script
+        run_first(task_of(spec), f"trap 'echo {_SIGNALLED}; wait' USR1")
+    results: list[Result] = []
+
+    def steps() -> str:
+        with submit(cluster, spec) as job:
+            task = _Task(host, job, await_allocation(cluster, host, job, "running"), has_shell)
+            commands = (task.logs, task.fs, task.exec, task.signal, task.restart)
+            results.extend(Attempt(host, f"alloc {one.__name__}", one, _REMEDY).run() for one in commands)
+        return "it ran and stopped"
+
+    return [Attempt(host, f"{probe.driver} task", steps, _REMEDY).run(), *results]
+
+
+@dataclass(frozen=True, slots=True)
+class _Task:
+    """A running probe, with a method for each command."""
+
+    host: Host
+    job: Job
+    allocation: str
+    has_shell: bool
+
+    def logs(self) -> str:
+        return self._await_output(MESSAGE)
+
+    def fs(self) -> str:
+        listed = until(lambda: self.job.nomad.get(f"/v1/client/fs/ls/{self.allocation}?path={TASK}"), PATIENCE)
+        if "local" not in (names := [entry["Name"] for entry in listed]):
+            raise Stopped(Broken(f"expected local in the task's directory, found {', '.join(names) or 'nothing'}"))
+        return "it lists the task's directory"
+
+    def exec(self) -> str:
+        self._needs_shell()
+        if until(self.host.nomad.agent, PATIENCE)["config"]["Client"].get("DisableRemoteExec"):
+            raise Stopped(NotLookedAt("a client without disable_remote_exec"))
+        command = ["/bin/sh", "-c", 'echo "$NOMAD_ALLOC_ID"']
+        line = until(lambda: self.job.nomad.exec_output(self.allocation, TASK, command), PATIENCE)
+        if line != self.allocation:
+            raise Stopped(Broken(f"expected a command to print the id of its allocation, found {line!r}"))
+        return "a command ran in the task"
+
+    def signal(self) -> str:
+        self._needs_shell()
+        until(lambda: signal(self.host, self.allocation, "SIGUSR1"), PATIENCE)
+        return self._await_output(_SIGNALLED)
+
+    def restart(self) -> str:
+        before = await_process(self.host, self.job, self.allocation)
+        path = f"/v1/client/allocation/{self.allocation}/restart"
+        until(lambda: self.job.nomad.put(path, {"TaskName": TASK}), PATIENCE)
+
+        def look() -> str | Pending:
+            pids = main_pids(processes_of(self.host, self.job), self.allocation)
+            if before in pids:
+                return Pending("the task's old process still runs")
+            return "the task has a new process" if pids else Pending("the task has not started again")
+
+        return until(look)
+
+    def _needs_shell(self) -> None:
+        if not self.has_shell:
+            raise Stopped(NotLookedAt("raw_exec or exec, since the probe's image has no shell"))
+
+    def _await_output(self, text: str) -> str:
+        def look() -> str | Pending:
+            output = self.job.nomad.logs(self.allocation, TASK)
+            if text in output:
+                return f"the task printed {text!r}"
+            return Pending(f"expected {text!r} in the task's log, found {output[-100:]!r}")
+
+        return until(look, PATIENCE)

@@ -1,0 +1,164 @@
+"""Tasks that run on a client while it is disturbed, and what became of their processes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.errors import AgentApiError, Cause, HostError
+from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.probes import Probe
+from nomad_testkit.scenarios.actions.results import PATIENCE, Result
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
+from nomad_testkit.scenarios.basics.probing import (
+    SECOND,
+    Client,
+    await_allocation,
+    await_process,
+    main_pids,
+    processes_of,
+    service_spec,
+    signal,
+    submit,
+)
+from nomad_testkit.wait import Broken, Deadline, Pending
+
+ORPHANED, RESTARTED, LOST = "task-orphaned", "task-restarted", "allocation-lost"
+_KEEP_STATE = "Keep the agents' data directories across a restart: see the unit's ExecStartPre, and wrapper scripts."
+_REMEDIES = {
+    ORPHANED: _KEEP_STATE,
+    RESTARTED: f"Set KillMode=process in Nomad's unit. {_KEEP_STATE}",
+    LOST: f"Let the agent return within the servers' heartbeat_grace: see RestartSec and ExecStartPre. {_KEEP_STATE}",
+}
+_NOT_ADOPTED = re.compile(r"task not running|unknown allocation", re.IGNORECASE)
+_ADOPTION_SECONDS = 10.0
+"""A client adopts its tasks before it serves its API, so this is only a margin."""
+_STARTS = "Run a task with this driver by hand, and read the client's log."
+
+
+@dataclass(frozen=True, slots=True)
+class Running:
+    """A task that runs."""
+
+    driver: str
+    allocation: str
+    pid: int
+
+
+def fate(task: Running, status: str, pids: Sequence[int]) -> Broken | None:
+    """Judge a task by the status of its allocation, empty if the servers have none, and by its main processes."""
+    if task.pid in pids and len(pids) > 1:
+        return _failure(ORPHANED, task, "was started a second time, and its first process is an orphan")
+    if status in ("", "lost", "unknown"):
+        return _failure(LOST, task, f"has an allocation that is {status or 'no longer known to the servers'}")
+    if task.pid not in pids:
+        return _failure(RESTARTED, task, "was restarted, not adopted" if pids else "has lost its process")
+    if status not in ("running", "pending"):
+        return _failure(ORPHANED, task, f"counts as {status}, but its process runs on as an orphan")
+    return None
+
+
+def _failure(kind: str, task: Running, what: str) -> Broken:
+    return Broken(f"the {task.driver} task {what}", Cause(kind, task.driver, remedy=_REMEDIES[kind]))
+
+
+class Workload:
+    """A service job with some probes on one client. Nomad replaces a task that a drain or a failure has ended."""
+
+    def __init__(self, cluster: Cluster, client: Client, probes: Sequence[Probe]) -> None:
+        self.cluster, self.client, self.host = cluster, client, client.host
+        self.tasks: dict[str, Running] = {}
+        """By task group."""
+        self._probes = list(probes)
+        self._drivers: dict[str, str] = {}
+        """By id, of every allocation that has run."""
+        self.job: Job
+
+    @contextmanager
+    def submitted(self) -> Iterator[None]:
+        """Submit the job, and at the end purge it and kill what it has left."""
+        spec = service_spec(self._probes)
+        for group in spec["TaskGroups"]:
+            group["ReschedulePolicy"] = {"Unlimited": True, "Delay": 5 * SECOND, "DelayFunction": "constant"}
+            group["Update"] = {"MaxParallel": 0}  # a deployment would hold replacements back
+        try:
+            with submit(self.cluster, spec) as self.job:
+                yield
+        finally:
+            with suppress(HostError):
+                if self._drivers and (pids := [str(one.pid) for one in processes_of(self.host, self.job)]):
+                    self.host.run(f"kill -KILL {' '.join(pids)}", sudo=True, check=False)
+
+    def start(self) -> list[Result]:
+        """Wait for a task of each probe that has none. Return the failures; their probes are not used again."""
+        failures = []
+        for probe in [probe for probe in self._probes if probe.name not in self.tasks]:
+            result = Attempt(self.host, f"{probe.driver} task", partial(self._start, probe), _STARTS).run()
+            if probe.name not in self.tasks:
+                self._probes.remove(probe)
+                failures.append(result)
+        return failures
+
+    def _start(self, probe: Probe) -> str:
+        allocation = await_allocation(
+            self.cluster, self.host, self.job, "running", group=probe.name, besides=self._drivers
+        )
+        self._drivers[allocation] = probe.driver
+        self.tasks[probe.name] = Running(probe.driver, allocation, await_process(self.host, self.job, allocation))
+        return "it runs"
+
+    def fates(self) -> dict[str, Broken]:
+        """Return what has happened to each task that was not adopted, by its group. Raises Stopped."""
+        adoption = Deadline.after(_ADOPTION_SECONDS)
+        fates = {group: until(partial(self._fate, task, adoption)) for group, task in self.tasks.items()}
+        return {group: failures[0] for group, failures in fates.items() if failures}
+
+    def _fate(self, task: Running, adoption: Deadline) -> list[Broken] | Pending:
+        # A client can signal a task only once it has adopted the process, or has started another.
+        is_late = adoption.passed
+        try:
+            signal(self.host, task.allocation, "SIGCONT")
+            refusal = ""
+        except AgentApiError as error:
+            refusal = " ".join(error.message.split())
+        status = next((one["ClientStatus"] for one in self.job.allocations() if one["ID"] == task.allocation), "")
+        if failure := fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation)):
+            return [failure]
+        if refusal:
+            unknown = _failure(ORPHANED, task, f"is an orphan that its client cannot signal ({refusal})")
+            return [unknown] if is_late and _NOT_ADOPTED.search(refusal) else Pending(unknown.reason, unknown.cause)
+        return []
+
+    def forget(self, groups: Sequence[str]) -> None:
+        """Give up the tasks of some groups, and let Nomad replace them."""
+        for group in groups:
+            with suppress(AgentApiError):  # it has ended already
+                self.job.nomad.put(f"/v1/allocation/{self.tasks.pop(group).allocation}/stop", None)
+
+    def await_end(self, event: str, within: float = PATIENCE) -> str:
+        """Wait until the job has no process on the host. Raises Stopped."""
+
+        def look() -> str | Pending:
+            left = {self._drivers.get(one.allocation, "probe") for one in processes_of(self.host, self.job)}
+            if not left:
+                return "no process is left"
+            causes = tuple(Cause(ORPHANED, driver, remedy=_KEEP_STATE) for driver in sorted(left))
+            return Pending(f"an orphan of the {' and '.join(sorted(left))} task outlives {event}", causes)
+
+        return until(look, within)
+
+    def purge(self, within: float = PATIENCE) -> str:
+        """Purge the job, and require that its processes end. Raises Stopped, AgentApiError and WaitTimeout."""
+        self.job.stop()
+        return self.await_end("the purge of its job", within)
+
+
+def require_none(failures: Sequence[Broken]) -> None:
+    """Raise Stopped with all of some failures."""
+    if failures:
+        causes = tuple(cause for failure in failures for cause in failure.causes)
+        raise Stopped(Broken("; ".join(failure.reason for failure in failures), causes))

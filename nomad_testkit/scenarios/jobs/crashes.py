@@ -1,0 +1,72 @@
+"""Count how often a job's tasks crash while it is watched."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from nomad_testkit.checks.allocations import Allocation
+    from nomad_testkit.checks.job_state import JobState
+    from nomad_testkit.scenarios.jobs.outcome import Outcome
+
+CRASHES = 2
+"""With how many crashes of one allocation a job is given up."""
+_ONE_CRASH = 10.0
+"""Seconds within which crashes count as one: a task may exit a few times while it waits for something."""
+_MUCH_SHORTER = 5
+"""A task that exits with 0 after a run that is so many times shorter than before has not done its work."""
+
+
+def without_intended_exits(alloc: Allocation, before: Outcome | None) -> Allocation:
+    """Return an allocation as if its tasks had kept running where their restart blocks intend them to exit."""
+    exits = alloc.intended_exits
+    if before and exits.shortest_run * _MUCH_SHORTER < before.shortest_run:
+        return alloc
+    alloc = replace(alloc, restarts=alloc.restarts - exits.restarts)
+    return replace(alloc, status="running", idle=()) if exits.is_resting and alloc.desired == "run" else alloc
+
+
+class Crashes:
+    """The crashes in one proof. `before` is what the job showed before a change."""
+
+    def __init__(self, before: Outcome | None) -> None:
+        self._before = before
+        self._ends: Counter[str] | None = None
+        """How often the tasks of each allocation and its predecessors have ended unasked."""
+        self._times: dict[str, list[float]] = {}
+
+    @property
+    def count(self) -> int:
+        """How often one allocation has crashed."""
+        return max(map(len, self._times.values()), default=0)
+
+    @property
+    def are_too_many(self) -> bool:
+        """Whether the job is given up."""
+        return self.count >= CRASHES + (self._before.crashes if self._before else 0)
+
+    def forgive(self) -> None:
+        """Count anew."""
+        self._times.clear()
+
+    def note(self, state: JobState, now: float) -> bool:
+        """Count what has happened since the last call, and return whether any task has ended."""
+        ends, asked, unwatched = Counter[str](), set[str](), set[str]()
+        for alloc in state.allocations:
+            slot = f"{alloc.name} {alloc.node_id}" if state.everywhere else alloc.name
+            ends[slot] += alloc.restarts + (alloc.status == "failed")
+            if state.everywhere:  # its failed predecessors are not listed
+                ends[slot] += len(alloc.replaced_at)
+            if alloc.running and "re-rendered" in alloc.event:
+                asked.add(slot)
+            elif alloc.running and alloc.restarts and self._before and alloc.id not in self._before.allocations:
+                unwatched.add(slot)  # it has crashed on its new host, while nobody looked
+        ended = unwatched if self._ends is None else set(ends - self._ends)
+        self._ends = ends
+        for slot in ended - asked:
+            times = self._times.setdefault(slot, [])
+            if not times or now - times[-1] >= _ONE_CRASH:
+                times.append(now)
+        return bool(ended)

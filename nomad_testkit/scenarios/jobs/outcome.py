@@ -1,0 +1,43 @@
+"""What a job has shown in one proof."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.calls import Page
+    from nomad_testkit.scenarios.jobs.pages import Answers
+
+State = Literal["works", "fails", "not judged"]
+WORKS: State = "works"
+FAILS: State = "fails"
+NOT_JUDGED: State = "not judged"
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """A verdict, and for a job that works all that it has to show again after a change."""
+
+    state: State
+    seen: str
+    responding: frozenset[str] = frozenset()
+    """The ports and services that other hosts reached."""
+    places: frozenset[tuple[str, str]] = frozenset()
+    """For a system job, each task group with each group of hosts on which it ran."""
+    allocations: frozenset[str] = frozenset()
+    """The ids of those that ran."""
+    crashes: int = 0
+    runs_long: bool = False
+    """Whether a batch job ran without a failure, but did not end."""
+    pages: Mapping[str, Answers] = field(default_factory=dict)
+    """What its HTTP ports answered, by the name of the request."""
+    services: Mapping[str, Page | None] = field(default_factory=dict)
+    """The services that accept connections, each with a page that responds, if it has one."""
+    node_facts: frozenset[str] = frozenset()
+    """The references to its clients, such as ``meta.role``, that had a value."""
+    shortest_run: float = 0.0
+    """Seconds for which its tasks ran at least."""
+    is_machine_busy: bool = False
+    """Whether it is not judged because this machine was too busy to start it."""

@@ -1,0 +1,118 @@
+"""One job's way through a test, and its row in the report."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+from nomad_testkit.cluster.groups import names_alone, with_names
+from nomad_testkit.errors import Cause, CheckFailed
+from nomad_testkit.events import JobEvent
+from nomad_testkit.jobs.lookups import looked_up_services
+from nomad_testkit.redaction import redact
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.jobs.job import Job
+    from nomad_testkit.scenarios.jobs.submission import Submission
+
+_LONGEST = 900
+"""Characters of a cause."""
+
+
+@dataclass
+class Row:
+    """One job and what it has shown."""
+
+    submission: Submission
+    before: Outcome | None = None
+    after: Outcome | None = None
+    watched: Job | None = None
+    """The job of its last proof: itself, or a new run."""
+    runs_only_once: bool = False
+    notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    """What the change has brought."""
+
+    @property
+    def id(self) -> str:
+        """The job's id; empty for a file that cannot be parsed."""
+        return self.submission.key[1] if self.submission.key else ""
+
+    @property
+    def waits_for_services(self) -> bool:
+        """Whether it is a batch job that looks up services. Its one run has to wait until they are up."""
+        own = self.submission
+        spec = own.job.spec if own.job else own.source and own.source.spec
+        return bool(spec and spec["Type"] in ("batch", "sysbatch") and looked_up_services(spec))
+
+    @property
+    def has_worked(self) -> bool:
+        """Whether it is expected to work after the change."""
+        works = self.before is not None and (self.before.state == WORKS or self.before.runs_long)
+        return works and not self.runs_only_once
+
+    @property
+    def has_survived(self) -> bool:
+        """Whether it has been proved after the change, and nothing has failed it so far."""
+        return self.after is not None and (self.after.state == WORKS or self.after.runs_long)
+
+    def fail(self, why: str) -> None:
+        """Fail it after the change; an earlier cause stays first."""
+        earlier = [self.after.seen] if self.after and self.after.state == FAILS else []
+        self.after = Outcome(FAILS, "; ".join([*earlier, why]))
+
+    def event(self, cluster: Cluster, change: str) -> JobEvent:
+        """Return its row; `change` is empty if the job was only run."""
+
+        def line(text: str) -> str:
+            text = " ".join(names_alone(with_names(redact(text), cluster.names)).split())
+            text = "".join(filter(str.isprintable, text))  # a task's output may have what a terminal obeys
+            return text if len(text) <= _LONGEST else f"{text[: _LONGEST // 2]} ... {text[-_LONGEST // 2 :]}"
+
+        own = self.submission
+        first = last = self.before or Outcome(NOT_JUDGED, "its proof was interrupted")
+        if change:
+            last = self.after or replace(first, state=NOT_JUDGED)
+        return JobEvent(
+            run_id=cluster.run_id,
+            job=own.name,
+            file=own.source.path if own.source else "",
+            change=change,
+            before=first.state if change else "",
+            after=last.state,
+            cause=line("; ".join([last.seen, *self.notes, *own.notes])),
+            failed=last.state == FAILS,
+            warnings=tuple(map(line, self.warnings if change else own.warnings or ())),
+            runs_only_once=self.runs_only_once,
+            statuses={name: max(answers.statuses) for name, answers in last.pages.items() if answers.statuses},
+        )
+
+
+def in_waves(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
+    """Return the jobs that start at once, and those that start when these have been proved."""
+    return [row for row in rows if not row.waits_for_services], [row for row in rows if row.waits_for_services]
+
+
+def require_none_failed(events: Sequence[JobEvent], when: str) -> None:
+    """Raise CheckFailed with each job that has failed."""
+    __tracebackhide__ = True
+    failed = [event for event in events if event.failed]
+    if len(failed) == 1:
+        raise CheckFailed(f"the job {failed[0].job} fails {when}: {failed[0].cause}")
+    if failed:
+        first = f"{len(failed)} jobs fail {when}: {', '.join(event.job for event in failed)}"
+        raise CheckFailed("\n".join([first, *(f"- {event.job}: {event.cause}" for event in failed)]))
+
+
+def require_share_judged(events: Sequence[JobEvent], percent: float) -> None:
+    """Raise CheckFailed, with each job that is not judged, if less than a share of them is."""
+    __tracebackhide__ = True
+    others = [event for event in events if not event.is_judged]
+    judged = len(events) - len(others)
+    if 100 * judged < percent * len(events):
+        first = f"{judged} of {len(events)} jobs judged, expected {percent:g}% or more by nomad_job_min_judged"
+        lines = [first, *(f"- {event.job}: {event.cause}" for event in others)]
+        raise CheckFailed("\n".join(lines)).with_causes([Cause("too-few-jobs-judged")])

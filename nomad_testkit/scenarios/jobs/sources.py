@@ -1,0 +1,154 @@
+"""Read a project's jobs: its files, and what Terraform has rendered."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
+from nomad_testkit.jobs.files import Text, assignments, canonical, read_source, shared_variables
+from nomad_testkit.jobs.job import ID_TAKEN
+from nomad_testkit.jobs.parsing import IN_HCL1, parse
+from nomad_testkit.jobs.search import job_files
+from nomad_testkit.jobs.templates import TERRAFORM, template_kind, unrendered
+from nomad_testkit.operations.health import once_started
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
+from nomad_testkit.settings import values
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+
+Json = dict[str, Any]
+_LACKING = re.compile(
+    r"Vault.*not enabled|nonexistent (node pool|namespace)|[Pp]ermission denied|Enterprise|is disabled"
+)
+"""A refusal that is about the cluster, not about the job."""
+
+
+@dataclass(frozen=True)
+class JobFile:
+    """A job file, as the servers read it: it has a `spec`, or else an `obstacle`."""
+
+    file: Path
+    """For a job that Terraform has rendered, the address of its resource."""
+    variables: str = field(default="", repr=False)
+    spec: Json | None = field(default=None, repr=False)
+    obstacle: Outcome | None = None
+    rendered: str = field(default="", repr=False)
+    """The text that takes the place of the file."""
+    rendered_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+    @property
+    def path(self) -> str:
+        """Its path, relative to the current directory if it is below it."""
+        return str(self.file.relative_to(Path.cwd()) if self.file.is_relative_to(Path.cwd()) else self.file)
+
+    @property
+    def source(self) -> str | Path:
+        """What `read_source` takes."""
+        return self.rendered or self.file
+
+    def written_id(self) -> str:
+        """Return its id, which even a file that cannot be parsed may show; else nothing."""
+        if self.spec:
+            return str(self.spec["ID"])
+        with suppress(UsageError):
+            if found := re.search(r'(?m)^\s*job\s+"([^"]+)"', read_source(self.source).text):
+                return found[1]
+        return ""
+
+    def parsed(self, cluster: Cluster) -> Json:
+        """Let the cluster's present version of Nomad parse it. Raises UsageError and AgentApiError."""
+        texts: dict[str, Any] = {name: Text(value) for name, value in self.rendered_variables.items()}
+        with tempfile.TemporaryDirectory(prefix="nomad-testkit-") as folder:
+            (own := Path(folder, "variables.hcl")).write_text(self.variables)
+            var_files = [own] if self.variables else []
+            try:
+                return once_started(lambda: parse(cluster.nomad, self.source, var_files=var_files, **texts))
+            except UsageError as error:
+                if not _has_cause(error, IN_HCL1):
+                    raise
+        # A team that runs it with -hcl1 has a working job until Nomad 1.9, which a rollout has to show.
+        return canonical(self.path, cluster.nomad.parse(read_source(self.source).text, hcl1=True))
+
+
+def job_paths(patterns: Iterable[str | Path]) -> list[Path]:
+    """Make some files, directories and globs absolute. Raises UsageError for one without any job."""
+    require_list("jobs", patterns)
+    try:
+        return [values.jobs(str(pattern)) for pattern in patterns]
+    except values.Wrong as expected:
+        raise UsageError(f"expected {expected}") from None
+    except OSError as error:
+        raise UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
+
+
+def require_list(option: str, given: object) -> None:
+    """Raise UsageError for a single text or path, which would be taken apart."""
+    if isinstance(given, str | Path):
+        raise UsageError(f"{option}={given!r}: expected a list, such as [{str(given)!r}]")
+
+
+def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Iterable[str | Path] = ()) -> list[JobFile]:
+    """Parse the jobs of some files, directories and globs. Raises UsageError for a path without any."""
+    require_list("job_var_files", var_files)
+    try:
+        paths = job_files(job_paths(patterns))
+        shared = [values.file(str(file)) for file in var_files]
+        for file in shared:  # or else every job would be listed as one that has never worked
+            assignments(file)
+    except values.Wrong as expected:
+        raise UsageError(f"expected {expected}") from None
+    except OSError as error:
+        raise UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
+    jobs: list[JobFile] = []
+    for path in paths:
+        try:
+            jobs.append(with_spec(cluster, JobFile(path, shared_variables(path, shared, paths))))
+        except UsageError as error:
+            jobs.append(JobFile(path, obstacle=refusal(error)))
+    return jobs
+
+
+def with_spec(cluster: Cluster, job: JobFile) -> JobFile:
+    """Return a job with its spec, or with the reason why it has none."""
+    try:
+        parsed = replace(job, spec=job.parsed(cluster))
+    except (UsageError, AgentApiError) as error:
+        return replace(job, obstacle=_unparsed(job, error))
+    # Nomad accepts a template whose tags are all within strings.
+    if not job.rendered and (kind := unrendered(read_source(job.file).text, job.file)):
+        return replace(job, obstacle=_template(kind))
+    return parsed
+
+
+def _has_cause(error: Exception, kind: str) -> bool:
+    return any(cause.kind == kind for cause in causes_of(error))
+
+
+def _unparsed(job: JobFile, error: Exception) -> Outcome:
+    if isinstance(error, UsageError) and not job.rendered:
+        with suppress(UsageError):  # a file that cannot even be read
+            if kind := template_kind(read_source(job.file).text, job.file):
+                return _template(kind)
+    if "Unset variable" in str(error):
+        names = ", ".join(dict.fromkeys(re.findall(r'Unset variable "([^"]+)"', str(error))))
+        return Outcome(NOT_JUDGED, f"its variable {names} has no value; see --nomad-job-var-file")
+    return refusal(error)
+
+
+def _template(kind: str) -> Outcome:
+    remedy = "name the configuration with its nomad_job in --nomad-jobs" if kind == TERRAFORM else "render it first"
+    return Outcome(NOT_JUDGED, f"it is a template of {kind}; {remedy}")
+
+
+def refusal(error: Exception) -> Outcome:
+    """Return the outcome of a job that was not accepted."""
+    text = error.message if isinstance(error, AgentApiError) else str(error)
+    lacking = isinstance(error, WriteRefused) or _has_cause(error, ID_TAKEN) or _LACKING.search(text)
+    return Outcome(NOT_JUDGED if lacking else FAILS, f"Nomad rejects it: {text}" if text != str(error) else text)

@@ -1,0 +1,424 @@
+"""The verdict on each of a project's jobs: on one cluster, or before and after a change of it."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, NothingLookedAt, TestkitError, UsageError
+from nomad_testkit.events import JobEvent, emit
+from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_services
+from nomad_testkit.operations.health import once_started
+from nomad_testkit.operations.rollout.blame import blamed
+from nomad_testkit.scenarios.jobs import outages, prerequisites, stopped
+from nomad_testkit.scenarios.jobs.excuses import missing_dependencies
+from nomad_testkit.scenarios.jobs.markers import Markers
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
+from nomad_testkit.scenarios.jobs.own_checks import OwnChecks
+from nomad_testkit.scenarios.jobs.placeholders import JobData
+from nomad_testkit.scenarios.jobs.proof import PROGRESS, SETTLE, STARTS, STOPPED, THREADS, Proof, prove
+from nomad_testkit.scenarios.jobs.rows import Row, in_waves, require_none_failed, require_share_judged
+from nomad_testkit.scenarios.jobs.sources import JobFile, refusal
+from nomad_testkit.scenarios.jobs.submission import Submission
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.jobs.job import Job
+
+logger = logging.getLogger(__name__)
+
+ROLLOUT = "rollout"
+"""The change that drains hosts and replaces them."""
+_DEFAULTS = JobOptions()
+
+
+class ProvedJobs:
+    """Jobs that were proved on a cluster; `verify` proves them again after its change.
+
+    `stack` removes all that the jobs have needed, once they are stopped.
+    """
+
+    def __init__(
+        self, cluster: Cluster, change: str, settle: float, within: float, options: JobOptions, stack: ExitStack
+    ) -> None:
+        self._cluster, self._change, self._settle, self._within = cluster, change, settle, within
+        self._options, self._stack = options, stack
+        self._specifications = prerequisites.Specifications(cluster, (), stack)
+        self._data = JobData(cluster, options.vault, stack)
+        self._checks = OwnChecks(cluster, options.checks, stack)
+        self._markers = Markers(cluster)
+        stack.callback(self._markers.remove)
+        self._traffic = stack.enter_context(ExitStack())
+        self._services: Mapping[str, outages.Service] = {}
+        self._nodes: set[str] = set()
+        self._cancelled = threading.Event()
+        self.rows: list[Row] = []
+        self.is_reported = False
+
+    @property
+    def ids(self) -> set[tuple[str, str]]:
+        """The namespace and id of each job."""
+        return {key for row in self.rows if (key := row.submission.key)}
+
+    # -- before the change
+
+    def submit(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> None:
+        """Bring what the files need, submit them, and add the jobs that are `present`."""
+        __tracebackhide__ = True
+        self.rows += [Row(Submission.present(self._cluster, stub)) for stub in present]
+        if self._options.checks or self._options.once:
+            self._options.require_known({row.id for row in self.rows} | {file.written_id() for file in files})
+        if any(file.spec for file in files):
+            self._specifications = prerequisites.Specifications(self._cluster, files, self._stack)
+            self._specifications.apply(self._options.paths)
+            if self._options.pre_script:
+                prerequisites.run_pre_script(self._cluster, self._options.pre_script)
+        firsts: dict[tuple[str, str] | None, JobFile] = {}
+        # Services come first, as they have after a change: a batch job gets the room that they leave.
+        for file in sorted(files, key=lambda file: (file.spec or {}).get("Type") in ("batch", "sysbatch")):
+            row = Row(Submission(self._cluster, file), before=file.obstacle)
+            self.rows.append(row)
+            if file.spec and (first := firsts.setdefault(row.submission.key, file)) is not file:
+                row.before = Outcome(NOT_JUDGED, f"{file.path} has the same id as {first.path}")
+        self._submit_all(in_waves(self.rows)[0])
+
+    def _submit_all(self, rows: Sequence[Row]) -> None:
+        for row in rows:
+            if row.before is None and (source := row.submission.source) and source.spec:
+                try:
+                    row.before = self._submit(row, source.spec)
+                except (UsageError, AgentApiError) as error:
+                    row.before = refusal(error)
+
+    def _submit(self, row: Row, spec: dict[str, Any]) -> Outcome | None:
+        """Submit one job; return its outcome if it needs no proof."""
+        row.runs_only_once = row.id in self._options.once
+        if row.runs_only_once and not self._cluster.has("dedicated"):
+            return Outcome(NOT_JUDGED, "it runs only once, and a connected cluster may have had that run")
+        if row.runs_only_once and prerequisites.has_happened(self._cluster, _only_run(row)):
+            return Outcome(WORKS, "it runs only once, and has worked on this cluster before")
+        if self._may_fill_in:
+            prerequisites.provide_namespace(self._cluster, spec.get("Namespace") or "default", self._stack)
+            self._data.fill(row.submission.name, data_read_by(spec))
+        return row.submission.submit(spec, self._stack)
+
+    @property
+    def _may_fill_in(self) -> bool:
+        return self._options.placeholders and self._cluster.has("dedicated")
+
+    def prove_first(self) -> None:
+        """Prove the jobs before the change."""
+        if not self.rows:
+            return
+        self._nodes = {node["ID"] for node in once_started(lambda: self._cluster.nomad.nodes())}
+        first, second = in_waves(self.rows)
+        self._prove_before(first)
+        if not self._cancelled.is_set():
+            self._submit_all(second)
+            self._prove_before(second)
+        if self._cancelled.is_set():
+            return
+        proved = [row for row in self.rows if row.watched and row.before]
+        self._set_aside_stopped(proved)
+        for row, why in self._checks.failures([row for row in proved if _state(row.before) == WORKS], "before"):
+            row.before = Outcome(FAILS, why)
+        unjudged = [row for row in proved if _state(row.before) == NOT_JUDGED]
+        specs = [row.submission.job.spec for row in unjudged if row.submission.job]
+        for row in proved:
+            self._conclude_first(row, specs)
+
+    def _prove_before(self, rows: Sequence[Row]) -> None:
+        for row, outcome in self._proved([row for row in rows if row.before is None]):
+            row.before = outcome
+
+    def _set_aside_stopped(self, rows: Sequence[Row]) -> None:
+        """Take back the verdict on each job that was stopped after its proof, as by a batch job that updates it."""
+        with suppress(AgentApiError):  # the token of a connected cluster may not list jobs
+            listed = self._cluster.nomad.get("/v1/jobs", namespace="*")
+            keys = {(job["Namespace"], job["ID"]) for job in listed if job["Stop"]}
+            for row in rows:
+                if row.submission.key in keys and _state(row.before) == WORKS:
+                    row.before = Outcome(NOT_JUDGED, STOPPED)
+
+    def _conclude_first(self, row: Row, unjudged: Sequence[Mapping[str, Any]]) -> None:
+        """Excuse a failure that may be the test's, and say what a job that is not judged needs."""
+        assert row.before is not None
+        assert row.watched is not None
+        state, seen, spec = row.before.state, row.before.seen, row.watched.spec
+        if state == WORKS and row.runs_only_once:
+            prerequisites.record(self._cluster, _only_run(row))
+        excuses = [row.submission.excuse] if row.submission.excuse else []
+        if placeholders := self._data.placeholders_of(row.submission.name):
+            excuses.append(f"with a placeholder for {placeholders}")
+            if state != FAILS:
+                row.notes.append(f"it has a placeholder for {placeholders}")
+        if state == FAILS:
+            excuses += missing_dependencies(self._cluster, spec, unjudged)
+        if state == FAILS and excuses:
+            row.before = Outcome(NOT_JUDGED, f"{' and '.join(excuses)}, {seen}")
+        elif state == NOT_JUDGED and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
+            row.notes.insert(0, remedy)
+
+    def cancel(self) -> None:
+        """End a proof in another thread, without a verdict on the jobs that it is still watching."""
+        self._cancelled.set()
+
+    def _proved(self, rows: Sequence[Row]) -> Iterator[tuple[Row, Outcome]]:
+        proofs = []
+        for row in rows:
+            try:
+                started = row.submission.started()
+            except (UsageError, AgentApiError) as error:
+                started = refusal(error)
+            if isinstance(started, Outcome):
+                yield row, started
+            else:
+                row.watched = started
+                proofs.append((row, self._proof(row, started)))
+        if proofs:
+            logger.info("jobs: proving %s", ", ".join(row.submission.name for row, _ in proofs))
+            prove(self._cluster, [proof for _, proof in proofs], self._within, self._cancelled.is_set)
+        yield from ((row, proof.conclusion()) for row, proof in proofs if proof.done or not self._cancelled.is_set())
+
+    def _proof(self, row: Row, job: Job) -> Proof:
+        def provide(event: str) -> bool:
+            may_fill_in = self._may_fill_in and row.submission.source is not None
+            return may_fill_in and self._data.fill(row.submission.name, data_missed_in(event, job.spec))
+
+        return Proof(self._cluster, job, self._settle, row.before, provide)
+
+    def make_room(self) -> None:
+        """Mark the jobs' data. Stop what would hold up a drain, or take the room of a working job on a new host."""
+        stops = []
+        for row in self.rows:
+            own = row.submission
+            if row.runs_only_once and _state(row.before) == WORKS:
+                row.after = Outcome(NOT_JUDGED, "it runs only once")
+            if row.has_worked and row.watched and own.key:
+                row.notes += self._markers.put(own.key, row.watched)
+                if self._change == ROLLOUT and own.source and self._specifications.binds_to_a_host(row.watched.spec):
+                    own.is_paused = True
+                    row.warnings.append("its dynamic host volume goes with its host; the test stopped it meanwhile")
+            stops.append(own.stop_runs if row.has_worked and not own.is_paused else own.stop)
+        _at_once(stops)
+
+    def send_traffic(self) -> None:
+        """Send requests to the services of the working jobs, until `verify`."""
+        serving = [row.before for row in self.rows if row.before and row.has_worked and not row.submission.is_paused]
+        pages = {name: page for outcome in serving for name, page in outcome.services.items()}
+        self._services = self._traffic.enter_context(outages.watching(self._cluster, pages))
+
+    def stop(self) -> None:
+        """Stop all that was submitted."""
+        self._traffic.close()
+        _at_once([row.submission.stop for row in self.rows])
+
+    # -- after the change
+
+    def verify(self) -> None:
+        """Prove the jobs again, and report them. Raises CheckFailed with each job that worked and no longer does."""
+        __tracebackhide__ = True
+        self._traffic.close()
+        self._specifications.restore_volumes()
+        for wave in in_waves([row for row in self.rows if row.before and row.before.state != FAILS]):
+            for row in wave:
+                try:
+                    row.warnings += row.submission.submit_again(run=row.has_worked)
+                except (UsageError, AgentApiError) as error:
+                    row.fail(f"its file is no longer accepted: {refusal(error).seen}")
+            self._prove_again([row for row in wave if row.has_worked and row.after is None])
+        survivors = [row for row in self.rows if row.has_survived]
+        for row in survivors:
+            self._look_for_markers(row)
+            self._judge_outages(row)
+        for row, why in self._checks.failures([row for row in survivors if _state(row.before) == WORKS], "after"):
+            row.fail(why)
+        self._prove_files()
+        events = self.report()
+        require_none_failed(events, f"after the {self._change}")
+        require_share_judged([event for event in events if event.file], self._options.min_judged)
+
+    def _prove_again(self, rows: Sequence[Row], when: str = "") -> None:
+        for row, outcome in self._proved(rows):
+            stands = outcome.state == WORKS or outcome.runs_long or outcome.is_machine_busy
+            row.after = outcome if stands else Outcome(FAILS, when + outcome.seen)
+
+    def _look_for_markers(self, row: Row) -> None:
+        assert row.watched is not None
+        assert row.submission.key is not None
+        were_drained = self._change == ROLLOUT and not row.submission.is_paused
+        found = self._markers.look(row.submission.key, row.watched, were_drained=were_drained)
+        row.notes += found.notes
+        row.warnings += found.warnings
+        for failure in found.failures:
+            row.fail(failure)
+
+    def _judge_outages(self, row: Row) -> None:
+        assert row.before is not None
+        assert row.watched is not None
+        spec = row.watched.spec
+        away = {name for name in looked_up_services(spec) if name in self._services and self._services[name].losses}
+        for name in row.before.services.keys() & self._services.keys():
+            verdict = outages.judge(name, self._services[name], outages.remedies(spec, name, away))
+            if verdict.fails:
+                row.fail(verdict.text)
+            else:
+                row.notes.append(verdict.text)
+
+    def _prove_files(self) -> None:
+        """Prove the next deployment of each job that has survived, if it will not be the job that has just worked."""
+        when = "it survived, but fails when its file is submitted again: "
+        rows = [row for row in self.rows if row.has_survived and row.submission.redefined]
+        _at_once([row.submission.stop for row in rows])
+        for row in rows:
+            try:
+                row.submission.submit_redefined()
+            except (UsageError, AgentApiError) as error:
+                row.fail(when + refusal(error).seen)
+        self._prove_again([row for row in rows if row.has_survived], when)
+
+    def abandon(self, error: BaseException) -> None:
+        """Report the jobs after a change that has stopped, and add them to its error."""
+        culprits = blamed(error)
+        for row in (row for row in self.rows if row.has_worked and row.after is None):
+            row.after = Outcome(NOT_JUDGED, f"the {self._change} stopped")
+            if (key := row.submission.key) and key in culprits:
+                row.fail(f"it stopped the {self._change}: {culprits[key]}")
+            elif isinstance(error, Exception) and row.watched and not self._cluster._lost_quorum.persists():
+                with suppress(TestkitError):  # the cluster may be broken
+                    if why := stopped.failure_on_new_hosts(self._cluster, row.watched, self._nodes):
+                        row.fail(why)
+        events = [event for event in self.report() if event.before == WORKS]
+        if events and isinstance(error, CheckFailed | DeployError):
+            lines = [f"- the job {event.job} fails: {event.cause}" for event in events if event.failed]
+            if others := ", ".join(event.job for event in events if not event.failed):
+                lines.append(f"- not judged, since the {self._change} stopped: {others}")
+            error.args = ("\n".join([str(error), *lines]),)
+
+    def report(self) -> list[JobEvent]:
+        """Emit a row for each job, and return them."""
+        self.is_reported = True
+        events = [row.event(self._cluster, self._change) for row in self.rows]
+        for event in events:
+            emit(event)
+            logger.info(
+                "job %s: %s: %s", event.job, " -> ".join(filter(None, (event.before, event.after))), event.cause
+            )
+        return events
+
+
+def _state(outcome: Outcome | None) -> str:
+    return outcome.state if outcome else ""
+
+
+def _only_run(row: Row) -> str:
+    return f"the job {row.submission.name} has worked"
+
+
+def _at_once(actions: Sequence[Callable[[], None]]) -> None:
+    """Call all actions in parallel, and then raise the first one's error."""
+    with ThreadPoolExecutor(THREADS, thread_name_prefix="nomad-testkit-jobs") as pool:
+        futures = [pool.submit(action) for action in actions]
+        while running := wait(futures, timeout=PROGRESS).not_done:
+            logger.info("jobs: waiting for %d to stop", len(running))
+    for future in futures:
+        future.result()
+
+
+@contextmanager
+def _running(
+    cluster: Cluster,
+    change: str,
+    files: Sequence[JobFile],
+    present: Iterable[Mapping[str, Any]],
+    settle: float,
+    within: float,
+    options: JobOptions,
+) -> Iterator[ProvedJobs]:
+    __tracebackhide__ = True
+    with ExitStack() as stack:
+        proved = ProvedJobs(cluster, change, settle, within, options, stack)
+        try:
+            proved.submit(files, present)
+            yield proved
+        except BaseException as error:
+            cluster._lost_quorum.look()
+            if not proved.is_reported:
+                proved.abandon(error)
+            try:
+                proved.stop()
+            except TestkitError as second:
+                error.add_note(f"then a job could not be stopped: {second}")
+            raise
+        proved.stop()
+
+
+def require_working(
+    cluster: Cluster, files: Sequence[JobFile], *, settle: float = SETTLE, options: JobOptions = _DEFAULTS
+) -> None:
+    """Run and prove jobs. Raises CheckFailed with each that fails, and NothingLookedAt if none could be judged."""
+    __tracebackhide__ = True
+    with _running(cluster, "", files, (), settle, STARTS, options) as proved:
+        proved.prove_first()
+        events = proved.report()
+        require_none_failed(events, "on this cluster")
+        require_share_judged(events, options.min_judged)
+    if not any(event.after == WORKS for event in events):
+        raise NothingLookedAt("; ".join(f"{event.job}: {event.cause}" for event in events))
+
+
+@contextmanager
+def surviving(
+    cluster: Cluster,
+    change: str,
+    files: Sequence[JobFile],
+    *,
+    present: Iterable[Mapping[str, Any]] = (),
+    settle: float = SETTLE,
+    within: float = STARTS,
+    options: JobOptions = _DEFAULTS,
+) -> Iterator[ProvedJobs]:
+    """Run and prove jobs before a block that changes the cluster, and then calls `verify`.
+
+    `change` names it, such as ``reboot``. `present` are jobs of GET /v1/jobs to judge as well. Times are in seconds.
+    """
+    __tracebackhide__ = True
+    with _running(cluster, change, files, present, settle, within, options) as proved:
+        proved.prove_first()
+        proved.make_room()
+        yield proved
+
+
+@contextmanager
+def proving(
+    cluster: Cluster,
+    change: str,
+    files: Sequence[JobFile],
+    *,
+    present: Iterable[Mapping[str, Any]] = (),
+    settle: float = SETTLE,
+    within: float = STARTS,
+    options: JobOptions = _DEFAULTS,
+) -> Iterator[Callable[[], ProvedJobs]]:
+    """Like `surviving`, but prove the jobs in the background. Call the yielded function before changing the cluster."""
+    __tracebackhide__ = True
+    with (
+        _running(cluster, change, files, present, settle, within, options) as proved,
+        ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread,
+    ):
+
+        def await_proof() -> ProvedJobs:
+            proof.result()
+            proved.make_room()
+            return proved
+
+        try:
+            proof = thread.submit(proved.prove_first)
+            yield await_proof
+        finally:
+            proved.cancel()

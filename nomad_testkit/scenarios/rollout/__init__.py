@@ -1,0 +1,1 @@
+"""The change that a rollout makes, and the rehearsal that judges it."""

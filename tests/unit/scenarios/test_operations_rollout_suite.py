@@ -1,0 +1,101 @@
+"""The bundled test of a rollout, without a cluster: when it runs, and what its failure includes."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from nomad_testkit import Example, Settings
+from nomad_testkit.errors import DeployError, HostError
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.rollout import change as rollout_change
+from nomad_testkit.scenarios.rollout.change import Change
+from nomad_testkit.suite import test_rollout as bundled
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+CHANGE = Change(Settings(ami="ami-1"), Mock(), Settings(ami="ami-2"), Mock())
+
+
+@pytest.mark.parametrize(
+    ("selection", "outcome"), [("", {"skipped": 1}), ("rollout or audit", {"skipped": 1}), ("rollout", {"errors": 1})]
+)
+def test_without_an_old_ami_nothing_is_deployed(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, selection: str, outcome: dict[str, int]
+) -> None:
+    monkeypatch.delenv("NOMAD_TESTKIT_FROM_AMI", raising=False)
+    monkeypatch.setattr(bundled, "open_target", None)
+    pytester.makepyfile("from nomad_testkit.suite.test_rollout import *")
+    result = pytester.runpytest_inprocess("-m", selection, "-rsE")
+    assert result.parseoutcomes() == outcome
+    result.stdout.fnmatch_lines(["*--nomad-from-ami*"])
+
+
+@pytest.mark.parametrize(("topology", "image"), [("colocated", "ami-plain"), ("docker", "ami-docker")])
+def test_the_default_new_ami_fits_the_example(monkeypatch: pytest.MonkeyPatch, topology: str, image: str) -> None:
+    monkeypatch.setattr(rollout_change, "require_image", Mock())
+    monkeypatch.setattr(EmbeddedTarget, "_with_docker", lambda _: "ami-docker")
+    example, target = Example.load(f"nomad-consul-{topology}-cluster"), EmbeddedTarget(Mock(), own_image="ami-plain")
+    assert Change.of(Settings(ami="ami-old"), Settings(), example, target).only_ami == image
+
+
+@pytest.mark.parametrize(
+    ("diff", "note"), [("nomad 1 -> 2", "\nnomad 1 -> 2"), (HostError("no SSH"), "failed: no SSH")]
+)
+def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.MonkeyPatch, diff: Any, note: str) -> None:
+    def roll(*_: object, **__: object) -> None:
+        raise DeployError("stopped")
+
+    def diff_amis(_: Settings, *amis: str, **__: object) -> object:
+        assert amis == ("ami-1", "ami-2")
+        if isinstance(diff, Exception):
+            raise diff
+        return diff
+
+    monkeypatch.setattr(rollout_change, "roll", roll)
+    fakes: dict[str, Any] = {"diff_amis": diff_amis}
+    fakes["prepared_rehearsal"] = lambda *_, **__: nullcontext(Mock())
+    fakes["aged"] = lambda _: nullcontext(Mock())
+    for name, fake in fakes.items():
+        monkeypatch.setattr(bundled, name, fake)
+    host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
+    cluster: Any = SimpleNamespace(
+        hosts=[host], example=None, agents=(), has=lambda _: False, target=Mock(), ssh_user="admin"
+    )
+    with pytest.raises(DeployError, match="stopped") as caught:
+        bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
+            cluster, Settings(), CHANGE, [], JobOptions(), ()
+        )
+    (added,) = caught.value.__notes__
+    assert ("nomad-testkit ami diff ami-1 ami-2" in added, added.endswith(note)) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("has_terraform", "steps"),
+    [
+        (True, ["plan", "begin", "snapshots", "apply", "hasten", "roll"]),
+        (False, ["begin", "snapshots", "hasten", "roll"]),
+    ],
+)
+def test_only_the_plan_comes_before_the_rehearsal_begins(
+    monkeypatch: pytest.MonkeyPatch, has_terraform: bool, steps: list[str]
+) -> None:
+    done: list[str] = []
+
+    def reapply(*_: object, before_apply: Any, **__: object) -> None:
+        done.append("plan")
+        before_apply()
+        done.append("apply")
+
+    monkeypatch.setattr(rollout_change, "reapply", reapply)
+    monkeypatch.setattr(rollout_change, "roll", lambda *_, **__: done.append("roll"))
+    monkeypatch.setattr(bundled, "hasten_votes", lambda _: done.append("hasten"))
+    monkeypatch.setattr(bundled, "prepared_rehearsal", lambda *_, **__: nullcontext(lambda: done.append("begin")))
+    monkeypatch.setattr(bundled, "aged", lambda _: nullcontext(Mock(take_snapshots=lambda: done.append("snapshots"))))
+    host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
+    cluster: Any = SimpleNamespace(hosts=[host], example=None, agents=(), has=lambda _: has_terraform)
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), CHANGE, [], JobOptions(), ())
+    assert done == steps
