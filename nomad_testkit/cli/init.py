@@ -15,7 +15,7 @@ from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.onboarding.own_requirement import own_requirement
-from nomad_testkit.onboarding.scaffolding import CI, is_set_up, job_settings, scaffold
+from nomad_testkit.onboarding.scaffolding import CI, adopt, is_set_up, job_settings, scaffold
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
 
 if TYPE_CHECKING:
