@@ -6,6 +6,7 @@ the instance's own host, which every security group admits.
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -15,11 +16,12 @@ from dataclasses import dataclass, field, replace
 from itertools import cycle
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.events import StepEvent, listen
 from nomad_testkit.jobs.lookups import restarts_with_services
 from nomad_testkit.jobs.services import group_services
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.flow import PASSING_ERRORS, REFRESH_SECONDS, own_copy, repeat
-from nomad_testkit.operations.http_traffic.results import STALE_SECONDS, Attempt, Results
+from nomad_testkit.operations.http_traffic.results import BLIND_SECONDS, STALE_SECONDS, Attempt, Results
 from nomad_testkit.operations.http_traffic.routes import FOREIGN_ADDRESS, OWN_HOST, Routes
 from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, OK, TCP, UNMEASURED, Outcome, Request
 
@@ -35,8 +37,21 @@ _TIMEOUT = 30.0
 _THREADS, _THREAD_NAME = 16, "nomad-testkit traffic"
 _OUTAGE = 2
 """So many lost requests are an outage. A single one may be a slip of the application."""
+_LONGEST_GAP = 60.0
+"""Seconds without a measured request outside of a drain. Lookups fail for a while during each election."""
 _LEAST_DELAY = STALE_SECONDS + 1
 """Seconds of shutdown_delay in which callers learn that an instance leaves."""
+
+
+@dataclass
+class Watch:
+    """The time that the requests have to cover, in seconds since the epoch."""
+
+    began: float = 0.0
+    ended: float = math.inf
+    turn: float = _INTERVAL
+    """Seconds between two requests to one service."""
+    drains: list[StepEvent] = field(default_factory=list)
 
 
 @dataclass
@@ -46,6 +61,7 @@ class Service:
     request: Request
     discovery: Discovery
     results: Results = field(default_factory=Results)
+    watch: Watch = field(default_factory=Watch)
     endpoints: Sequence[Endpoint] = ()
     listed: float = 0.0
     """When the last lookup began that succeeded."""
@@ -78,7 +94,9 @@ def watching(cluster: Cluster, pages: Mapping[str, Page | None]) -> Iterator[Map
     with ExitStack() as stack:
         own = stack.enter_context(own_copy(cluster))
         routes = Routes(own, Request("", 0), timeout=_TIMEOUT, route=OWN_HOST)
-        services = {name: Service(_request(page), Discovery(own, name)) for name, page in pages.items()}
+        pause = max(_INTERVAL / len(pages), 1 / _MOST_A_SECOND)
+        watch = Watch(time.time(), turn=pause * len(pages))
+        services = {name: Service(_request(page), Discovery(own, name), watch=watch) for name, page in pages.items()}
         pool = stack.enter_context(ThreadPoolExecutor(_THREADS, thread_name_prefix=_THREAD_NAME))
         stack.callback(routes.close)  # before the pool is awaited: it ends the requests in flight
         stopped, turns = threading.Event(), cycle(services.values())
@@ -92,13 +110,18 @@ def watching(cluster: Cluster, pages: Mapping[str, Page | None]) -> Iterator[Map
             own.refresh()
             routes.maintain([endpoint for service in services.values() for endpoint in service.endpoints])
 
-        pause = max(_INTERVAL / len(services), 1 / _MOST_A_SECOND)
+        def note_drain(event: object) -> None:
+            if isinstance(event, StepEvent) and event.drain and event.run_id == cluster.run_id:
+                watch.drains.append(event)
+
+        stack.callback(listen(note_drain))
         for work, seconds in ((launch, pause), (follow_hosts, REFRESH_SECONDS)):
             thread = threading.Thread(target=repeat, args=(work, seconds, stopped), name=_THREAD_NAME, daemon=True)
             thread.start()
             stack.callback(thread.join)
         stack.callback(stopped.set)
         yield services
+        watch.ended = time.time()
 
 
 def _request(page: Page | None) -> Request:
@@ -130,7 +153,7 @@ class Verdict:
 
 def judge(name: str, service: Service, lacking: Sequence[str]) -> Verdict:
     """Judge the requests to a service; `lacking` is what it would need to survive a drain."""
-    if not lacking and (why := _why_unproven(service.results)):
+    if not lacking and (why := _why_unproven(service.results, service.watch)):
         return Verdict(
             f"the outage of {name} is not measured, although it is built to survive a drain: {why}", fails=True
         )
@@ -148,18 +171,34 @@ def judge(name: str, service: Service, lacking: Sequence[str]) -> Verdict:
     return Verdict(f"{seen}, although it is built to survive a drain: {causes}", fails=True)
 
 
-def _why_unproven(results: Results) -> str:
+def _why_unproven(results: Results, watch: Watch) -> str:
     """Return why an outage may have gone unnoticed, because requests failed to leave; empty if none did for long."""
     # A lookup fails during each election, and a stranger's address is left alone on purpose: no sender has failed.
     is_foreign = any(one.outcome.detail == FOREIGN_ADDRESS for one in results.attempts)
     by_senders = [one for one in results.attempts if one.endpoint and one.outcome.detail != FOREIGN_ADDRESS]
     if blindness := replace(results, attempts=by_senders).blindness():
         return blindness
-    if results.measured or is_foreign:
+    if is_foreign:
         return ""
+    if measured := results.measured:
+        return _why_uncovered(measured, watch)
     if results.attempts:
         return f"no request could be sent: {results.attempts[-1].outcome.detail}"
     return "no request could be sent"
+
+
+def _why_uncovered(measured: Sequence[Attempt], watch: Watch) -> str:
+    """Describe the first gap between measured requests in which an outage could have been; empty without one."""
+    starts = [watch.began, *(one.ended for one in measured)]
+    ends = [*(one.began for one in measured), watch.ended]
+    for start, end in zip(starts, ends, strict=True):
+        if end - start > _LONGEST_GAP + watch.turn:
+            return f"no request was measured for more than {_LONGEST_GAP:g} s"
+        for drain in watch.drains:
+            seconds = min(end, drain.ended) - max(start, drain.began)
+            if seconds > BLIND_SECONDS + 2 * watch.turn:
+                return f"no request was measured for {seconds:.0f} s of the step {drain.what}"
+    return ""
 
 
 def remedies(spec: Json, service: str, fragile: Collection[str]) -> list[str]:
