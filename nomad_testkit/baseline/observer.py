@@ -28,11 +28,11 @@ from nomad_testkit.baseline.record import (
     recorded_name,
 )
 from nomad_testkit.baseline.sources import findings
+from nomad_testkit.checks.probe_tasks import STARTS, Started, one_client_a_group, started
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.errors import WaitTimeout
 from nomad_testkit.jobs.probes import Probe
 from nomad_testkit.redaction import redact
-from nomad_testkit.scenarios.actions.tasks import STARTS, Started, drivers_of, started, usable_clients
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -210,10 +210,8 @@ def _add_outcome(facts: merging.HostFacts, task: Started) -> None:
 def probed(cluster: Cluster, waivers: Iterable[Waiver] = ()) -> Iterator[Observer]:
     """Run a task with each driver on one client of each group, and yield an observer whose record is complete."""
     probes: list[tuple[Host, Probe]] = []
-    if cluster.has("nomad") and cluster.nomad_clients:
-        clients, _ = usable_clients(cluster, "a probe task")
-        for host in _first_of_each_group(clients):
-            probes += [(host, Probe(clients[host], driver)) for driver in drivers_of(clients[host])]
+    if cluster.has("nomad"):
+        probes = [(client.host, probe) for client in one_client_a_group(cluster) for probe in client.probes]
     with started(cluster, "service", probes, STARTS) as tasks:
         observer = Observer(cluster, tasks, waivers)
         observer.look()
@@ -221,7 +219,3 @@ def probed(cluster: Cluster, waivers: Iterable[Waiver] = ()) -> Iterator[Observe
         # The interval of the first look has ended before the tasks started, and lacks their metrics.
         observer.complete(whole_intervals=2)
         yield observer
-
-
-def _first_of_each_group(hosts: Mapping[Host, object]) -> list[Host]:
-    return list({host.instance.group: host for host in reversed(list(hosts))}.values())

@@ -28,7 +28,7 @@ from nomad_testkit.jobs.demands import (
     constraint_text,
     constraints_of,
     driver_fault,
-    probe_job,
+    job_to_plan,
     unavailable,
     unmet,
 )
@@ -342,7 +342,7 @@ def _selected(nomad: NomadClient, job: Json, group: Json, clients: Sequence[Clie
 
     def meeting(some: Sequence[Client]) -> list[Client]:
         # The scheduler applies a job's constraints before it looks for the driver, which no client has.
-        probe = probe_job(job, group, [], "none") | {"Type": "batch", "Constraints": [_on(some), *own]}
+        probe = job_to_plan(job, group, [], "none") | {"Type": "batch", "Constraints": [_on(some), *own]}
         filters = _metric(nomad, probe).get("ConstraintFiltered") or {}
         count = filters.get(BY_DRIVERS, 0) + filters.get(BY_CLASS, 0)
         if not count or count >= len(some):

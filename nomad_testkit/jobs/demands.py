@@ -123,14 +123,14 @@ def unmet(nomad: NomadClient, job: Json, group: Json, clients: Sequence[Client])
         texts = {
             constraint_text(constraint): None
             for constraint in every
-            if _filters(nomad, probe_job(job, group, [constraint], driver))
+            if _filters(nomad, job_to_plan(job, group, [constraint], driver))
         }
     except AgentApiError:
         return tuple(drivers)
     return (*texts, *drivers)
 
 
-def probe_job(job: Json, group: Json, constraints: list[Json], driver: str) -> Json:
+def job_to_plan(job: Json, group: Json, constraints: list[Json], driver: str) -> Json:
     """Create a job that needs only some constraints, in the datacenters and the node pool of another."""
     bare = {key: copy.deepcopy(job.get(key)) for key in ("Region", "Namespace", "Type", "Datacenters", "NodePool")}
     task = {"Name": "probe", "Driver": driver, "Config": {"command": "/bin/true"}, "Resources": {"CPU": 1}}

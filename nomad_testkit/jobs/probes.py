@@ -102,7 +102,7 @@ def probe_job(
             group["Constraints"].append({"Operand": "distinct_hosts", "RTarget": "true"})
         if shutdown_delay is not None:
             _prepare_for_traffic(group, shutdown_delay, min_healthy_time)
-    with cluster.submitted(json.dumps(spec), stop_within=stop_within) as job:
+    with submit(cluster, spec, stop_within=stop_within) as job:
         yield job
 
 
@@ -123,9 +123,14 @@ class Probe:
         return f"{kind}-{self.node['ID'][:13]}"
 
 
+def submit(cluster: JobCluster, spec: Json, **how: Any) -> AbstractContextManager[Job]:
+    """Run any probe job for the duration of a `with` block; `how` is for `Cluster.submitted`."""
+    return cluster.submitted(json.dumps(spec), **how)
+
+
 def pinned_job(cluster: JobCluster, kind: Kind, probes: Sequence[Probe]) -> AbstractContextManager[Job]:
     """Submit a job with a group for each probe. A task runs on its own node only, once, and registers no service."""
-    return cluster.submitted(json.dumps(pinned_spec(kind, probes)))
+    return submit(cluster, pinned_spec(kind, probes))
 
 
 def pinned_spec(kind: Kind, probes: Sequence[Probe]) -> Json:

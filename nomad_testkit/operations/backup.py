@@ -13,12 +13,13 @@ from typing import Any
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.agents.clients.snapshots import check_snapshot, contains_keys
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import Listed
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.operations.drain import node_ids_of
-from nomad_testkit.operations.health import WITHIN, await_leader, once_started, require_healthy
+from nomad_testkit.operations.health import WITHIN, await_leader, require_healthy
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)

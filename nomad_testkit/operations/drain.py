@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
@@ -15,7 +16,6 @@ from nomad_testkit.errors import UsageError, did_you_mean
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.faults.changes import keep_ineligible, make_eligible
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 DRAIN_SECONDS = 120.0

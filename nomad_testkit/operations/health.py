@@ -2,41 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import AutopilotHealthy, Check, Leader, NodesReady, RaftPeers
 from nomad_testkit.checks.healing import leader_of
 from nomad_testkit.checks.per_agent import servers_of
-from nomad_testkit.cluster.check import Unanswered
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, CheckFailed
+from nomad_testkit.errors import CheckFailed
 from nomad_testkit.operations.equipment import equipped
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
-
-T = TypeVar("T")
+from nomad_testkit.wait import Deadline, wait_until
 
 WITHIN = 300.0
 """Seconds for each step of an operation."""
-START_SECONDS = 60.0
-"""Seconds for agents that are starting, as after a fault, to answer and elect a leader."""
-
-
-def once_started(request: Callable[[], T]) -> T:
-    """Retry a read while agents do not answer, for START_SECONDS at most. Raises its last error."""
-    deadline = Deadline.after(START_SECONDS)
-
-    def probe() -> Ok[T] | Pending:
-        try:
-            return Ok(request())
-        except (AgentApiError, Unanswered) as error:
-            if deadline.passed or (error.refused if isinstance(error, Unanswered) else not error.is_transient):
-                raise
-            return Pending(str(error))
-
-    return wait_until("the agents to answer", probe, deadline=deadline)
 
 
 def await_leader(cluster: Cluster, agent: AgentName) -> Host:

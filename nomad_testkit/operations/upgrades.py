@@ -14,6 +14,7 @@ from typing import Any
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import Check, RunsVersion
 from nomad_testkit.checks.per_agent import hosts_of, servers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.agent_failure import AgentFailure
 from nomad_testkit.cluster.check import Unanswered, ask_every
 from nomad_testkit.cluster.cluster import Cluster
@@ -25,14 +26,7 @@ from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import AgentApiError, BrokenError, CommandFailed, DeployError, UsageError, WaitTimeout
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.faults.agent_config import RESTART_SECONDS
-from nomad_testkit.operations.health import (
-    WITHIN,
-    await_leader,
-    client_checks,
-    once_started,
-    require_healthy,
-    server_checks,
-)
+from nomad_testkit.operations.health import WITHIN, await_leader, client_checks, require_healthy, server_checks
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.agents.vault import get_vault
@@ -23,7 +24,7 @@ from nomad_testkit.faults.agent_config import add_config, config_files
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.drain import node_id, node_ids_of
 from nomad_testkit.operations.equipment import new_hosts_equipped
-from nomad_testkit.operations.health import WITHIN, await_leader, once_started
+from nomad_testkit.operations.health import WITHIN, await_leader
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:

@@ -63,7 +63,7 @@ def test_it_boots_and_joins(launched: VirtualClient, nomad_settings: Settings) -
 @finds(*BOOT_RULES)
 def test_its_settings_are_in_effect(joined: VirtualClient) -> None:
     """It comes before the jobs, whose networks load modules and change sysctls."""
-    require_none(Defect(one.rule, one.found, one.subject) for one in joined.findings())
+    require_none(joined.findings())
 
 
 def test_it_runs_jobs(joined: VirtualClient) -> None:

@@ -12,10 +12,11 @@ import pytest
 from rollout_images import changed, image_with
 
 from nomad_testkit import Cluster, Example, Host, Settings
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.operations import aged, roll
 from nomad_testkit.operations.aging.snapshots import OLD_INDEX
-from nomad_testkit.operations.health import WITHIN, await_leader, once_started
+from nomad_testkit.operations.health import WITHIN, await_leader
 from nomad_testkit.suite.own_clusters import own_cluster
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

@@ -13,9 +13,9 @@ from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.session import AgentClient
 from nomad_testkit.checks import Answer, Check, ClusterView, Verdict, ask_every
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.answers import FORBIDDEN, merged
 from nomad_testkit.errors import AgentApiError, TestkitError
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.wait import Ok, Pending
 
 logger = logging.getLogger(__name__)

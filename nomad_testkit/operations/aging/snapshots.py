@@ -21,10 +21,11 @@ from urllib.parse import urlencode
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import WaitTimeout
-from nomad_testkit.operations.health import await_leader, once_started
+from nomad_testkit.operations.health import await_leader
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 OLD_INDEX = 10_000_000

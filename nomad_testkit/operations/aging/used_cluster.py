@@ -13,6 +13,7 @@ from typing import Any
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import Answer, Check, ClusterView, Verdict, ask_every
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -20,7 +21,7 @@ from nomad_testkit.errors import AgentApiError
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.operations.aging.objects import STOPPED_JOB, Objects, StateKept, fill_consul, fill_nomad, stop_a_job
 from nomad_testkit.operations.aging.snapshots import PATIENCE_SECONDS, advance_index, raft_index, write_snapshots
-from nomad_testkit.operations.health import WITHIN, once_started
+from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.operations.upgrades import warn_of_skipped_versions
 from nomad_testkit.wait import Ok, Pending
 

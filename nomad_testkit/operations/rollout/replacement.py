@@ -13,6 +13,7 @@ from urllib.parse import quote
 from nomad_testkit.agents.agent import AgentName, serf_status
 from nomad_testkit.checks import AllocationsRunning, Verdict
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.checks.scheduling import JobView
 from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.check import seen_in, verdicts
@@ -29,7 +30,7 @@ from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.faults.scaling import await_termination, members, restore_size, scale_in, scaling_group
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.operations.drain import drain_nodes, node_ids_of, running_on
-from nomad_testkit.operations.health import await_leader, once_started, server_checks
+from nomad_testkit.operations.health import await_leader, server_checks
 from nomad_testkit.operations.joining import DRIVER_MISSING
 from nomad_testkit.operations.rollout.balancing import Handover
 from nomad_testkit.operations.rollout.blame import blame

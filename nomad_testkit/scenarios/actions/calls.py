@@ -9,14 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.checks.probe_tasks import STARTS, Started, drivers_of, started
 from nomad_testkit.checks.reachability import CloudRules, reach
+from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.calls import Page, callers, connect, request
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.jobs.probes import MESSAGE, Probe, job_network
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, settled
-from nomad_testkit.scenarios.actions.tasks import STARTS, Started, drivers_of, started, usable_clients
+from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once
+from nomad_testkit.scenarios.actions.tasks import clients_for
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
@@ -36,7 +38,7 @@ def try_calls(cluster: Cluster, *, within: float = STARTS, only: Host | None = N
     """
     __tracebackhide__ = True
     trial = Trial(cluster, "a job on every client responds to another host")
-    clients, results = usable_clients(cluster, "call of a job")
+    clients, results = clients_for(cluster, "call of a job")
     if only is not None:
         clients = {host: node for host, node in clients.items() if host is only}
         results = [result for result in results if result.host is only]

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any
 from cryptography import x509
 
 from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, every_agent, settled
+from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, every_agent
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:

@@ -6,11 +6,12 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.probes import DRIVERS
 from nomad_testkit.scenarios.actions.certificates import self_description
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, settled
+from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:

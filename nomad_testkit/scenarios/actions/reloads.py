@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import without_values
+from nomad_testkit.checks.retries import PATIENCE, settled
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
@@ -18,7 +19,7 @@ from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.files.scripts import script
 from nomad_testkit.scenarios.actions.certificates import is_outdated, self_description
-from nomad_testkit.scenarios.actions.results import PATIENCE, Outcome, Result, Trial, at_once, every_agent, settled
+from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, every_agent
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:

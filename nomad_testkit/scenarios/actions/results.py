@@ -13,10 +13,10 @@ from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.check import NotLookedAt, Verdict, seen_in
 from nomad_testkit.cluster.groups import names_alone
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, Cause, CheckFailed, HostError, NothingLookedAt, WaitTimeout, stable
+from nomad_testkit.errors import Cause, CheckFailed, NothingLookedAt, stable
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.redaction import redact
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Outcome = Verdict | NotLookedAt
 
-PATIENCE = 60.0
-"""Seconds for which a host or an agent on a busy machine may fail to respond."""
 _THREADS = 32
 _MOST_SHOWN = 10
 
@@ -65,28 +63,6 @@ def at_once(items: Sequence[T], action: Callable[[T], Iterable[Result]]) -> list
     """Call `action` for all items in parallel, and return the results in the order of the items."""
     with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-action") as pool:
         return [result for results in pool.map(lambda item: list(action(item)), items) for result in results]
-
-
-def settled(look: Callable[[], T | Pending], within: float | Deadline = PATIENCE) -> T | Pending:
-    """Call `look` until it returns anything but Pending, or else return the last Pending. No response is Pending."""
-    last = Pending("")
-
-    def probe() -> Ok[T] | Pending:
-        nonlocal last
-        try:
-            seen = look()
-        except (AgentApiError, HostError) as error:
-            seen = Pending(str(error))
-        if not isinstance(seen, Pending):
-            return Ok(seen)
-        last = seen
-        return seen
-
-    deadline = within if isinstance(within, Deadline) else Deadline.after(within)
-    try:
-        return wait_until("an action", probe, deadline=deadline, longest=1.0)
-    except WaitTimeout:
-        return last
 
 
 class Trial:

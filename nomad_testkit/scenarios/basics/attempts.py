@@ -6,12 +6,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from nomad_testkit.checks.probe_tasks import STARTS
+from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, Cause, FaultError, HostError, WaitTimeout
-from nomad_testkit.scenarios.actions.results import Outcome, Result, at_once, settled
-from nomad_testkit.scenarios.actions.tasks import STARTS
+from nomad_testkit.scenarios.actions.results import Outcome, Result, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 T = TypeVar("T")

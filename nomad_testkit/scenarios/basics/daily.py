@@ -12,6 +12,8 @@ from functools import partial
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.snapshots import check_snapshot
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.probe_tasks import Client, one_client_a_group, one_host_a_group
+from nomad_testkit.checks.retries import PATIENCE
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import agents_on
@@ -19,17 +21,10 @@ from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.scenarios.actions.results import PATIENCE, Result, Trial, at_once
+from nomad_testkit.jobs.probes import submit
+from nomad_testkit.scenarios.actions.results import Result, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
-from nomad_testkit.scenarios.basics.probing import (
-    Client,
-    await_allocation,
-    one_client_a_group,
-    one_host_a_group,
-    service_spec,
-    submit,
-    task_of,
-)
+from nomad_testkit.scenarios.basics.probing import await_allocation, service_spec, task_of
 from nomad_testkit.scenarios.basics.task_commands import try_commands
 from nomad_testkit.scenarios.basics.task_inputs import input_attempts
 from nomad_testkit.wait import Broken, Pending

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.operations.drain import drained
 from nomad_testkit.scenarios.actions.results import Result, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt
-from nomad_testkit.scenarios.basics.probing import Client, one_client_a_group
 from nomad_testkit.scenarios.basics.workload import Workload
 
 _DEADLINE = 30.0

@@ -6,20 +6,14 @@ import base64
 from contextlib import suppress
 from functools import partial
 
+from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.jobs.probes import MESSAGE, pinned_spec
+from nomad_testkit.jobs.probes import MESSAGE, pinned_spec, submit
 from nomad_testkit.scenarios.actions.results import Trial
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
-from nomad_testkit.scenarios.basics.probing import (
-    Client,
-    await_allocation,
-    one_client_a_group,
-    read_file,
-    submit,
-    task_of,
-)
+from nomad_testkit.scenarios.basics.probing import await_allocation, read_file, task_of
 from nomad_testkit.wait import Broken
 
 _GOALS = {"service": "running", "system": "running", "batch": "complete", "sysbatch": "complete"}

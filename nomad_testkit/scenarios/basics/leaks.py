@@ -10,23 +10,22 @@ from functools import partial
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.configuration import assignments, option_values, read_files
+from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
+from nomad_testkit.checks.retries import PATIENCE
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import Cause, HostError
-from nomad_testkit.jobs.probes import MESSAGE, Probe
+from nomad_testkit.jobs.probes import MESSAGE, Probe, submit
 from nomad_testkit.redaction import LEAST, is_secret_name
 from nomad_testkit.redaction.tokens import is_reference
-from nomad_testkit.scenarios.actions.results import PATIENCE, Trial
+from nomad_testkit.scenarios.actions.results import Trial
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
 from nomad_testkit.scenarios.basics.probing import (
     TASK,
-    Client,
     await_allocation,
     await_process,
-    one_client_a_group,
     run_first,
     service_spec,
-    submit,
     task_of,
 )
 from nomad_testkit.wait import Broken, Pending

@@ -9,6 +9,8 @@ from functools import partial
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.host_state import abilities, belongings, identity
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.probe_tasks import one_client_a_group, one_host_a_group
+from nomad_testkit.checks.retries import PATIENCE, once_started
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -16,10 +18,9 @@ from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.errors import Cause, stable
 from nomad_testkit.faults.changes import make_eligible
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.operations.health import once_started, server_checks
-from nomad_testkit.scenarios.actions.results import PATIENCE, Result, Trial, at_once
+from nomad_testkit.operations.health import server_checks
+from nomad_testkit.scenarios.actions.results import Result, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
-from nomad_testkit.scenarios.basics.probing import one_client_a_group, one_host_a_group
 from nomad_testkit.scenarios.basics.supervisors import Supervised, reconnect
 from nomad_testkit.scenarios.basics.workload import LOST, RESTARTED, Workload, require_none
 from nomad_testkit.wait import Ok, Pending

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from nomad_testkit.checks.probe_tasks import Client
+from nomad_testkit.checks.retries import PATIENCE
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.jobs.probes import MESSAGE
-from nomad_testkit.scenarios.actions.results import PATIENCE, Result
+from nomad_testkit.jobs.probes import MESSAGE, submit
+from nomad_testkit.scenarios.actions.results import Result
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import (
     TASK,
-    Client,
     await_allocation,
     await_process,
     main_pids,
@@ -21,7 +22,6 @@ from nomad_testkit.scenarios.basics.probing import (
     run_first,
     service_spec,
     signal,
-    submit,
     task_of,
 )
 from nomad_testkit.wait import Broken, Pending

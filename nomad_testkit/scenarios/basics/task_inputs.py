@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import secrets
 from collections.abc import Iterator
@@ -10,25 +9,18 @@ from dataclasses import replace
 from functools import partial
 
 from nomad_testkit.agents.inventory import with_port
+from nomad_testkit.checks.probe_tasks import Client
+from nomad_testkit.checks.retries import PATIENCE
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.jobs.probes import MESSAGE, job_network, pinned_spec
-from nomad_testkit.scenarios.actions.results import PATIENCE
-from nomad_testkit.scenarios.actions.tasks import CLOSED_DIRECTORY, REFUSED_USER
+from nomad_testkit.jobs.probes import MESSAGE, job_network, pinned_spec, submit
+from nomad_testkit.scenarios.actions.tasks import CLOSED_DIRECTORY
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
-from nomad_testkit.scenarios.basics.probing import (
-    Client,
-    await_allocation,
-    read_file,
-    run_first,
-    service_spec,
-    submit,
-    task_of,
-)
+from nomad_testkit.scenarios.basics.probing import await_allocation, read_file, run_first, service_spec, task_of
 from nomad_testkit.wait import Broken, Pending
 
 _FILE = "local/conf/value"
@@ -77,7 +69,7 @@ def _render(cluster: Cluster, client: Client, name: str, template: str) -> str:
     """Run the job `name`, whose template has to yield that name."""
     spec = service_spec(client.probes[:1])
     task_of(spec).setdefault("Templates", []).append({"DestPath": _FILE, "EmbeddedTmpl": template})
-    with cluster.submitted(json.dumps(spec), name=name, keep_id=True) as job:
+    with submit(cluster, spec, name=name, keep_id=True) as job:
         try:
             _expect_file(job, await_allocation(cluster, client.host, job, "running"), name)
         except Stopped as stopped:
@@ -97,7 +89,7 @@ def _read_as_nobody(cluster: Cluster, client: Client) -> str:
         except Stopped as stopped:
             # The cluster tests judge whether a task may run as nobody at all.
             reason = _reason(stopped)
-            if refusal := REFUSED_USER.search(reason) or CLOSED_DIRECTORY.search(reason):
+            if refusal := CLOSED_DIRECTORY.search(reason):
                 raise Stopped(NotLookedAt(f"a client that runs tasks as nobody ({refusal[0]})")) from None
             if client.host.agent("nomad").user != "root":
                 raise Stopped(NotLookedAt("a client that runs as root")) from None

@@ -8,22 +8,22 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
+from nomad_testkit.checks.probe_tasks import Client
+from nomad_testkit.checks.retries import PATIENCE
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError, Cause, HostError
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.jobs.probes import Probe
-from nomad_testkit.scenarios.actions.results import PATIENCE, Result
+from nomad_testkit.jobs.probes import Probe, submit
+from nomad_testkit.scenarios.actions.results import Result
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import (
     SECOND,
-    Client,
     await_allocation,
     await_process,
     main_pids,
     processes_of,
     service_spec,
     signal,
-    submit,
 )
 from nomad_testkit.wait import Broken, Deadline, Pending
 

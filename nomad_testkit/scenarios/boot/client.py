@@ -10,8 +10,11 @@ from typing import cast
 
 from nomad_testkit import setup, substitutions
 from nomad_testkit.agents.agent import healthy_drivers
+from nomad_testkit.amis.inspection.defects import Defect
 from nomad_testkit.checks import Verdict
 from nomad_testkit.checks.host_state import node_of
+from nomad_testkit.checks.probe_tasks import STARTS
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
@@ -30,14 +33,11 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.jobs.probes import driver_states
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.joining import DRIVER_MISSING, Joining, seconds_to_boot
 from nomad_testkit.redaction import redact
-from nomad_testkit.scenarios.actions.tasks import STARTS
 from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED, in_effect
 from nomad_testkit.scenarios.boot.console import STOPPED
 from nomad_testkit.scenarios.boot.excuses import excuse
-from nomad_testkit.scenarios.boot.in_effect import Finding
 from nomad_testkit.scenarios.boot.jobs import run_jobs
 from nomad_testkit.scenarios.boot.launch import virtual_twin
 from nomad_testkit.scenarios.boot.observation import Observation, observe
@@ -179,7 +179,7 @@ class VirtualClient:
             return Pending("its boot is over, but it has no address or no sshd yet")
         return Ok("it has booted")
 
-    def findings(self) -> list[Finding]:
+    def findings(self) -> list[Defect]:
         """List what the AMI configures and is not in effect."""
         seen = observe(self.progress.run)
         found = [*self._findings(seen), *in_effect.root_size(seen)]
@@ -192,7 +192,7 @@ class VirtualClient:
             self.keep_console()
         return wrong
 
-    def _findings(self, seen: Observation) -> list[Finding]:
+    def _findings(self, seen: Observation) -> list[Defect]:
         return in_effect.findings(seen, needs_ena=self.progress.machine["nitro"])
 
     def run_jobs(self) -> None:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from nomad_testkit.checks.host_state import node_of
+from nomad_testkit.checks.probe_tasks import drivers_of, started
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import NothingLookedAt
 from nomad_testkit.jobs.probes import DRIVERS, Probe
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.scenarios.actions.calls import has_bridge, http_probes, try_calls
 from nomad_testkit.scenarios.actions.results import Result, Trial
-from nomad_testkit.scenarios.actions.tasks import drivers_of, started
 from nomad_testkit.scenarios.reboot.coming_back import not_tried
 
 

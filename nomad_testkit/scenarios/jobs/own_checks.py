@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
 from nomad_testkit.files.scratch import scratch_folder
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.scenarios.jobs.proof import THREADS
 
 if TYPE_CHECKING:

@@ -15,13 +15,13 @@ from urllib.parse import quote
 from nomad_testkit import substitutions
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.listeners import host_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
 from nomad_testkit.errors import AgentApiError, Cause, CheckFailed
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.jobs.parsing import find_program
 from nomad_testkit.jobs.search import files_among
 from nomad_testkit.jobs.specifications import Specification, specifications
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.redaction import is_secret_name, remember
 from nomad_testkit.settings import Settings
 

@@ -10,13 +10,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
 from nomad_testkit.jobs.files import Text, assignments, canonical, read_source, shared_variables
 from nomad_testkit.jobs.job import ID_TAKEN
 from nomad_testkit.jobs.parsing import IN_HCL1, parse
 from nomad_testkit.jobs.search import job_files
 from nomad_testkit.jobs.templates import TERRAFORM, template_kind, unrendered
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
 from nomad_testkit.settings import values
 

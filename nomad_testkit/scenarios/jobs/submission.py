@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.agents.clients.session import in_path
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.scenarios.jobs.ignored import ignored_settings
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
 from nomad_testkit.scenarios.jobs.placeholders import STAND_IN

@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, NothingLookedAt, TestkitError, UsageError
 from nomad_testkit.events import JobEvent, emit
 from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_services
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.operations.rollout.blame import blamed
 from nomad_testkit.scenarios.jobs import outages, prerequisites, stopped
 from nomad_testkit.scenarios.jobs.excuses import missing_dependencies

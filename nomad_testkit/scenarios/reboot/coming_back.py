@@ -12,6 +12,7 @@ from typing import Any
 from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.checks import BatchCompleted
 from nomad_testkit.checks.host_state import Unit, abilities, belongings, has_booted, identity, node_of, required, units
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.agent_failure import AGENT_FAILED, AgentFailure
 from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.cluster import Cluster
@@ -22,7 +23,6 @@ from nomad_testkit.cluster.responses import agents_on, nodes_of, response_of
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, CheckFailed, HostError, WaitTimeout, stable
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.jobs.probes import DRIVERS, Probe, pinned_job
-from nomad_testkit.operations.health import once_started
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 

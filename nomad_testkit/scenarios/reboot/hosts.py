@@ -10,6 +10,7 @@ from functools import partial
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.checks.host_state import abilities, node_of, required
 from nomad_testkit.checks.per_agent import servers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import nodes_of, response_of
@@ -18,7 +19,7 @@ from nomad_testkit.faults import instances
 from nomad_testkit.faults.changes import make_eligible
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.faults.scaling import group_with
-from nomad_testkit.operations.health import once_started, server_checks
+from nomad_testkit.operations.health import server_checks
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.scenarios.reboot.coming_back import Expected, failure_of
 from nomad_testkit.wait import Broken, Ok, causes_in

@@ -20,6 +20,8 @@ from nomad_testkit.baseline.observer import LOSS_SECONDS, Observer
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.baseline.sources.findings import facts_of, is_new
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
+from nomad_testkit.checks.probe_tasks import drivers_of
+from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.downloads.agents.versions import is_newer
@@ -28,13 +30,12 @@ from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.faults.workload import writing
 from nomad_testkit.jobs.demands import ready_clients
-from nomad_testkit.operations.health import WITHIN, once_started, server_checks
+from nomad_testkit.operations.health import WITHIN, server_checks
 from nomad_testkit.operations.http_traffic.flow import traffic
 from nomad_testkit.operations.http_traffic.sample import sample_service
 from nomad_testkit.operations.joining import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
 from nomad_testkit.scenarios.actions.calls import http_probes, try_calls
-from nomad_testkit.scenarios.actions.tasks import drivers_of
 from nomad_testkit.scenarios.jobs.options import JobOptions, given_options
 from nomad_testkit.scenarios.jobs.proof import SETTLE
 from nomad_testkit.scenarios.jobs.sources import JobFile, read_jobs

@@ -123,7 +123,7 @@ def test_what_cannot_be_is_refused_before_anything_is_done(
 def test_a_host_that_does_not_answer_keeps_all_from_being_upgraded(
     cluster: Cluster, hosts: list[AgentHost], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("nomad_testkit.operations.health.START_SECONDS", 0)
+    monkeypatch.setattr("nomad_testkit.checks.retries.START_SECONDS", 0)
     hosts[4].running = ""
     with pytest.raises(DeployError, match=r"nothing was upgraded.* clients-1 \(i-5, .*connection refused"):
         upgrade(cluster, NEW)

@@ -11,11 +11,12 @@ from unittest.mock import MagicMock
 import pytest
 
 from nomad_testkit.agents.clients.remote_exec import read_line
+from nomad_testkit.checks import probe_tasks
 from nomad_testkit.checks.confinement import with_confinement
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.errors import AgentApiError, CheckFailed
 from nomad_testkit.scenarios.actions.results import Trial
-from nomad_testkit.scenarios.basics import leaks, probing
+from nomad_testkit.scenarios.basics import leaks
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.restarts import waves
 from nomad_testkit.scenarios.basics.workload import Running, Workload, fate
@@ -112,7 +113,7 @@ def test_a_job_fails_at_once_if_no_server_schedules_its_type(workers: list[tuple
     configs = [{"num_schedulers": count, "enabled_schedulers": [kind]} for count, kind in workers]
     cluster = MagicMock(nomad_servers=[MagicMock(**{"nomad.get.return_value": config}) for config in configs])
     job = MagicMock(**{"evaluations.return_value": [{"Type": "sysbatch", "Status": "pending"}]})
-    failure = probing._without_scheduler(cluster, job)
+    failure = probe_tasks._without_scheduler(cluster, job)
     assert (failure.causes[0].key if failure else None) == (("scheduler-missing", "sysbatch") if is_missing else None)
 
 

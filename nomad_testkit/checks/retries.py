@@ -1,0 +1,54 @@
+"""Repeat a request while an agent or a host does not respond."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from nomad_testkit.cluster.answers import Unanswered
+from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+
+T = TypeVar("T")
+
+START_SECONDS = 60.0
+"""Seconds for agents that are starting, as after a fault, to answer and elect a leader."""
+PATIENCE = 60.0
+"""Seconds for which a host or an agent on a busy machine may fail to respond."""
+
+
+def once_started(request: Callable[[], T]) -> T:
+    """Retry a read while agents do not answer, for START_SECONDS at most. Raises its last error."""
+    deadline = Deadline.after(START_SECONDS)
+
+    def probe() -> Ok[T] | Pending:
+        try:
+            return Ok(request())
+        except (AgentApiError, Unanswered) as error:
+            if deadline.passed or (error.refused if isinstance(error, Unanswered) else not error.is_transient):
+                raise
+            return Pending(str(error))
+
+    return wait_until("the agents to answer", probe, deadline=deadline)
+
+
+def settled(look: Callable[[], T | Pending], within: float | Deadline = PATIENCE) -> T | Pending:
+    """Call `look` until it returns anything but Pending, or else return the last Pending. No response is Pending."""
+    last = Pending("")
+
+    def probe() -> Ok[T] | Pending:
+        nonlocal last
+        try:
+            seen = look()
+        except (AgentApiError, HostError) as error:
+            seen = Pending(str(error))
+        if not isinstance(seen, Pending):
+            return Ok(seen)
+        last = seen
+        return seen
+
+    deadline = within if isinstance(within, Deadline) else Deadline.after(within)
+    try:
+        return wait_until("an action", probe, deadline=deadline, longest=1.0)
+    except WaitTimeout:
+        return last
