@@ -37,7 +37,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -307,14 +307,20 @@ class HistoryError(TestkitError):
 
 def causes_of(error: BaseException) -> tuple[Cause, ...]:
     """Return the causes of any error, or of the nearest one that it wraps with ``raise ... from``, even from None."""
+    for link in wrapped_errors(error):
+        if isinstance(link, TestkitError) and link._causes:
+            return link._causes
+    return ()
+
+
+def wrapped_errors(error: BaseException) -> Iterator[BaseException]:
+    """Yield an error, and then each that it was raised from."""
     seen: set[int] = set()
     link: BaseException | None = error
     while link is not None and id(link) not in seen:
         seen.add(id(link))
-        if isinstance(link, TestkitError) and link._causes:
-            return link._causes
+        yield link
         link = link.__cause__ or (link.__context__ if link.__suppress_context__ else None)
-    return ()
 
 
 def headline(error: BaseException) -> str:

@@ -37,6 +37,8 @@ class CheckEvent:
     """False for a check that could not be made from here, which says nothing about the cluster."""
     why_not: str = ""
     """Why it was not looked at, such as ``needs SSH``."""
+    subject: str = ""
+    """The name without hosts, if `name` has some."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,8 @@ class JobEvent:
     runs_only_once: bool = False
     statuses: Mapping[str, int] = field(default_factory=dict)
     """The highest HTTP status of each of its pages, by the name of the request."""
+    failures: tuple[str, ...] = ()
+    """How it has failed, without what differs between deployments."""
 
     @property
     def is_judged(self) -> bool:

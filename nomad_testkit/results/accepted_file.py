@@ -1,0 +1,122 @@
+"""The repository's file with the accepted failures."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from collections.abc import Mapping, Sequence
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.errors import TestkitError, UsageError, near_miss
+from nomad_testkit.files.locks import locked_folder
+from nomad_testkit.files.ownership import replace_user_file
+from nomad_testkit.results.acceptances import EVERY_LOSS, Accepted
+from nomad_testkit.results.result import id_of
+from nomad_testkit.settings import Settings
+from nomad_testkit.settings.ini_files import own_ini, pytest_file
+
+NAME = "nomad-accepted.toml"
+_HEADER = "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it.\n"
+_KEYS = {
+    "id": (str, "a string"),
+    "subject": (str, "a string"),
+    "values": (list, "a list of strings"),
+    "reason": (str, "a string"),
+    "until": (date, "a date without quotes, such as 2030-12-31"),
+}
+
+
+def accepted_file(folder: Path) -> Path:
+    """Return the file that applies in a directory, which is beside the settings. Raise SettingsError."""
+    pytests = next(filter(None, map(pytest_file, (folder, *folder.parents))), None)
+    ini = own_ini(folder, pytests) or pytests
+    return (ini.parent if ini else folder) / NAME
+
+
+def acceptances_in(folder: Path, settings: Settings) -> list[Accepted]:
+    """Return what a project accepts. Raise UsageError."""
+    # The file is about the clusters of nights, and must not silence the audit of production.
+    found = [] if settings.attach else read_accepted(accepted_file(folder))
+    return [*found, EVERY_LOSS] if settings.accept_losses else found
+
+
+def read_accepted(file: Path) -> list[Accepted]:
+    """Read a file, which may be missing. Raise UsageError."""
+    return _parse(_text_of(file), file)
+
+
+def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
+    """Append those that a file does not have yet, and return them. Its comments stay. Raise TestkitError."""
+    try:
+        with locked_folder(file.parent, f"another writer of {file}"):
+            is_new = not file.exists()
+            text = _text_of(file) or _HEADER
+            known = {(one.id, one.values, one.until) for one in _parse(text, file)}
+            added = [one for one in acceptances if (one.id, one.values, one.until) not in known]
+            if not added:
+                return []
+            newline = "\r\n" if "\r\n" in text else "\n"
+            text = newline.join([text.rstrip(), *(line for one in added for line in _lines(one)), ""])
+            _parse(text, file)  # a file that no night can read is never written
+            replace_user_file(file.resolve(), text)
+            if is_new:
+                file.chmod(0o644)
+    except (OSError, UnicodeError) as error:
+        raise TestkitError(f"{file} cannot be written: {error}") from error
+    return added
+
+
+def _text_of(file: Path) -> str:
+    try:
+        return file.read_bytes().decode("utf-8-sig")
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise UsageError(f"{file} cannot be read: {error.strerror}") from error
+    except UnicodeError:
+        raise UsageError(f"{file}: expected UTF-8, found another encoding") from None
+
+
+def _parse(text: str, file: Path) -> list[Accepted]:
+    try:
+        document = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise UsageError(f"{file}: expected TOML, found an error: {error}") from None
+    if unknown := sorted(document.keys() - {"accepted"}):
+        raise UsageError(f"{file}: expected only [[accepted]] tables, found {unknown[0]}")
+    entries = document.get("accepted", [])
+    if not (isinstance(entries, list) and all(isinstance(entry, dict) for entry in entries)):
+        raise UsageError(f"{file}: expected [[accepted]] tables with double brackets, found another value")
+    return [_entry(entry, f"{file}: entry {number}") for number, entry in enumerate(entries, 1)]
+
+
+def _entry(entry: Mapping[str, Any], place: str) -> Accepted:
+    for key, value in entry.items():
+        if key not in _KEYS:
+            raise UsageError(f"{place}: found the key {key}; {near_miss(key, _KEYS)}")
+        kind, expected = _KEYS[key]
+        if type(value) is not kind or (isinstance(value, list) and not all(isinstance(one, str) for one in value)):
+            raise UsageError(f"{place}: {key}: expected {expected}, found {value!r}")
+    for key in ("id", "subject", "values", "reason"):
+        if not entry.get(key):
+            raise UsageError(f"{place}: found no {key}, expected {_KEYS[key][1]}")
+    # A reviewer reads the subject, so it has to be what is matched.
+    if entry["id"] != (right := id_of(entry["id"].partition("-")[0], entry["subject"])):
+        raise UsageError(f"{place}: found the id {entry['id']}, expected {right} for its subject")
+    return Accepted(entry["id"], tuple(entry["values"]), entry["reason"], entry.get("until"), entry["subject"])
+
+
+def _lines(one: Accepted) -> list[str]:
+    lines = ["", "[[accepted]]", f"id = {_quoted(one.id)}", f"subject = {_quoted(one.subject)}"]
+    lines += ["values = [", *(f"    {_quoted(value)}," for value in one.values or ()), "]"]
+    lines.append(f"reason = {_quoted(one.reason)}")
+    if one.until:
+        lines.append(f"until = {one.until.isoformat()}")
+    return lines
+
+
+def _quoted(text: str | None) -> str:
+    """A string of JSON is one of TOML, but for the character DEL."""
+    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -1,0 +1,69 @@
+"""The failed results that an error stands for."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import TypeVar
+
+from nomad_testkit.errors import Cause, TestkitError, causes_of, full_message, headline, wrapped_errors
+from nomad_testkit.results.result import CHECK, DEFECT, ERROR, FAILED, FINDING, Result, id_of
+from nomad_testkit.results.values import value_of
+
+E = TypeVar("E", bound=BaseException)
+
+FOUND = "found"
+"""The value of a defect whose subject says all about it."""
+_RESULTS = "_nomad_testkit_results"
+_INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
+_WAITED = re.compile(r",? after [\d.]+ s( and \d+ tr(y|ies))?")
+_OF_CHECKS = ("check-failed", "action-failed")
+_UNSPECIFIC = (*_OF_CHECKS, "broken", "fixture-failed", "pre-script", "test-failed", "timeout")
+"""The kinds of causes that say where something failed, and not how."""
+_RULES = {"task-restarted": "kill-mode", "agent-not-restarted": "no-restart"}
+"""The audit rule that predicts each kind of cause."""
+
+
+def with_results(error: E, results: Iterable[Result]) -> E:
+    """Attach failed results to an error, and return it. Those without a cause will get the error's message."""
+    setattr(error, _RESULTS, tuple(results))
+    return error
+
+
+def from_cause(cause: Cause, seen: str) -> Result:
+    """Return a cause as a failed result; `seen` is what was observed."""
+    line = seen.strip().partition("\n")[0]  # further lines quote logs
+    values: tuple[str, ...] = (FOUND,)
+    if cause.kind in _UNSPECIFIC or not cause.subject:
+        # Each clause is about another host or allocation.
+        values = tuple(dict.fromkeys(value_of(clause) for clause in _WAITED.sub("", line).split("; ")))
+    hosts = (cause.host,) if cause.host else tuple(_INSTANCE.findall(line))
+    kind, subject = DEFECT, f"{cause.kind}: {cause.subject}".removesuffix(": ")
+    if cause.kind in _OF_CHECKS:
+        kind, subject = CHECK, value_of(cause.subject)
+    finding = id_of(FINDING, _RULES[cause.kind]) if cause.kind in _RULES else ""
+    return Result(kind, subject, FAILED, remedy=cause.remedy, values=values, hosts=hosts, predicted_by=finding)
+
+
+def failures_of(error: BaseException, place: str) -> list[Result]:
+    """Return at least one result for an error; `place` names the test or step, for an error without causes."""
+    results = _attached(error) or [from_cause(cause, headline(error)) for cause in causes_of(error)]
+    cause, message = headline(error), full_message(error)
+    if not results and isinstance(error, TestkitError):
+        results = [from_cause(Cause("test-failed", place), cause)]
+    elif not results:
+        # Below its first line, pytest explains an assertion with the objects of this deployment.
+        text = cause if isinstance(error, AssertionError) else message
+        value = value_of(f"{type(error).__name__}: {text}", with_numbers=True)
+        results = [Result(ERROR, place, FAILED, values=(value,))]
+    details = message.removeprefix(cause).strip()
+    return [one if one.cause else replace(one, cause=cause, details=details) for one in results]
+
+
+def _attached(error: BaseException) -> list[Result]:
+    for link in wrapped_errors(error):
+        if results := vars(link).get(_RESULTS):
+            # An error that wraps another may have found better causes.
+            return list(results) if causes_of(link) == causes_of(error) else []
+    return []

@@ -1,0 +1,36 @@
+"""The results of checks, actions and jobs, from their events."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from nomad_testkit.events import CheckEvent, JobEvent
+from nomad_testkit.results.result import CHECK, FAILED, JOB, NOT_JUDGED, PASSED, Outcome, Result, id_of
+from nomad_testkit.results.values import value_of
+
+_OUTCOMES: Mapping[str, Outcome] = {"works": PASSED, "fails": FAILED, "not judged": NOT_JUDGED}
+
+
+def of_check(event: CheckEvent) -> list[Result]:
+    """Return the result of a check or an action. A failed one has none: its error does, unless a test expects it."""
+    subject = value_of(event.subject or event.name)
+    if not event.looked_at:
+        return [Result(CHECK, subject, NOT_JUDGED, f"{event.name} {event.why_not}")]
+    return [Result(CHECK, subject, PASSED)] if event.held else []
+
+
+def of_job(event: JobEvent) -> list[Result]:
+    """Return the result of a job, or of its way through a change."""
+    when = f"after the {event.change}" if event.change else "on this cluster"
+    if event.failed:
+        values = tuple(f"{when}: {value}" for value in event.failures or [value_of(event.cause)])
+        return [Result(JOB, event.job, FAILED, f"the job {event.job} fails {when}: {event.cause}", values=values)]
+    outcome = _OUTCOMES[event.after]
+    cause = "" if outcome == PASSED else event.cause
+    if not event.change:
+        return [Result(JOB, event.job, outcome, cause)]
+    # A rollout begins on the old AMI, on which tonight's job need not work.
+    has_no_start = event.change == "rollout" and event.before != "works"
+    if has_no_start or event.runs_only_once or not event.file:
+        return []
+    return [Result(CHECK, f"the job {event.job} {when}", outcome, cause, follows=(id_of(JOB, event.job),))]

@@ -1,0 +1,59 @@
+"""Describe what was found so that the same defect gets the same text on every deployment."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from nomad_testkit.errors import stable
+from nomad_testkit.redaction import redact
+from nomad_testkit.results.result import Result
+
+_HOST = re.compile(r"(?:[\w.-]+ )?\(i-[0-9a-f]{8,17}[^()]*\)|\bi-[0-9a-f]{8,17}(?: \([\d.]+\))?|\b[a-z][\w-]*-\d+\b")
+_GENERATED = re.compile(r"(?<=[_-])[0-9a-f]{6,}(-[0-9a-f]+)*\b")
+_SMALL_NUMBER = re.compile(r"(?<![\w.:-])(\d{1,4})(?![\w-]|[.:]\d| s\b)")
+_SEVERAL = re.compile(r"#((, | and )#)+")
+_LONGEST = 160
+
+
+def value_of(text: str, *, with_numbers: bool = False) -> str:
+    """Return a text without secrets, hosts, ids, times and counts; `with_numbers` keeps those such as a status.
+
+    >>> value_of("2 peers on web-0 (i-0a1b2c3d4e, 10.0.3.7), web-1")
+    '# peers on #'
+    >>> value_of("10.0.3.7:8080 sent 503 after 1.5 s", with_numbers=True)
+    '# sent 503 after # s'
+    """
+    text = _HOST.sub("#", _GENERATED.sub("#", redact(text)))
+    pieces = _SMALL_NUMBER.split(text) if with_numbers else [text]
+    pieces[::2] = [stable(piece) for piece in pieces[::2]]
+    line = "".join(filter(str.isprintable, _SEVERAL.sub("#", " ".join(pieces)))).strip()
+    return line if len(line) <= _LONGEST else f"{line[:_LONGEST]}... ({digest(line)})"
+
+
+def digest(text: str) -> str:
+    """Return a checksum that tells two texts apart, and is too short to reveal a secret in them."""
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:4]
+
+
+def places_of(roles: Mapping[str, Sequence[str]]) -> dict[str, str]:
+    """Name each group by its roles, which stay if it is renamed; `roles` has the groups of each role.
+
+    >>> places_of({"nomad_servers": ["control"], "nomad_clients": ["web", "gpu"]})
+    {'control': 'nomad_servers', 'web': 'web', 'gpu': 'gpu'}
+    """
+    groups = [group for some in roles.values() for group in some]
+    names = {group: "+".join(role for role in roles if group in roles[role]) for group in groups}
+    counts = Counter(names.values())
+    return {group: name if counts[name] == 1 else _GENERATED.sub("#", group) for group, name in names.items()}
+
+
+def located(result: Result, places: Mapping[str, str]) -> Result:
+    """Add the places of its hosts to a result's values, so that an acceptance for one group covers no other."""
+    found = sorted({places[host] for host in result.hosts if host in places})
+    if not found:
+        return result
+    return replace(result, values=tuple(f"on {place}: {value}" for place in found for value in result.values))

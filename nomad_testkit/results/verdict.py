@@ -1,0 +1,133 @@
+"""Decide a night from its plan, its results, the last good night's, and the acceptances. Nothing here does I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import date
+
+from nomad_testkit.results.acceptances import Accepted, accepting
+from nomad_testkit.results.result import CHECK, FAILED, JOB, NOT_JUDGED, TEST, Result, id_of, merged, severity
+
+GONE = "gone"
+_REMEMBERED = (TEST, JOB, CHECK)
+_EXPECTED_AGAIN = (TEST, JOB)
+"""A test chooses its checks by what the cluster has, so a check is lost only if the test says that it left it out."""
+_REMEDY = "Restore it, or accept the loss if it is intended."
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """What `judge` has decided."""
+
+    results: Sequence[Result]
+    """Tonight's, one for each id."""
+    failures: Sequence[Result]
+    """The failures and losses that are not accepted."""
+    accepted: Sequence[tuple[Result, Sequence[Accepted]]]
+    missing: Sequence[str]
+    """The planned tests without a whole result."""
+    excused: Sequence[Result]
+    """What the last good night has judged, and this machine cannot."""
+    spent: Sequence[Accepted]
+    expired: Sequence[Accepted]
+    remembered: Sequence[Result]
+    """What a later night has to judge again, if this one becomes the last good one."""
+
+    @property
+    def passed(self) -> bool:
+        """Whether nothing has failed or is lost, or all of that is accepted."""
+        return not self.failures
+
+    @property
+    def is_releasable(self) -> bool:
+        """Whether it has passed with all planned tests."""
+        return self.passed and not self.missing
+
+
+def judge(
+    planned: Iterable[str],
+    tonight: Sequence[Result],
+    earlier: Sequence[Result],
+    acceptances: Sequence[Accepted],
+    today: date,
+) -> Verdict:
+    """Judge a night. `planned` are the subjects of its tests, and `earlier` is what the last good night remembered."""
+    results = {one.id: one for one in merged(tonight)}
+    before = {one.id: one for one in earlier}
+    missing = [subject for subject in planned if not _is_whole(results.get(id_of(TEST, subject)), results)]
+    # In a part of a night, or without a cluster, the absence of a result says nothing.
+    has_seen_all = not missing and not any(one.is_fatal for one in results.values())
+
+    objections = [one for one in tonight if one.outcome == FAILED]
+    unjudged = merged(one for one in tonight if one.outcome == NOT_JUDGED and one.id in before)
+    objections += [_no_longer_judged(one) for one in unjudged if not one.excuse]
+    if has_seen_all:
+        objections += [_gone(one) for one in earlier if one.id not in results and _is_expected_again(one)]
+    objections = _without_consequences(objections)
+
+    # Before they are merged: a job may fail in one test, and not be judged in another.
+    failures = merged(_as_failure(one) for one in objections if not accepting(one, acceptances, today))
+    covered = merged(_as_failure(one) for one in objections if accepting(one, acceptances, today))
+    excused = [one for one in unjudged if one.excuse]
+    expired = [one for one in acceptances if one.is_expired(today)]
+    unused = [one for one in acceptances if one.id and one not in expired and not _is_used(one, objections, today)]
+    return Verdict(
+        results=list(results.values()),
+        failures=failures,
+        accepted=[(one, _used_for(one.id, objections, acceptances, today)) for one in covered],
+        missing=missing,
+        excused=excused,
+        spent=unused if has_seen_all else [],
+        expired=expired,
+        remembered=[*remembered(tonight), *(before[one.id] for one in excused)],
+    )
+
+
+def remembered(results: Sequence[Result]) -> list[Result]:
+    """Return the tests, jobs and checks that were judged everywhere, without any text but their subjects."""
+    unjudged = {one.id for one in results if one.outcome == NOT_JUDGED}
+    judged = merged(one for one in results if one.kind in _REMEMBERED and one.id not in unjudged)
+    return [Result(one.kind, one.subject, one.outcome) for one in judged]
+
+
+def _is_whole(test: Result | None, results: Mapping[str, Result]) -> bool:
+    return test is not None and all(part in results for part in test.parts)
+
+
+def _is_expected_again(earlier: Result) -> bool:
+    return earlier.kind in _EXPECTED_AGAIN and earlier.outcome != FAILED
+
+
+def _no_longer_judged(result: Result) -> Result:
+    cause = f"{result.kind}s: {result.subject} was judged on the last good night, and is not tonight: {result.cause}"
+    return replace(result, cause=cause, remedy=_REMEDY, values=(NOT_JUDGED,), is_loss=True)
+
+
+def _gone(earlier: Result) -> Result:
+    cause = f"{earlier.kind}s: {earlier.subject} passed on the last good night, and is gone"
+    return Result(earlier.kind, earlier.subject, NOT_JUDGED, cause, _REMEDY, (GONE,), is_loss=True)
+
+
+def _as_failure(objection: Result) -> Result:
+    return replace(objection, outcome=FAILED)
+
+
+def _without_consequences(objections: Sequence[Result]) -> list[Result]:
+    """Leave out what only follows from another objection, such as the test that has met a defect."""
+    worst = {one.id: severity(one) for one in merged(objections)}
+
+    def is_explained(result: Result) -> bool:
+        others = set(result.follows) - {result.id}
+        return any(worst.get(other, 0) >= severity(result) for other in others)
+
+    return [one for one in objections if not is_explained(one)]
+
+
+def _is_used(acceptance: Accepted, objections: Iterable[Result], today: date) -> bool:
+    return any(acceptance.covers(one, value, today) for one in objections for value in one.values)
+
+
+def _used_for(id: str, objections: Sequence[Result], acceptances: Sequence[Accepted], today: date) -> list[Accepted]:
+    own = [one for one in objections if one.id == id]
+    return [one for one in acceptances if _is_used(one, own, today)]
