@@ -2,40 +2,46 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from nomad_testkit.audit import Finding
-from nomad_testkit.baseline.comparison import Difference, has_finding
-from nomad_testkit.baseline.record import OBSERVATION, Record, read_record
-from nomad_testkit.settings import Settings
+from nomad_testkit.baseline.comparison import has_finding
+from nomad_testkit.baseline.difference import Difference
+from nomad_testkit.baseline.record import OBSERVATION, Record
+from nomad_testkit.baseline.renaming import without_log_text
+from nomad_testkit.results.acceptances import EVERY_LOSS, accepting, utc_today
+from nomad_testkit.results.result import Result
 
 
 @dataclass(frozen=True)
 class Acceptance:
-    """Which losses of a rollout are intended: all, or those that a reviewed baseline has too. By default none."""
+    """What does not fail a rollout: a loss that a reviewed baseline has too, and what is accepted."""
 
     everything: bool = False
+    """Whether all losses are accepted."""
     baseline: Record | None = None
+    tolerates: Callable[[Result], bool] = lambda result: False
+    """Returns whether the project has accepted a failure."""
 
-    @classmethod
-    def of(cls, settings: Settings) -> Acceptance:
-        """Return what the settings accept. Raise UsageError if their baseline cannot be read."""
-        file = settings.baseline
-        return cls(settings.accept_losses, read_record(file) if file and file.exists() else None)
+    def accepts(self, result: Result) -> bool:
+        """Return whether a failure is accepted."""
+        return self.tolerates(result) or bool(self.everything and accepting(result, [EVERY_LOSS], utc_today()))
 
     def covers(self, loss: Difference) -> bool:
         """Return whether a loss is intended."""
-        if self.everything:
-            return True
-        group = self.baseline.groups.get(loss.group) if self.baseline else None
+        return self._is_reviewed(loss) or self.accepts(loss.result())
+
+    def _is_reviewed(self, loss: Difference) -> bool:
+        group = without_log_text(self.baseline).groups.get(loss.group) if self.baseline else None
         if group is None or group.why_unseen(loss.section):
             return False
         if loss.section == OBSERVATION:
             return bool(group.why_unseen(loss.key))
+        if loss.hosts and loss.key in (group.uneven or {}).get(loss.section, ()):
+            return True
         return group.sections.get(loss.section, {}).get(loss.key) == loss.new
 
     def covers_finding(self, finding: Finding) -> bool:
-        """Return whether a new finding is intended."""
-        return self.everything or (
-            self.baseline is not None and has_finding(self.baseline, finding.rule, finding.found)
-        )
+        """Return whether the reviewed baseline has a finding."""
+        return self.baseline is not None and has_finding(self.baseline, finding.rule, finding.found)

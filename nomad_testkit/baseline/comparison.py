@@ -2,77 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 
+from nomad_testkit.baseline.difference import PROBLEMS, Difference
 from nomad_testkit.baseline.losses import is_loss, is_same, is_set
 from nomad_testkit.baseline.record import (
     AT_TIMES,
     CONFIG,
-    ERRORS,
     FINDINGS,
     LIMITS,
+    MASKED,
     METRICS,
     NODE,
     OBSERVATION,
+    OF_EACH_HOST,
     SUITES,
     TASK,
     TASK_STARTS,
-    WARNINGS,
+    UNITS,
     Facts,
     Group,
     Record,
     Value,
     kind_of,
 )
+from nomad_testkit.baseline.renaming import renamed_units, with_units, without_log_text
 from nomad_testkit.baseline.sources.agents import VERSION, respelled
 from nomad_testkit.baseline.sources.findings import is_new, known_as, rule_of
-from nomad_testkit.baseline.wording import in_words
-from nomad_testkit.errors import Cause, CheckFailed
-
-REMEDY = "Restore it. If the loss is intended, run the night once with --accept-losses."
-_PROBLEMS = (ERRORS, WARNINGS, FINDINGS)
-_MOST_ALIKE = 3
-"""So many facts of one section that are gone or new get a line each; more share one."""
-
-
-@dataclass(frozen=True)
-class Difference:
-    """One fact that differs; a value is None in the record that does not have it."""
-
-    group: str
-    section: str
-    key: str
-    old: Value
-    new: Value
-    is_loss: bool
-    detail: str = ""
-    """The log line or finding behind it, if the record has just been made."""
-
-    @property
-    def change(self) -> str:
-        """What has happened to it, in words."""
-        if self.old is None:
-            return "is new" if self.new is True else f"is new: {in_words(self.new)}"
-        if self.new is None:
-            return "is gone" if self.old is True else f"is gone, was {in_words(self.old)}"
-        old, new = in_words(self.old), in_words(self.new)
-        return "has another value" if old == new else f"was {old}, is {new}"
-
-    def __str__(self) -> str:
-        if self.section == FINDINGS and self.old is None and self.detail:  # its key only repeats the finding
-            return f"{FINDINGS}: {rule_of(self.key)} is new: {self.detail}"
-        detail = f": {self.detail}" if self.detail else ""
-        return f"{self.section}: {self.key} {self.change}{detail}"
-
-    def cause(self) -> Cause:
-        """Return it as the cause of a failure."""
-        return Cause("loss", f"{self.section}: {self.key}", self.group, REMEDY)
-
-    def describe(self) -> dict[str, Any]:
-        """Return it as JSON types."""
-        return {"group": self.group, "section": self.section, "key": self.key, "old": self.old, "new": self.new}
 
 
 @dataclass(frozen=True)
@@ -104,6 +61,7 @@ def compare(old: Record, new: Record) -> Comparison:
         why = f"the baseline is of the example {old.example}, not of {new.example}"
         loss = Difference("all hosts", OBSERVATION, "the cluster", True, None, is_loss=True, detail=why)
         return Comparison([loss], [f"everything: {why}"], is_of_another_cluster=True)
+    old, new = without_log_text(old), without_log_text(new)
     not_compared: list[str] = []
     partners = _partners(old, new)
     gone = sorted(old.groups.keys() - partners.values() - {SUITES})
@@ -114,22 +72,57 @@ def compare(old: Record, new: Record) -> Comparison:
             if name != SUITES:
                 differences.append(Difference(name, "hosts", "the group", None, True, is_loss=False))
             continue
-        earlier = old.groups[partners[name]]
-        differences += _of_hosts(name, earlier, group)
-        for section in sorted({*earlier.sections, *group.sections}):
-            if why := group.why_unseen(section) or earlier.why_unseen(section):
-                not_compared.append(f"{section} on {name}: {why}")
-                # Otherwise whatever hides a section would also hide its losses, from this night and all later ones.
-                if _was_observed(section, earlier):
-                    differences.append(Difference(name, OBSERVATION, section, True, None, is_loss=True, detail=why))
-                continue
-            for key, before, now in _changes(section, earlier, group):
-                lost = is_loss(section, key, before, now) and not _is_explained(
-                    section, key, earlier, group, is_resized
-                )
-                detail = new.details.get((name, section, key), "")
-                differences.append(Difference(name, section, key, before, now, lost, detail))
+        found = _of_group(name, old.groups[partners[name]], group, is_resized)
+        not_compared += found.not_compared
+        for one in found.differences:
+            detail = one.detail or new.details.get((name, one.section, one.key), "")
+            differences.append(replace(one, detail=detail))
     return Comparison(differences, not_compared)
+
+
+def _of_group(name: str, old: Group, new: Group, is_resized: bool) -> Comparison:
+    differences, not_compared = list(_of_hosts(name, old, new)), []
+    renamed = renamed_units(old, new)
+    differences += [Difference(name, UNITS, f"the name of {unit}", unit, now, False) for unit, now in renamed.items()]
+    old = with_units(old, renamed)
+    for section in sorted({*old.sections, *new.sections}):
+        if why := new.why_unseen(section) or old.why_unseen(section):
+            not_compared.append(f"{section} on {name}: {why}")
+        of_all = list(_of_section(name, section, old, new, is_resized))
+        of_some = _lost_on_some_hosts(name, section, old, new, {one.key for one in of_all if one.is_loss})
+        differences += [one for one in of_all if all(one.key != loss.key for loss in of_some)]
+        differences += of_some
+    return Comparison(differences, not_compared)
+
+
+def _of_section(name: str, section: str, old: Group, new: Group, is_resized: bool) -> Iterator[Difference]:
+    if why := new.why_unseen(section) or old.why_unseen(section):
+        # Otherwise whatever hides a section would also hide its losses, from this night and all later ones.
+        if _was_observed(section, old):
+            yield Difference(name, OBSERVATION, section, True, None, is_loss=True, detail=why)
+        return
+    for key, before, now in _changes(section, old, new):
+        if section == UNITS and new.definitions.get(key) == MASKED:
+            yield Difference(name, section, key, "active", MASKED, is_loss=False)
+        else:
+            lost = is_loss(section, key, before, now) and not _is_explained(section, key, old, new, is_resized)
+            yield Difference(name, section, key, before, now, lost)
+
+
+def _lost_on_some_hosts(name: str, section: str, old: Group, new: Group, known: Collection[str]) -> list[Difference]:
+    """Compare each host alone with what all hosts had; the `known` keys are losses of the whole group already."""
+    if kind_of(section) not in OF_EACH_HOST:
+        return []
+    if not any(old.is_on_every_host(section, key) for key in old.sections.get(section, {})):
+        return []
+    losses: dict[str, Difference] = {}
+    for host, member in new.members.items():
+        alone = replace(member, definitions=new.definitions)
+        for one in _of_section(name, section, old, alone, is_resized=False):
+            if one.is_loss and one.key not in known and old.is_on_every_host(section, one.key):
+                first = losses.get(one.key, one)
+                losses[one.key] = replace(first, hosts=(*first.hosts, host))
+    return list(losses.values())
 
 
 def _was_observed(section: str, group: Group) -> bool:
@@ -172,7 +165,7 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
         one, other = before.get(key), now.get(key)
         if is_same(one, other) or AT_TIMES in (one, other):
             continue
-        if kind in _PROBLEMS or is_set(one) or is_set(other):
+        if kind in PROBLEMS or is_set(one) or is_set(other):
             yield key, one, other
 
 
@@ -217,39 +210,6 @@ def _is_retired(key: str, now: Facts) -> bool:
         if not any(other.startswith(".".join(parts[:length]) + ".") for other in now):
             return part[:1].isupper()
     return False
-
-
-def lines(differences: Sequence[Difference]) -> list[str]:
-    """Describe differences. Groups with the same one share its line, and so do many alike facts of a section."""
-    groups: dict[str, list[str]] = {}
-    first: dict[str, Difference] = {}
-    for one in differences:
-        name = f"{one.section}: {one.key} {one.change}"
-        groups.setdefault(name, []).append(one.group)
-        first.setdefault(name, one)
-    alike: dict[tuple[str, str, str], list[Difference]] = {}
-    for name, one in first.items():
-        shares = one.change in ("is new", "is gone") and kind_of(one.section) not in _PROBLEMS
-        alike.setdefault((", ".join(groups[name]), one.section, one.change if shares else name), []).append(one)
-    found = []
-    for (hosts, section, change), some in alike.items():
-        if len(some) <= _MOST_ALIKE:
-            found += [f"on {hosts}, {one}" for one in some]
-        else:
-            examples = ", ".join(one.key for one in some[:_MOST_ALIKE])
-            found.append(f"on {hosts}, {section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}")
-    return found
-
-
-def require_no_loss(losses: Sequence[Difference], since: str) -> None:
-    """Raise CheckFailed with each loss; `since` names the earlier record."""
-    __tracebackhide__ = True
-    if not losses:
-        return
-    first, *others = lines(losses)
-    more = f" (and {len(others)} more)" if others else ""
-    message = [f"lost since {since}: {first}{more}", *(f"- {line}" for line in others), f"remedy: {REMEDY}"]
-    raise CheckFailed("\n".join(message)).with_causes([loss.cause() for loss in losses])
 
 
 def has_finding(record: Record, rule: str, found: str) -> bool:

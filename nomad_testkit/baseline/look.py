@@ -54,6 +54,7 @@ class Look:
     clock: float = 0.0
     """The host's time."""
     units: Sequence[shell.Unit] = ()
+    definitions: Mapping[str, str] = field(default_factory=dict)
     last_lines: dict[str, str] = field(default_factory=dict)
     """The end of each failed unit's journal."""
     logs: dict[str, list[logs.Kind]] = field(default_factory=dict)
@@ -150,6 +151,7 @@ def _through_shell(look: Look, cluster: Cluster, host: Host, probes: Mapping[str
     of_agents = {agent.unit for agent in running.values()}
     look.units = [unit for unit in every_unit if unit.name not in of_agents]
     look.sections[UNITS] = shell.active_units(look.units, general)
+    look.definitions = shell.definitions(output, look.units, general)
     look.sections[HOST] = shell.settings(output, general)
     for unit in look.units:
         if unit.is_wanted and unit.pid:

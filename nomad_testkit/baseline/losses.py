@@ -49,8 +49,6 @@ def is_loss(section: str, key: str, old: Value, new: Value) -> bool:
     if kind == JOBS and isinstance(old, int):
         # The status of a page. A job's file may have changed since, and with it its paths and who may read them.
         return old < HTTPStatus.BAD_REQUEST and isinstance(new, int) and new >= HTTPStatus.INTERNAL_SERVER_ERROR
-    if kind == JOBS:
-        return old == "works"
     if is_set(old) and not is_set(new):
         # For the kernel and for limits, 0 is a value like any other.
         return kind == CONFIG or new is None or isinstance(new, bool | str | list)

@@ -12,12 +12,14 @@ from nomad_testkit.baseline.record import (
     AT_TIMES,
     ERRORS,
     LIMITS,
+    OF_EACH_HOST,
     PORTS,
     TASK,
     UNITS,
     VARIES,
     WARNINGS,
     Facts,
+    Group,
     Value,
     kind_of,
 )
@@ -34,6 +36,7 @@ class HostFacts:
     sections: dict[str, dict[str, Value]] = field(default_factory=dict)
     details: dict[tuple[str, str], str] = field(default_factory=dict)
     unseen: dict[str, str] = field(default_factory=dict)
+    definitions: Mapping[str, str] = field(default_factory=dict)
     doubtful: set[tuple[str, str]] = field(default_factory=set)
     """The errors that occur now, and count if they recur."""
 
@@ -48,6 +51,7 @@ def over_time(looks: Sequence[Look]) -> HostFacts:
     """Return the facts of the last look; what the one before it contradicts is seen only at times."""
     last, before = looks[-1], looks[-2:][0]
     found = HostFacts({name: dict(facts) for name, facts in last.sections.items()}, unseen=dict(last.unseen))
+    found.definitions = last.definitions
     for section in _COME_AND_GO:
         if section in last.sections and section in before.sections:
             for key in last.sections[section].keys() ^ before.sections[section].keys():
@@ -90,6 +94,27 @@ def over_hosts(hosts: Sequence[Mapping[str, Facts]]) -> dict[str, dict[str, Valu
             for key, value in facts.items():
                 values.setdefault(section, {}).setdefault(key, []).append(value)
     return {section: {key: _common(section, found) for key, found in keys.items()} for section, keys in values.items()}
+
+
+def as_group(hosts: Mapping[str, HostFacts], roles: tuple[str, ...]) -> Group:
+    """Return the facts of a group from those of its hosts, by their names."""
+    facts = list(hosts.values())
+    sections = over_hosts([one.sections for one in facts])
+    uneven: dict[str, list[str]] = {}
+    for section in (section for section in sections if kind_of(section) in OF_EACH_HOST):
+        for key, common in sections[section].items():
+            values = [one.sections.get(section, {}).get(key) for one in facts]
+            if is_set(common) and any(value == AT_TIMES or not is_set(value) for value in values):
+                uneven.setdefault(section, []).append(key)
+    return Group(
+        sections=sections,
+        hosts=len(facts),
+        roles=roles,
+        unseen=unseen_on(facts),
+        uneven=uneven,
+        definitions=dict(set.intersection(*(set(one.definitions.items()) for one in facts))),
+        members={name: Group(one.sections, 1, roles, one.unseen) for name, one in hosts.items()},
+    )
 
 
 def unseen_on(hosts: Sequence[HostFacts]) -> dict[str, str]:

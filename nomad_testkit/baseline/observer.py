@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, TypeVar
 from nomad_testkit.audit import Report, audit
 from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.baseline import merging
-from nomad_testkit.baseline.comparison import Comparison, Difference, compare
+from nomad_testkit.baseline.comparison import Comparison, compare
+from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.look import Look, agents_of, general_for, look_at, metrics_of, metrics_section
 from nomad_testkit.baseline.record import (
     AT_TIMES,
@@ -27,6 +28,7 @@ from nomad_testkit.baseline.record import (
     kind_of,
     recorded_name,
 )
+from nomad_testkit.baseline.renaming import without_log_text
 from nomad_testkit.baseline.sources import findings
 from nomad_testkit.checks.probe_tasks import STARTS, Started, one_client_a_group, started
 from nomad_testkit.cluster.check import NotLookedAt
@@ -80,7 +82,7 @@ class Observer:
         self, old: Record, *, within: float = LOSS_SECONDS, is_intended: Callable[[Difference], bool] | None = None
     ) -> Comparison:
         """Compare the cluster with a record; look again while a lost fact may be late, or a new error may recur."""
-        deadline = Deadline.after(within)
+        deadline, old = Deadline.after(within), without_log_text(old)
         while True:
             found = compare(old, self.record())
             losses = [loss for loss in found.losses if not (is_intended and is_intended(loss))]
@@ -102,14 +104,9 @@ class Observer:
         details: dict[tuple[str, str, str], str] = {}
         roles = asdict(self._cluster.roles)
         for name in dict.fromkeys(host.instance.group for host in self._hosts):
-            facts = [self._facts_of(host) for host in self._hosts if host.instance.group == name]
-            groups[name] = Group(
-                sections=merging.over_hosts([one.sections for one in facts]),
-                hosts=len(facts),
-                roles=tuple(role for role in roles if name in roles[role]),
-                unseen=merging.unseen_on(facts),
-            )
-            for one in facts:
+            facts = {host.name: self._facts_of(host) for host in self._hosts if host.instance.group == name}
+            groups[name] = merging.as_group(facts, tuple(role for role in roles if name in roles[role]))
+            for one in facts.values():
                 for (section, key), text in one.details.items():
                     details[name, section, key] = text
         return Record(groups, self._cluster.target.name, recorded_name(self._cluster.example), details)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,6 +12,7 @@ from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.ownership import replace_user_file
 from nomad_testkit.files.private import private_folder
+from nomad_testkit.results.result import FAILED, PASSED, Result
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.example import Example
@@ -28,6 +29,9 @@ CONFIG, NODE, METRICS, UNITS, LIMITS = "config", "node", "metrics", "units", "li
 PORTS, ROUTES, HOST, TASK, ERRORS, WARNINGS = "ports", "routes", "host", "task", "errors", "warnings"
 FIREWALL, FINDINGS, JOBS = "firewall", "findings", "jobs"
 """The kinds of facts. A section's name is its kind, and then whose facts they are, as in ``config nomad``."""
+OF_EACH_HOST = (CONFIG, NODE, UNITS, LIMITS, PORTS, ROUTES, FIREWALL, HOST)
+"""The kinds of facts that a host has whether or not it is the leader, or runs the probes."""
+MASKED = "masked"
 TASK_STARTS = "it starts"
 """The key of the fact that a probe task runs."""
 OBSERVATION = "observation"
@@ -60,6 +64,32 @@ class Group:
     roles: tuple[str, ...] = ()
     unseen: Mapping[str, str] = field(default_factory=dict)
     """Why a section, or all of a kind, could not be observed."""
+    uneven: Mapping[str, Sequence[str]] | None = None
+    """By section, the facts that only some hosts had. None if that is unknown, as in the records of release 0.6."""
+    definitions: Mapping[str, str] = field(default_factory=dict)
+    """A checksum of what each of the team's units does, and MASKED for a masked timer of the distribution."""
+    members: Mapping[str, Group] = field(default_factory=dict, compare=False, repr=False)
+    """Each host alone, by its name. It is not stored."""
+
+    def is_on_every_host(self, section: str, key: str) -> bool:
+        """Return whether all hosts are known to have had one of its facts."""
+        if self.uneven is None:
+            return self.hosts == 1
+        return key not in self.uneven.get(section, ())
+
+    def describe(self) -> dict[str, Any]:
+        """Return it as JSON types."""
+        described: dict[str, Any] = {
+            "hosts": self.hosts,
+            "roles": list(self.roles),
+            "unseen": dict(sorted(self.unseen.items())),
+            "sections": {key: dict(sorted(facts.items())) for key, facts in sorted(self.sections.items())},
+        }
+        if self.uneven is not None:
+            described["uneven"] = {section: sorted(keys) for section, keys in sorted(self.uneven.items())}
+        if self.definitions:
+            described["definitions"] = dict(sorted(self.definitions.items()))
+        return described
 
     def why_unseen(self, section: str) -> str:
         """Return why a section could not be observed; empty if it was."""
@@ -75,19 +105,16 @@ class Record:
     example: str = ""
     details: Mapping[tuple[str, str, str], str] = field(default_factory=dict, compare=False, repr=False)
     """For a fact, by its group, section and key, the log line or remedy that explains it. It is not stored."""
+    results: Sequence[Result] = ()
+    """The tests, jobs and checks that its night has judged."""
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, in an order that keeps the changes of its file small."""
-        groups = {
-            name: {
-                "hosts": group.hosts,
-                "roles": list(group.roles),
-                "unseen": dict(sorted(group.unseen.items())),
-                "sections": {key: dict(sorted(facts.items())) for key, facts in sorted(group.sections.items())},
-            }
-            for name, group in sorted(self.groups.items())
-        }
-        return {"target": self.target, "example": self.example, "groups": groups}
+        groups = {name: group.describe() for name, group in sorted(self.groups.items())}
+        results: dict[str, dict[str, str]] = {}
+        for one in sorted(self.results, key=lambda one: (one.kind, one.subject)):
+            results.setdefault(one.kind, {})[one.subject] = one.outcome
+        return {"target": self.target, "example": self.example, "groups": groups, "results": results}
 
     @classmethod
     def from_description(cls, facts: Mapping[str, Any]) -> Record:
@@ -98,12 +125,19 @@ class Record:
                 hosts=int(group.get("hosts", 0)),
                 roles=tuple(group.get("roles", ())),
                 unseen=dict(group.get("unseen", {})),
+                uneven={key: list(keys) for key, keys in group["uneven"].items()} if "uneven" in group else None,
+                definitions=dict(group.get("definitions", {})),
             )
             for name, group in facts["groups"].items()
         }
         if not groups:
             raise ValueError("it has no group of hosts")
-        return cls(groups, str(facts.get("target", "")), str(facts.get("example", "")))
+        results = tuple(
+            Result(kind, subject, FAILED if outcome == FAILED else PASSED)
+            for kind, outcomes in facts.get("results", {}).items()
+            for subject, outcome in outcomes.items()
+        )
+        return cls(groups, str(facts.get("target", "")), str(facts.get("example", "")), results=results)
 
 
 def _facts(section: str, stored: Mapping[str, Any]) -> Facts:

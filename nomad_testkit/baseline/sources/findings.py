@@ -6,8 +6,10 @@ import re
 from collections.abc import Iterable, Mapping
 
 from nomad_testkit.audit import rules
+from nomad_testkit.audit.result import Entry
 from nomad_testkit.baseline.record import AT_TIMES, Value
 from nomad_testkit.baseline.wording import general
+from nomad_testkit.results.result import FINDING, Outcome, Result
 
 _NUMBER = re.compile(r"(?<![\w./-])\d+(?![\w-]|\.\w)")
 _VARYING = re.compile(r"(?<![\w.-])(v?\d[\d.:+-]*[a-z]{0,3}|i-[0-9a-f]+|[a-z_]+-\d+)(?![\w-]|\.\w)")
@@ -30,6 +32,12 @@ def key_of(rule: str, found: str) -> str:
 def rule_of(key: str) -> str:
     """Return the rule in a key of `key_of`."""
     return key.partition(": ")[0]
+
+
+def finding_result(entry: Entry, outcome: Outcome) -> Result:
+    """Return a finding as a result. The comparison gives the same finding the same id."""
+    value = key_of(entry.rule, entry.found)
+    return Result(FINDING, entry.rule, outcome, str(entry), entry.remedy, (value,), hosts=entry.hosts)
 
 
 def not_checked(rule: str) -> dict[str, Value]:

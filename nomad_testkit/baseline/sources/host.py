@@ -8,9 +8,9 @@ import stat
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from nomad_testkit.baseline.record import AT_TIMES, Facts, Value
+from nomad_testkit.baseline.record import AT_TIMES, MASKED, Facts, Value
 from nomad_testkit.baseline.sources.agents import General
-from nomad_testkit.baseline.wording import safe_key, shown
+from nomad_testkit.baseline.wording import checksum, safe_key, shown
 from nomad_testkit.cluster.container_units import needs_a_machine
 from nomad_testkit.files import scripts
 
@@ -40,6 +40,7 @@ _OF_NO_USE = re.compile(
     r"|LOGNAME|SHELL|SHLVL|(OLD)?PWD|_"
 )
 """The probe's own variables, and those that a supervisor or a shell has meant for the agent."""
+_ONLY_A_NAME = re.compile(r"\s*([#;]|(Description|Documentation|SyslogIdentifier|Alias|Unit)\s*=)")
 _FIRST_RANDOM_PORT = 32768
 _OF_A_SESSION = re.compile(r"(user|user-runtime-dir|ssh|sshd|getty|serial-getty|systemd-coredump)@.*|run-.*")
 _OF_TASKS = re.compile(r"\bdev (nomad|veth|br-|cni)")
@@ -113,6 +114,19 @@ def active_units(units: Iterable[Unit], general: General) -> Facts:
         if unit.is_wanted and not unit.is_down and state in ("active", "activating", "reloading"):
             facts[safe_key(general(unit.name))] = True if state == "active" and not unit.is_on_demand else AT_TIMES
     return facts
+
+
+def definitions(output: Output, units: Iterable[Unit], general: General) -> dict[str, str]:
+    """Return a checksum of each of the team's units that a new name does not change, and the masked timers."""
+    found = dict.fromkeys(output.get("masked", "").split(), MASKED)
+    for unit in units:
+        # Two timers with one schedule differ in what they start, and two instances of a template in their names.
+        names = [unit.name, *unit.properties.get("Triggers", "").split()]
+        lines = [line for name in names for line in output.get(f"definition {name}", "").splitlines()]
+        if settings := [line for line in lines if line.strip() and not _ONLY_A_NAME.match(line)]:
+            text = "\n".join([unit.name.partition("@")[2], *settings])
+            found[safe_key(general(unit.name))] = checksum(general(text), 4)
+    return found
 
 
 def process_limits(output: Output, process: object) -> dict[str, Value]:

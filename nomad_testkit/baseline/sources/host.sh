@@ -43,7 +43,7 @@ section container; cat /run/systemd/container
 section units
 units=$(systemctl list-units --all --type=service,timer,socket,path --plain --no-legend | cut -d ' ' -f 1)
 properties=Id,LoadState,ActiveState,SubState,UnitFileState,FragmentPath,Transient,MainPID,NRestarts,TasksMax,MemoryMax
-properties=$properties,TriggeredBy,BusName,WantedBy
+properties=$properties,Triggers,TriggeredBy,BusName,WantedBy
 # shellcheck disable=SC2086
 shown=$(systemctl show -p $properties -- $units); echo "$shown"
 section default-tasks; systemctl show -p DefaultTasksMax --value
@@ -57,6 +57,14 @@ for unit in $(echo "$shown" | awk -v RS= '
     match($0, /(^|\n)Id=[^\n]*/); id = substr($0, RSTART, RLENGTH); sub(/.*Id=/, "", id); print id
   }'); do
   section "journal $unit"; journalctl -b -q --no-pager -o short-unix -n 200 -u "$unit" | tail -c 32768
+  section "definition $unit"; systemctl cat -- "$unit"
+done
+section masked
+for link in /etc/systemd/system/*.timer; do
+  [ "$(readlink "$link")" = /dev/null ] || continue
+  for file in "/lib/systemd/system/${link##*/}" "/usr/lib/systemd/system/${link##*/}"; do
+    if [ -f "$file" ] && { dpkg -S "$file" || rpm -qf "$file"; } >/dev/null; then echo "${link##*/}"; break; fi
+  done
 done
 section user-data; tail -c 65536 /var/log/cloud-init-output.log
 

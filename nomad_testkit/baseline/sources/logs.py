@@ -70,8 +70,15 @@ def agent_kinds(messages: Sequence[Message], since: float, general: General) -> 
         own = [one for one in alike if not (_OF_A_REQUEST.search(one.text) or _OF_LOAD.search(one.text))]
         is_error = alike[0].level >= Level.ERROR or bool(_LEFT_OUT.search(name))
         is_current = any(one.at >= since for one in own)
-        kinds.append(Kind(name, is_error, at_start or _recurs(own, since), is_current, redact(alike[-1].text)))
+        kinds.append(
+            Kind(message_key(name), is_error, at_start or _recurs(own, since), is_current, redact(alike[-1].text))
+        )
     return kinds
+
+
+def message_key(template: str) -> str:
+    """Return the checksum that stands for an agent's message, since any word of it may be a secret; a key stays."""
+    return template if re.fullmatch(r"message [0-9a-f]{4}", template) else f"message {checksum(template, 4)}"
 
 
 def program_kinds(messages: Sequence[Message], since: float, general: General) -> list[Kind]:

@@ -9,11 +9,14 @@ import pytest
 
 from nomad_testkit.audit import Finding
 from nomad_testkit.baseline.acceptance import Acceptance
-from nomad_testkit.baseline.comparison import compare, has_finding, lines, require_no_loss
-from nomad_testkit.baseline.record import AT_TIMES, VARIES, Group, Record, read_record, write_record
+from nomad_testkit.baseline.comparison import compare, has_finding
+from nomad_testkit.baseline.difference import lines, require_no_loss
+from nomad_testkit.baseline.merging import HostFacts, as_group
+from nomad_testkit.baseline.record import AT_TIMES, MASKED, VARIES, Group, Record, read_record, write_record
 from nomad_testkit.baseline.sources.agents import configuration
 from nomad_testkit.baseline.sources.findings import facts_of, not_checked
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED
+from nomad_testkit.baseline.sources.logs import message_key
 from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.scenarios.rollout.rehearsal import new_findings
 
@@ -77,8 +80,8 @@ def outcome(old: Record, new: Record) -> str:
         ("errors sweeper.service", "a failure", AT_TIMES, True, SAME),
         ("errors sweeper.service", "a failure", True, ABSENT, LISTED),
         ("warnings nomad", "[WARN] deprecated", ABSENT, True, LISTED),
-        ("jobs", "web", "works", "not judged", LOSS),
-        ("jobs", "web", "not judged", ABSENT, LISTED),
+        ("jobs", "web: /", 200, 503, LOSS),
+        ("jobs", "web: /", 200, ABSENT, LISTED),
     ],
 )
 def test_a_change_is_judged_by_its_kind(section: Any, key: Any, old: Any, new: Any, expected: Any) -> None:
@@ -238,3 +241,48 @@ def test_an_oversized_record_is_not_read(tmp_path: Path) -> None:
         opened.truncate(17 << 20)
     with pytest.raises(UsageError, match="found more than 16 MiB"):
         read_record(file)
+
+
+def of_hosts(*hosts: Any, **definitions: str) -> Record:
+    facts = {f"web-{number}": HostFacts(one, definitions=definitions) for number, one in enumerate(hosts)}
+    return Record({"web": as_group(facts, ("nomad_clients",))})
+
+
+@pytest.mark.parametrize(
+    ("section", "had", "has", "is_lost"),
+    [
+        ("units", True, None, True),
+        ("units", True, AT_TIMES, False),
+        ("node", "payments", "", True),
+        ("node", "payments", "billing", False),
+        ("ports", [ANYWHERE], ["loopback"], True),
+        ("config nomad", True, False, True),
+        ("metrics nomad", True, None, False),
+    ],
+)
+def test_a_loss_on_some_hosts_names_them(section: str, had: Any, has: Any, is_lost: bool) -> None:
+    sound, other = {section: {"a": had}}, {section: {} if has is None else {"a": has}}
+    before, after = of_hosts(sound, sound, sound), of_hosts(other, sound, other)
+    losses = compare(Record.from_description(before.describe()), after).losses
+    assert [loss.hosts for loss in losses] == ([("web-0", "web-2")] if is_lost else [])
+    assert compare(Record.from_description(after.describe()), of_hosts(sound, other, other)).differences == []
+
+
+@pytest.mark.parametrize(
+    ("units", "definitions", "expected"),
+    [
+        ({"b": True}, {"b": "1f"}, LISTED),
+        ({"b": True}, {"b": "2e"}, LOSS),
+        ({}, {"b": "1f"}, LOSS),
+        ({}, {"a": MASKED}, LISTED),
+        ({}, {}, LOSS),
+    ],
+)
+def test_a_renamed_unit_or_a_masked_timer_is_no_loss(units: Any, definitions: Any, expected: str) -> None:
+    assert outcome(of_hosts({"units": {"a": True}}, a="1f"), of_hosts({"units": units}, **definitions)) == expected
+
+
+def test_a_message_that_was_stored_as_text_equals_its_checksum() -> None:
+    text = "[WARN] login with plumtree failed"
+    assert "plumtree" not in message_key(text)
+    assert outcome(*(record({"errors nomad": {key: True}}) for key in (text, message_key(text)))) == SAME

@@ -1,0 +1,127 @@
+"""One fact that differs between two records: in words, as a result, and as an error."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from nomad_testkit.baseline.record import ERRORS, FINDINGS, WARNINGS, Value, kind_of
+from nomad_testkit.baseline.sources.findings import rule_of
+from nomad_testkit.baseline.sources.host import INHERITED
+from nomad_testkit.baseline.wording import in_words
+from nomad_testkit.errors import Cause, CheckFailed
+from nomad_testkit.results.of_errors import with_results
+from nomad_testkit.results.result import FACT, FAILED, FINDING, PASSED, Result
+
+REMEDY = "Restore it, or accept the loss if it is intended."
+PROBLEMS = (ERRORS, WARNINGS, FINDINGS)
+_MOST_ALIKE = 3
+"""So many facts of one section that are gone or new get a line each; more share one."""
+
+
+@dataclass(frozen=True)
+class Difference:
+    """One fact that differs; a value is None in the record that does not have it."""
+
+    group: str
+    section: str
+    key: str
+    old: Value
+    new: Value
+    is_loss: bool
+    detail: str = ""
+    """The log line or finding behind it, if the record has just been made."""
+    hosts: Sequence[str] = ()
+    """The hosts that have lost it, if others of the group have not."""
+
+    @property
+    def place(self) -> str:
+        """Its hosts, or else its group."""
+        return ", ".join(self.hosts) or self.group
+
+    @property
+    def change(self) -> str:
+        """What has happened to it, in words."""
+        if self.old is None:
+            return "is new" if self.new is True else f"is new: {in_words(self.new)}"
+        if self.new is None:
+            return "is gone" if self.old is True else f"is gone, was {in_words(self.old)}"
+        old, new = in_words(self.old), in_words(self.new)
+        return "has another value" if old == new else f"was {old}, is {new}"
+
+    def __str__(self) -> str:
+        if self.section == FINDINGS and self.old is None and self.detail:  # its key only repeats the finding
+            return f"{FINDINGS}: {rule_of(self.key)} is new: {self.detail}"
+        detail = f": {self.detail}" if self.detail else ""
+        return f"{self.section}: {self.key} {self.change}{detail}"
+
+    def cause(self) -> Cause:
+        """Return it as the cause of a failure."""
+        return Cause("loss", f"{self.section}: {self.key}", self.group, REMEDY)
+
+    def result(self) -> Result:
+        """Return it as a result, which has failed if it is a loss."""
+        kind, subject, value = FACT, f"{self.section}: {self.key}", self.change
+        if self.section == FINDINGS:
+            kind, subject = FINDING, rule_of(self.key)
+            value = self.key if self.old is None else f"{self.key} {self.change}"
+        elif str(self.old).endswith(INHERITED):  # it depends on the machine
+            value = f"is {in_words(self.new)}"
+        return Result(
+            kind,
+            subject,
+            FAILED if self.is_loss else PASSED,
+            cause=f"on {self.place}, {self}",
+            remedy=REMEDY if self.is_loss else "",
+            values=(f"{value}, on some hosts" if self.hosts else value,),
+            hosts=tuple(self.hosts) or (self.group,),
+            is_loss=self.is_loss,
+            differences=(asdict(self),),
+        )
+
+    def describe(self) -> dict[str, Any]:
+        """Return it as JSON types."""
+        described = {"group": self.group, "section": self.section, "key": self.key, "old": self.old, "new": self.new}
+        return {**described, "id": self.result().id, "hosts": list(self.hosts), "detail": self.detail}
+
+
+def lines(differences: Sequence[Difference]) -> list[str]:
+    """Describe differences, as `by_line` groups them."""
+    return list(by_line(differences))
+
+
+def by_line(differences: Sequence[Difference]) -> dict[str, list[Difference]]:
+    """Group differences. Groups with the same one share its line, and so do many alike facts of a section."""
+    groups: dict[str, list[str]] = {}
+    first: dict[str, Difference] = {}
+    for one in differences:
+        name = f"{one.section}: {one.key} {one.change}"
+        groups.setdefault(name, []).append(one.place)
+        first.setdefault(name, one)
+    alike: dict[tuple[str, str, str], list[Difference]] = {}
+    for name, one in first.items():
+        shares = one.change in ("is new", "is gone") and kind_of(one.section) not in PROBLEMS
+        alike.setdefault(
+            (", ".join(dict.fromkeys(groups[name])), one.section, one.change if shares else name), []
+        ).append(one)
+    found: dict[str, list[Difference]] = {}
+    for (hosts, section, change), some in alike.items():
+        if len(some) <= _MOST_ALIKE:
+            found |= {f"on {hosts}, {one}": [one] for one in some}
+        else:
+            examples = ", ".join(one.key for one in some[:_MOST_ALIKE])
+            found[f"on {hosts}, {section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}"] = some
+    return found
+
+
+def require_no_loss(losses: Sequence[Difference], since: str) -> None:
+    """Raise CheckFailed with each loss; `since` names the earlier record."""
+    __tracebackhide__ = True
+    if not losses:
+        return
+    first, *others = lines(losses)
+    more = f" (and {len(others)} more)" if others else ""
+    message = [f"lost since {since}: {first}{more}", *(f"- {line}" for line in others), f"remedy: {REMEDY}"]
+    error = CheckFailed("\n".join(message)).with_causes([loss.cause() for loss in losses])
+    raise with_results(error, [loss.result() for loss in losses])

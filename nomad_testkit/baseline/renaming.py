@@ -1,0 +1,48 @@
+"""Give an earlier record's facts the names that they have today, so that a new name is no loss."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from nomad_testkit.baseline.record import ERRORS, MASKED, UNITS, WARNINGS, Group, Record
+from nomad_testkit.baseline.sources.logs import message_key
+
+_OF_AGENTS = [f"{kind} {agent}" for kind in (ERRORS, WARNINGS) for agent in ("consul", "nomad")]
+
+
+def without_log_text(record: Record) -> Record:
+    """Replace the agents' messages, which release 0.6 has stored as text, by their checksums."""
+    groups = {}
+    for name, group in record.groups.items():
+        sections = dict(group.sections)
+        for section in sections.keys() & _OF_AGENTS:
+            sections[section] = {message_key(key): value for key, value in sections[section].items()}
+        groups[name] = replace(group, sections=sections)
+    return replace(record, groups=groups)
+
+
+def renamed_units(old: Group, new: Group) -> dict[str, str]:
+    """Return the new name of each unit that is gone, if a new unit has the same definition."""
+    added = [unit for unit in sorted(new.definitions) if unit not in old.definitions]
+    renamed = {}
+    for unit, definition in sorted(old.definitions.items()):
+        alike = [other for other in added if new.definitions[other] == definition]
+        if alike and definition != MASKED and unit not in new.definitions:
+            renamed[unit] = alike[0]
+            added.remove(alike[0])
+    return renamed
+
+
+def with_units(group: Group, names: Mapping[str, str]) -> Group:
+    """Rename some units of a group, also in the sections with their limits and errors."""
+    sections = {}
+    for section, facts in group.sections.items():
+        kind, _, unit = section.partition(" ")
+        sections[f"{kind} {names[unit]}" if unit in names else section] = facts
+    if UNITS in sections:
+        sections[UNITS] = {names.get(unit, unit): value for unit, value in sections[UNITS].items()}
+    uneven = group.uneven
+    if uneven and UNITS in uneven:
+        uneven = {**uneven, UNITS: [names.get(unit, unit) for unit in uneven[UNITS]]}
+    return replace(group, sections=sections, uneven=uneven)
