@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, replace
-from datetime import UTC, date, datetime
+from datetime import date
 from typing import Any, Literal, get_args
 
 from nomad_testkit.audit.findings import Finding, Report
-from nomad_testkit.audit.waivers import Waiver
+from nomad_testkit.audit.waivers import Waiver, is_waived
 from nomad_testkit.redaction import redact
+from nomad_testkit.results.acceptances import utc_today
 
 Status = Literal["error", "warning", "expired waiver", "unused waiver", "waived", "not checked"]
 
@@ -89,7 +90,7 @@ def apply_waivers(
     report: Report, waivers: Iterable[Waiver], groups: Mapping[str, str], today: date | None = None
 ) -> Result:
     """Take the waived hosts out of a report's findings, and redact its texts. `groups` has each host's group."""
-    today = today or datetime.now(UTC).date()
+    today = today or utc_today()
     findings = [replace(one, found=redact(one.found)) for one in report.findings]
     not_checked = {rule: redact(why) for rule, why in report.not_checked.items()}
     checked = {*report.passed, *(one.rule for one in findings)} - not_checked.keys()
@@ -97,10 +98,10 @@ def apply_waivers(
     unused, expired = [], []
     for given in waivers:
         waiver = replace(limited := given.limited(groups), reason=redact(limited.reason))
-        if waiver.until is not None and waiver.until < today:
+        if waiver.accepted().is_expired(today):
             expired.append(waiver)
             continue
-        parts = [_split(one, waiver, groups) for one in findings]
+        parts = [_split(one, waiver, groups, today) for one in findings]
         findings = [rest for _, rest in parts if rest is not None]
         covered = [(part, waiver) for part, _ in parts if part is not None]
         waived += covered
@@ -109,13 +110,13 @@ def apply_waivers(
     return Result(tuple(findings), not_checked, report.passed, tuple(waived), tuple(unused), tuple(expired))
 
 
-def _split(finding: Finding, waiver: Waiver, groups: Mapping[str, str]) -> tuple[Finding | None, Finding | None]:
+def _split(
+    finding: Finding, waiver: Waiver, groups: Mapping[str, str], today: date
+) -> tuple[Finding | None, Finding | None]:
     """Return the part of a finding that a waiver covers, and the rest."""
-    if finding.rule != waiver.rule:
-        return None, finding
-    if not waiver.hosts:
+    if is_waived([waiver], finding.rule, "", groups, today):
         return finding, None
-    covered = tuple(host for host in finding.hosts if waiver.covers(host, groups))
+    covered = tuple(host for host in finding.hosts if is_waived([waiver], finding.rule, host, groups, today))
     if not covered:
         return None, finding
     rest = tuple(host for host in finding.hosts if host not in covered)

@@ -11,6 +11,8 @@ from typing import Any
 
 from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.old_names import warn_of_input
+from nomad_testkit.results.acceptances import Accepted, utc_today
+from nomad_testkit.results.result import FAILED, FINDING, Result, id_of
 
 SYNTAX = "RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
 _HEAD = re.compile(r"(?P<rule>\S+)(?:\s+on\s+(?P<hosts>[^\s,]+(?:\s*,\s*[^\s,]+)*))?(?:\s+until\s+(?P<until>\S+))?")
@@ -43,9 +45,9 @@ class Waiver:
     until: date | None = None
     """The last day on which it applies."""
 
-    def covers(self, host: str, groups: Mapping[str, str]) -> bool:
-        """Return whether it lists a host or its group; `groups` has each host's group."""
-        return host in self.hosts or groups.get(host) in self.hosts
+    def accepted(self) -> Accepted:
+        """Return it for the matcher, with hosts and groups as the values of its rule."""
+        return Accepted(id_of(FINDING, self.rule), self.hosts or None, self.reason, self.until)
 
     def limited(self, groups: Mapping[str, str]) -> Waiver:
         """Limit it to the hosts that its reason names after ``on``, if it has none; `groups` has each host's group.
@@ -63,6 +65,16 @@ class Waiver:
         """Return it as JSON types."""
         until = self.until.isoformat() if self.until else None
         return {"rule": self.rule, "hosts": list(self.hosts), "until": until, "reason": self.reason}
+
+
+def is_waived(
+    waivers: Iterable[Waiver], rule: str, host: str, groups: Mapping[str, str], today: date | None = None
+) -> bool:
+    """Return whether a rule is waived on a host, or everywhere if that is empty; `groups` has each host's group."""
+    finding = Result(FINDING, rule, FAILED)
+    acceptances = [waiver.limited(groups).accepted() for waiver in waivers]
+    names = (host, groups.get(host, host))
+    return any(one.covers(finding, name, today or utc_today()) for one in acceptances for name in names)
 
 
 def parse_waivers(lines: Iterable[object], rules: Collection[str], source: str) -> tuple[Waiver, ...]:

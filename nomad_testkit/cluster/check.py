@@ -43,6 +43,7 @@ from nomad_testkit.errors import (
     full_message,
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
+from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -335,7 +336,13 @@ class _Rounds:
         causes = [cause for check, verdict in chosen.items() for cause in _causes(check, verdict)]
         report = _report(chosen, len(self._checks), self._deadline.clock() - self._started, self._tries)
         headline, _, rest = with_names(report + explained(self._cluster), self._names).partition("\n")
-        return CheckFailed(f"{names_alone(headline)}\n{rest}").with_causes(named(causes, self._names))
+        results = [
+            from_cause(cause, seen_in(verdict))
+            for check, verdict in chosen.items()
+            for cause in named(_causes(check, verdict), self._names)
+        ]
+        error = CheckFailed(f"{names_alone(headline)}\n{rest}").with_causes(named(causes, self._names))
+        return with_results(error, results)
 
     def _ask(self, checks: Sequence[Check[Any]]) -> None:
         for check, verdict in zip(checks, verdicts(self._cluster, checks), strict=True):

@@ -34,7 +34,8 @@ from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
     _FIXTURES,
-    "nomad_testkit.plugin.baseline_hooks",  # before those that import it
+    "nomad_testkit.plugin.planning",  # these two come before those that import them
+    "nomad_testkit.plugin.baseline_hooks",
     "nomad_testkit.plugin.audit_hooks",
     "nomad_testkit.plugin.ci_hooks",
     "nomad_testkit.plugin.evidence_hooks",
@@ -68,6 +69,7 @@ _MARKERS = {
     "reboot": "a cluster whose hosts must survive a reboot; the bundled tests run only if -m mentions this marker",
     "connected": "an existing cluster from `nomad-testkit connect`; run these with --nomad-attach NAME",
     "audit": "the audit rules, on any cluster; the bundled ones run only if -m mentions this marker",
+    "nomad_tests": "a test of the setting nomad_tests; a night adds this marker",
     "nomad_topology(name, ...)": "run the test with a cluster of each topology: colocated, separate or encrypted",
     "nomad_needs(need, ...)": "skip the test unless its cluster meets these needs, such as shell or driver:docker",
 }
@@ -144,7 +146,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if set(asked) - {topologies.DEFAULT}:
         if not is_argument:  # it may call `getfixturevalue`, as the steps of pytest-bdd do
             metafunc.fixturenames.append(topologies.MARKER)
-        marked = topologies.is_selected_by_topology(metafunc.definition)
+        from nomad_testkit.plugin.planning import is_own
+
+        marked = topologies.is_selected_by_topology(metafunc.definition) and not is_own(metafunc.definition)
         # None is the value for tests without a mark, too, so that they share the cluster.
         params = [
             pytest.param(
@@ -214,6 +218,10 @@ def _ami_names(config: pytest.Config) -> list[str]:
 
 def _asked_for(node: Any) -> tuple[str, ...]:
     """Return the topologies of a test's marks, which depend on the cluster that this run attaches to."""
+    from nomad_testkit.plugin.planning import topology_of  # after pytest has loaded it as a plugin
+
+    if topology := topology_of(node):
+        return (topology,)
     settings = node.config.stash[SETTINGS]
     attaches = isinstance(settings, Settings) and bool(settings.attach)
     if attaches:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -13,7 +13,7 @@ from nomad_testkit.errors import Cause, CheckFailed, SettingsError
 from nomad_testkit.plugin import overrides, topologies
 from nomad_testkit.plugin.baseline_hooks import KNOWN, is_known
 from nomad_testkit.plugin.failures import Explained
-from nomad_testkit.plugin.session import FINDINGS, ini_files_of
+from nomad_testkit.plugin.session import FINDINGS, ini_files_of, note_results
 from nomad_testkit.settings.ini_files import IniFiles
 
 if TYPE_CHECKING:
@@ -21,8 +21,14 @@ if TYPE_CHECKING:
     from nomad_testkit.audit.findings import Finding
     from nomad_testkit.audit.result import Entry
     from nomad_testkit.audit.waivers import Waiver
+    from nomad_testkit.cluster.host import Host
 
 WAIVERS = "nomad_audit_waivers"
+RULES_OF_TESTS = {
+    "secret-in-chroot": "Move the files out of the client's chroot_env, or remove dac_override from exec's allow_caps.",
+    "task-as-nobody": "Run `chmod o+x` on the client's data directory, or set alloc_dir to a directory outside of it.",
+}
+"""The remedy of each rule that a test of a cluster warns of."""
 
 
 class AuditWarning(UserWarning):
@@ -54,15 +60,34 @@ def waivers_of(config: pytest.Config | IniFiles) -> tuple[Waiver, ...]:
         lines, file = (config if isinstance(config, IniFiles) else ini_files_of(config)).get(WAIVERS)
     except (TypeError, pytest.UsageError) as error:  # pytest refuses the type of a TOML value
         raise SettingsError(f"{error}; expected lines of the form {SYNTAX}") from error
-    return parse_waivers(lines, [*(one.id for one in rules()), *RULES], f"{WAIVERS} in {file}")
+    return parse_waivers(lines, [*(one.id for one in rules()), *RULES, *RULES_OF_TESTS], f"{WAIVERS} in {file}")
 
 
 def record(item: pytest.Item, entries: Sequence[Entry], *, failing: Sequence[Entry] = (), why: str = "") -> None:
     """Add entries to a test's reports. Those in `failing` fail it, with the rule's reason; other findings warn."""
+    from nomad_testkit.baseline.sources.findings import finding_result
+    from nomad_testkit.results.of_errors import with_results
+
     _attach(item, entries, failing)
+    warnings = [entry for entry in entries if entry.status in ("warning", "waived") and entry not in failing]
+    note_results(item, [finding_result(entry, "warned") for entry in warnings])
     if failing:
         remedies = dict.fromkeys(f"remedy: {entry.remedy}" for entry in failing)
-        raise Explained("\n".join([*map(str, failing), f"why: {why}", *remedies]), pytrace=False)
+        error = Explained("\n".join([*map(str, failing), f"why: {why}", *remedies]), pytrace=False)
+        raise with_results(error, [finding_result(entry, "failed") for entry in failing])
+
+
+def warn_of(item: pytest.Item, rule: str, hosts: Iterable[Host], found: str) -> None:
+    """Report one of `RULES_OF_TESTS` on those of some hosts on which it is not waived; without hosts it has passed."""
+    from nomad_testkit.audit.findings import Finding, Report
+    from nomad_testkit.audit.result import apply_waivers
+
+    groups = {host.name: host.instance.group for host in hosts}
+    report = Report(passed=(rule,))
+    if groups:
+        report = Report((Finding(rule, "warning", tuple(groups), found, RULES_OF_TESTS[rule]),))
+    waivers = [one for one in waivers_of(item.config) if one.rule == rule]
+    record(item, apply_waivers(report, waivers, groups).entries())
 
 
 def _attach(item: pytest.Item, entries: Sequence[Entry], failing: Sequence[Entry]) -> None:
@@ -121,8 +146,10 @@ def _image_rules(item: pytest.Item) -> tuple[str, ...]:
 def _judge_image(item: pytest.Item, checked: Sequence[str], defects: Sequence[Defect]) -> None:
     """Record what a test has found, and fail it unless all of that is waived."""
     __tracebackhide__ = True
+    from nomad_testkit.amis.inspection.defects import image_failure
     from nomad_testkit.audit.findings import Report
     from nomad_testkit.audit.result import apply_waivers
+    from nomad_testkit.results.of_errors import with_results
 
     passed = tuple(rule for rule in checked if all(one.rule != rule for one in defects))
     report = Report(tuple(one.finding() for one in defects), passed=passed)
@@ -132,9 +159,12 @@ def _judge_image(item: pytest.Item, checked: Sequence[str], defects: Sequence[De
     if not result.findings:
         return
     text = _image_failure(result.findings, item.config)
+    ami = item.callspec.params.get("nomad_ami", "") if hasattr(item, "callspec") else ""
+    results = [image_failure(one, ami) for one in result.findings]
     if topologies.used_by(item):  # as any failure of a cluster, it gets the evidence
-        raise CheckFailed(text).with_causes([Cause(one.rule, " ".join(one.hosts)) for one in result.findings])
-    pytest.fail(text, pytrace=False)
+        causes = [Cause(one.rule, " ".join(one.hosts)) for one in result.findings]
+        raise with_results(CheckFailed(text).with_causes(causes), results)
+    raise with_results(pytest.fail.Exception(text, pytrace=False), results)
 
 
 def _image_failure(findings: Sequence[Finding], config: pytest.Config) -> str:

@@ -22,7 +22,8 @@ KNOWN = "known warning"
 """The name of a test's property with the rule of a warning that the baseline has too."""
 _LOSS_SECONDS_IN_A_TRIAL = 15.0
 """The night has already shown that the loss lasts."""
-_TOLD = ("accepted loss", "changed", "not compared")
+NOT_COMPARED = "not compared"
+_TOLD = ("accepted loss", "changed", NOT_COMPARED)
 _baseline: pytest.StashKey[Record | None] = pytest.StashKey()
 
 
@@ -33,10 +34,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Refuse a baseline that cannot be read, or a new one that cannot be written, before anything is deployed."""
+    """Refuse unreadable acceptances or baselines, and an unwritable new one, before anything is deployed."""
     if not any(topologies.bundled_module(item.path) for item in session.items):
         return
+    from nomad_testkit.plugin.judging import acceptances_of
+
     try:
+        acceptances_of(session.config)
         baseline_of(session.config)
         new_baseline_of(session.config)
     except UsageError as error:
@@ -95,6 +99,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     lines = [f"{name}: {text}" for name, text in properties if name in _TOLD]
     if known := [str(rule) for name, rule in properties if name == KNOWN]:
         lines.append(known_line(known))
+    if getattr(terminalreporter.config.stash[SETTINGS], "accept_losses", False):
+        from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
+
+        lines.append(f"warning: {EVERY_LOSS_WARNING}")
     if lines:
         terminalreporter.section("compared with the baseline")
         for line in lines:

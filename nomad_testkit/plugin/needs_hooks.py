@@ -9,6 +9,7 @@ import pytest
 
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.planning import PLANNED, subject_of
 from nomad_testkit.plugin.session import SETTINGS
 from nomad_testkit.settings import Settings
 
@@ -37,6 +38,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if moot := [item for item in items if item.path == _ONLY_FOR_TERRAFORM and _has_no_terraform(item)]:
         # A skip would tell every user of an example.toml about a test that can never apply to it.
         config.hook.pytest_deselected(items=moot)
+        for item in moot:
+            config.stash.get(PLANNED, {}).pop(subject_of(item), None)
         items[:] = [item for item in items if item not in moot]
     for item in items:
         if isinstance(item, pytest.Function) and item.get_closest_marker(MARKER):

@@ -12,7 +12,7 @@ import platform
 import re
 import time
 from collections.abc import Generator
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +23,7 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import CAUSES, EVIDENCE, NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
+from nomad_testkit.plugin.planning import planned_tests, subject_of
 from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, is_night, redacted
 from nomad_testkit.settings import Settings
 from nomad_testkit.substitutions import closing_lines
@@ -35,6 +36,7 @@ _ATTRIBUTE = "nomad_testkit"
 """The attribute of a TestReport; pytest-xdist serializes it."""
 _LATE = "nomad_testkit_events"
 """The key of the events after the last test in a worker's output."""
+_PLANNED = "nomad_testkit_planned"
 _log: pytest.StashKey[EventLog] = pytest.StashKey()
 _page = pytest.StashKey[Path]()
 
@@ -90,16 +92,25 @@ def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Attach the events since the last report. This hook is outermost, to include what the others add."""
+    if (log := item.config.stash.get(_log, None)) is None:
+        return (yield)
+    from nomad_testkit.plugin import judging
+    from nomad_testkit.report.collector import as_event
+
+    raised = judging.raised_in(item, call)  # before the chain of errors is cut
     report = yield
-    if (log := item.config.stash.get(_log, None)) is not None:
-        # In the teardown of its last test the cluster is only among the test's arguments.
-        cluster = cluster_of(item) or (getattr(item, "funcargs", None) or {}).get("nomad_cluster")
-        facts: Facts = {"events": log.take(), "run_id": str(getattr(cluster, "run_id", ""))}
-        if call.when == "call" and FINDINGS in item.stash:
-            facts["findings"] = item.stash[FINDINGS]
-        if _page in item.config.stash or report.failed:
-            facts |= _texts(report)
-        setattr(report, _ATTRIBUTE, _hidden(facts))
+    # In the teardown of its last test the cluster is only among the test's arguments.
+    cluster = cluster_of(item) or (getattr(item, "funcargs", None) or {}).get("nomad_cluster")
+    facts: Facts = {"events": log.take(), "run_id": str(getattr(cluster, "run_id", ""))}
+    facts["results"] = [
+        asdict(one) for one in judging.judge_phase(item, report, raised, map(as_event, facts["events"]))
+    ]
+    facts["is_excused"] = call.excinfo is not None and isinstance(call.excinfo.value, judging.Excused)
+    if call.when == "call" and FINDINGS in item.stash:
+        facts["findings"] = item.stash[FINDINGS]
+    if _page in item.config.stash or report.failed:
+        facts |= _texts(report)
+    setattr(report, _ATTRIBUTE, {**_hidden(facts), "subject": subject_of(item)})
     return report
 
 
@@ -112,6 +123,7 @@ def pytest_sessionfinish(session: pytest.Session) -> Generator[None, object, obj
         output = getattr(session.config, "workeroutput", None)
         if output is not None and (log := session.config.stash.get(_log, None)) is not None:
             output[_LATE] = _hidden(log.take())
+            output[_PLANNED] = planned_tests(session.config)
 
 
 class Reporter:
@@ -122,6 +134,7 @@ class Reporter:
         self._collector: Collector | None = None
         self._uncollected = False
         self._has_reached_maxfail = False
+        self._planned: list[str] = []
         self._said: list[str] = []
         self._causes: list[str] = []
 
@@ -178,6 +191,7 @@ class Reporter:
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any, error: object) -> None:
         """Add a worker's last events, and whether it died."""
+        self._planned += getattr(node, "workeroutput", {}).get(_PLANNED, ())
         if late := getattr(node, "workeroutput", {}).get(_LATE, ()):
             self.collector.add_events(late)
         if error and self.page is not None:
@@ -200,7 +214,8 @@ class Reporter:
                 from nomad_testkit.report.causes import last_lines
 
                 report = self._report(session)
-                self._causes = last_lines(report)
+                if not is_night(self._config):  # whose verdict has them
+                    self._causes = last_lines(report)
                 self._write(report)
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
@@ -264,8 +279,9 @@ class Reporter:
                 report, origin=origin(os.environ, self._config.rootpath), since_last=compare_with_history(report)
             )
             if is_night(self._config):  # which adds its own steps, and writes the page
+                planned = tuple(dict.fromkeys(self._planned or planned_tests(self._config)))
                 with open(option.nomad_night, "wb", closefd=False) as result:
-                    pickle.dump(whole, result)
+                    pickle.dump(replace(whole, planned=planned), result)
             else:
                 try:
                     self._said.append(f"report: {page.write(whole, self.page)}")

@@ -6,7 +6,7 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from nomad_testkit.amis.recipe import Recipe
     from nomad_testkit.events import Progress
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
+    from nomad_testkit.results.result import Result
 
 logger = logging.getLogger(__name__)
 
@@ -34,6 +35,8 @@ ASKED_FOR = pytest.StashKey[tuple[str, ...]]()
 """The topologies of the current test's marks."""
 FINDINGS = pytest.StashKey[list[dict[str, Any]]]()
 """The entries of an audit that a test has recorded."""
+RESULTS = pytest.StashKey["list[Result]"]()
+"""What a test has judged since its last report, besides its events and its error."""
 _PROGRESS = pytest.StashKey["Progress"]()
 CLUSTER_FIXTURES = ("nomad_target", "nomad_cluster")
 """The fixtures that open a target."""
@@ -104,6 +107,11 @@ def usable_settings(config: pytest.Config) -> Settings:
     if isinstance(settings, SettingsError):
         raise pytest.UsageError(str(settings))
     return settings
+
+
+def note_results(item: pytest.Item, results: Iterable[Result]) -> None:
+    """Add results to a test's next report."""
+    item.stash.setdefault(RESULTS, []).extend(results)
 
 
 def is_night(config: pytest.Config) -> bool:

@@ -26,6 +26,8 @@ DEFAULT = "colocated"
 CONNECTED = "connected"
 """The mark of tests for a cluster that `nomad-testkit connect` found, which no example describes."""
 MARKER = "nomad_topology"
+OWN_TESTS = "nomad_tests"
+"""The marker that a night gives the tests of the setting of this name."""
 _DISRUPTIVE = ("test_boot", "test_basics", "test_reboot")
 """The bundled modules that add or restart hosts or agents of the session's cluster, in the order in which they run."""
 

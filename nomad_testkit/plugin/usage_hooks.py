@@ -12,8 +12,8 @@ from nomad_testkit.plugin import _MARKERS
 from nomad_testkit.settings.ini_files import KEYS, WAIVERS
 
 _SUITE = "nomad_testkit.suite"
-_SUITES = [name for name in _MARKERS if name.isidentifier()]
-"""The markers without arguments select the bundled suites."""
+_SUITES = [name for name in _MARKERS if name.isalpha()]
+"""The markers without a prefix select the bundled suites."""
 
 
 @pytest.hookimpl(wrapper=True)

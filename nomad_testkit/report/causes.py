@@ -10,7 +10,10 @@ from dataclasses import dataclass, replace
 from nomad_testkit.errors import stable
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
+from nomad_testkit.report.results import results_of
 from nomad_testkit.report.words import evidence_line, short
+from nomad_testkit.results.result import FAILED, STEP, TEST, Result, merged
+from nomad_testkit.results.values import value_of
 
 _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
 """Figures that differ between failures of the same cause."""
@@ -34,13 +37,19 @@ class Failure:
     """The cluster whose deployment failed."""
     tests: tuple[TestRecord, ...] = ()
     """The failed tests in the order in which they ran; the first one reports the cause."""
+    results: tuple[Result, ...] = ()
+
+    @property
+    def remedies(self) -> list[str]:
+        """Those that its sentence does not have."""
+        return list(dict.fromkeys(one.remedy for one in self.results if one.remedy not in self.sentence))
 
 
 def causes(report: RunReport) -> tuple[Failure, ...]:
     """Return the causes of a run's failures: first failed deployments, then tests, then problems outside of tests."""
     by_key: dict[str, Failure] = {}
     keys: dict[str, str] = {}
-    bad = [test for test in report.tests if test.bad]
+    tests = {test.nodeid: test for test in report.tests}
     outcomes = {test.nodeid: test.bad for test in report.tests}
     for cluster in report.clusters:
         # A test may want a deployment to fail.
@@ -49,16 +58,32 @@ def causes(report: RunReport) -> tuple[Failure, ...]:
             alike = stable(sentence)  # a night deploys its example twice
             by_key.setdefault(alike, Failure(sentence, _more(cluster.error, sentence), cluster))
             keys[cluster.failed_in] = alike
-    for test in bad:
-        key = keys.get(test.nodeid) or keys.get(test.reporter)
-        key = key or _MEASURED.sub("", test.headline) or test.nodeid
-        keys[test.nodeid] = key
-        sentence = _first_line(test.headline) or "The test failed"
-        notes = [note for note in test.notes if note not in test.headline]
-        cause = by_key.get(key) or Failure(sentence, _more("\n".join([test.headline, *notes]), sentence))
-        details = "" if _has_verdict(test) else cause.details
-        by_key[key] = replace(cause, details=details, tests=(*cause.tests, test))
-    return (*by_key.values(), *(Failure(_problem(problem), _more(problem, "")) for problem in report.problems))
+    for result in failed_results(report):
+        met = [tests[nodeid] for nodeid in result.tests if nodeid in tests]
+        deployments = [keys[name] for test in met for name in (test.nodeid, test.reporter) if name in keys]
+        key = deployments[0] if deployments else _MEASURED.sub("", f"{result.cause}\n{result.details}")
+        key = keys[result.id] = keys.get(result.predicted_by, key)
+        cause = by_key.get(key) or Failure(result.cause, result.details)
+        bad = [test for test in met if test.bad and test not in cause.tests]
+        details = "" if any(map(_has_verdict, bad)) else cause.details
+        by_key[key] = replace(cause, details=details, tests=(*cause.tests, *bad), results=(*cause.results, result))
+    return tuple(by_key.values())
+
+
+def failed_results(report: RunReport) -> Sequence[Result]:
+    """Return the failures of a night's verdict, or else those of the session."""
+    if report.failures is not None:
+        return report.failures
+    results = results_of([test for test in report.tests if test.bad])
+    return [*merged(one for one in results if one.outcome == FAILED and one.kind != TEST), *of_problems(report)]
+
+
+def of_problems(report: RunReport) -> list[Result]:
+    """Return a failure for each error outside of tests."""
+    return [
+        Result(STEP, value_of(_problem(text)), FAILED, _problem(text), details=_more(text, ""), is_fatal=True)
+        for text in report.problems
+    ]
 
 
 def last_lines(report: RunReport) -> list[str]:
@@ -66,22 +91,25 @@ def last_lines(report: RunReport) -> list[str]:
     found = causes(report)
     lines = []
     for number, cause in enumerate(found[:_MOST_CAUSES], 1):
-        lines.append(f"{number}. {_cut(cause.sentence)}")
-        if not cause.tests:
-            continue
-        first, *others = cause.tests
-        more = f" and {len(others)} more" if others else ""
-        given = dict.fromkeys(one.remedy for one in first.causes)
-        remedies = [f"remedy: {remedy}" for remedy in given if remedy not in cause.sentence]
-        # A note of several lines is an excerpt of a log, which the test's own section shows.
-        remedies += [note for note in first.notes if "\n" not in note]
-        lines.append(_cut(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}"))
+        lines.append(f"{number}. {shortened(cause.sentence)}")
+        if cause.tests:
+            lines.append(where_and_remedy(cause))
     if len(found) > _MOST_CAUSES:
         lines.append(f"and {len(found) - _MOST_CAUSES} more causes, see above")
     return lines
 
 
-def _cut(line: str) -> str:
+def where_and_remedy(cause: Failure) -> str:
+    """Return the line below a failure that has tests."""
+    first, *others = cause.tests
+    more = f" and {len(others)} more" if others else ""
+    remedies = [f"remedy: {remedy}" for remedy in cause.remedies]
+    # A note of several lines is an excerpt of a log, which the test's own section shows.
+    remedies += [note for note in first.notes if "\n" not in note]
+    return shortened(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}")
+
+
+def shortened(line: str) -> str:
     """Shorten a line in the middle: it often ends with the agent's own error."""
     return line if len(line) <= _WIDTH else f"{line[: _WIDTH // 2]} ... {line[-_WIDTH // 2 :]}"
 
@@ -133,7 +161,9 @@ def command(report: RunReport, test: TestRecord) -> str:
     >>> command(RunReport("failed", 0, 1, arguments=("--nomad-clients", "3")), TestRecord("a.py::test[x y]", "failed"))
     "pytest 'a.py::test[x y]' --nomad-clients 3"
     """
-    return test.command or redact(shlex.join(["pytest", _argument(test.nodeid, report.package), *report.arguments]))
+    is_own = report.planned and not test.bundled_module
+    argument = test.nodeid if is_own else _argument(test.nodeid, report.package)
+    return test.command or redact(shlex.join(["pytest", argument, *report.arguments]))
 
 
 def _argument(nodeid: str, package: str) -> str:

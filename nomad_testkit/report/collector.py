@@ -24,6 +24,7 @@ from nomad_testkit.events import (
 from nomad_testkit.report.jobs import job_lines
 from nomad_testkit.report.model import ClusterRecord, Outcome, RunOutcome, RunReport, TestRecord, healed
 from nomad_testkit.report.words import short
+from nomad_testkit.results.result import Result
 
 Facts = dict[str, Any]
 """JSON types, which a worker of pytest-xdist can send to the controller."""
@@ -99,6 +100,9 @@ class PhaseFacts:
     repeated: bool = False
     """Whether it only got the message of that failure, as another worker does."""
     message_is_section: bool = False
+    subject: str = ""
+    results: Sequence[Facts] = ()
+    is_excused: bool = False
 
 
 @dataclass
@@ -113,23 +117,29 @@ class Collector:
     _traffic: dict[str, list[TrafficEvent]] = field(default_factory=dict)
     _jobs: list[JobEvent] = field(default_factory=list)
     _clusters: dict[str, ClusterRecord] = field(default_factory=dict)
+    _called: set[str] = field(default_factory=set)
     _problems: list[str] = field(default_factory=list)
     _shared: dict[str, tuple[Cause, ...]] = field(default_factory=dict)
     """The causes of each shared fixture's failure, by the test that reports it."""
 
     def add_phase(self, facts: PhaseFacts) -> None:
         """Add one phase of a test."""
+        if facts.outcome == "rerun":  # pytest-rerunfailures tries it again
+            facts = replace(facts, results=())
         test = self._tests.get(facts.nodeid) or TestRecord(facts.nodeid, "passed", began=facts.began)
         outcome = _outcome(test.outcome, facts)
         decides = outcome != test.outcome or (facts.outcome == "failed" and not test.message)
         named = f"{facts.phase}_seconds" if facts.phase in ("setup", "call", "teardown") else "call_seconds"
         causes = tuple(Cause(**cause) for cause in facts.causes)
+        if facts.phase == "call":
+            self._called.add(facts.nodeid)
+        has_run = facts.nodeid in self._called or outcome != "passed"  # --setup-only calls no test
         if facts.reporter and not facts.repeated:
             self._shared[facts.reporter] = causes
         self._tests[facts.nodeid] = replace(
             test,
             outcome=outcome,
-            finished=test.finished or facts.phase not in ("setup", "call"),
+            finished=test.finished or (facts.phase not in ("setup", "call") and has_run),
             run_id=facts.run_id or test.run_id,
             worker=facts.worker or test.worker,
             headline=facts.headline if decides and facts.headline else test.headline,
@@ -142,6 +152,9 @@ class Collector:
             causes=tuple(dict.fromkeys([*test.causes, *causes])) if facts.outcome == "failed" else test.causes,
             reporter=facts.reporter or test.reporter,
             message_is_section=test.message_is_section if test.message else facts.message_is_section,
+            subject=facts.subject or test.subject,
+            results=(*test.results, *map(Result.from_fields, facts.results)),
+            is_excused=test.is_excused or facts.is_excused,
             **{named: facts.seconds},  # type: ignore[arg-type]
         )
         self.add_events(facts.events, nodeid=facts.nodeid, in_setup=facts.phase == "setup")
@@ -173,7 +186,7 @@ class Collector:
         return [*job_lines(self._jobs), *count_unseen(unseen, len(checks))]
 
     def _causes(self, test: TestRecord) -> tuple[Cause, ...]:
-        if not test.bad:
+        if not (test.bad or test.reporter):
             return ()
         # A test fails without an error if its worker dies, or if it passes against a strict xfail.
         return self._shared.get(test.reporter) or test.causes or (Cause("test-failed", short(test.nodeid)),)

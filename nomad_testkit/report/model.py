@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from nomad_testkit.errors import Cause
 from nomad_testkit.events import CheckEvent, FaultEvent, JobEvent, StepEvent, TrafficEvent
+from nomad_testkit.results.result import Result
 
 Outcome = Literal["passed", "failed", "error", "skipped", "xfailed", "xpassed", "unfinished"]
 RunOutcome = Literal["passed", "failed", "interrupted", "nothing"]
@@ -94,6 +95,18 @@ class TestRecord:
     """If a shared fixture failed: the test that reports this failure for all, which may be this one."""
     message_is_section: bool = False
     """Whether `message` begins with the section about the cluster, verdict first, since no user code failed."""
+    subject: str = ""
+    """Its name in results, which does not depend on where the package is installed."""
+    results: tuple[Result, ...] = ()
+    """What it has judged."""
+    is_excused: bool = False
+    """Whether it was skipped only for what this machine is missing."""
+
+    @property
+    def bundled_module(self) -> str:
+        """The name of its module, such as ``test_rollout``; empty for a test of the project."""
+        module = self.subject.partition("::")[0]
+        return module if module.isidentifier() else ""
 
     @property
     def bad(self) -> bool:
@@ -186,6 +199,10 @@ class RunReport:
     """What a red night's search has shown, in one sentence and then the changed lines."""
     news: tuple[str, ...] = ()
     """How a night differs from the last good one."""
+    planned: tuple[str, ...] = ()
+    """The subjects of the tests that a whole night has."""
+    failures: tuple[Result, ...] | None = None
+    """Those of a night's verdict; None outside a night."""
 
     def count(self, *outcomes: Outcome) -> int:
         """Return the number of tests with these outcomes."""

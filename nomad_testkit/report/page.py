@@ -27,6 +27,7 @@ from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.timelines import deployment_timeline, run_timeline
 from nomad_testkit.report.topology import by_group, host_names, titles, topology
 from nomad_testkit.report.words import format_duration, format_time, short
+from nomad_testkit.results.acceptances import accept_command
 
 _INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
 _MOST_FILES = 120
@@ -112,6 +113,7 @@ def render(report: RunReport, folder: Path) -> str:
         by_file=by_file(report.tests),
         causes=causes.causes(report),
         command=lambda test: causes.command(report, test),
+        accept_command=accept_command,
         excerpt=causes.excerpt,
         traceback=causes.traceback,
         faults=[(test, fault) for test in report.tests for fault in test.faults],
@@ -150,6 +152,9 @@ def verdict(report: RunReport) -> Verdict:
     if report.outcome == "nothing" or not total:
         return Verdict("amber", "skip", "Empty", "No test ran")
     passed = report.count("passed", "xfailed", "xpassed")
+    if report.failures is not None and (expected := report.count("xfailed")):
+        counts = f"{passed - expected} of {tests} passed, {expected} failed as expected, {total - passed} skipped"
+        return Verdict("green", "pass", "Green", counts)
     if passed == total:
         return Verdict("green", "pass", "Green", "The test passed" if total == 1 else f"All {tests} passed")
     return Verdict("green", "pass", "Green", f"{passed} of {tests} passed, {total - passed} skipped")

@@ -377,7 +377,7 @@ class Settings:
         None, read.baseline, "FILE", "file with the recorded behaviour that the cluster is compared with"
     )
     accept_losses: bool = setting_field(
-        False, read.switch, None, "list what the cluster has lost since the baseline or in a rollout, and do not fail"
+        False, read.switch, None, "accept every loss, with a warning; `nomad-testkit accept` accepts one at a time"
     )
     boot: bool = setting_field(
         False, read.switch, None, "let a night boot the AMI's kernel also without KVM, on an emulated processor"
@@ -400,6 +400,13 @@ class Settings:
     )
     job_min_judged: float | None = setting_field(
         None, read.percent, "PERCENT", "fail if a smaller share of the jobs is judged"
+    )
+    tests: tuple[Path, ...] = setting_field(
+        (),
+        read.tests,
+        "PATH",
+        "file or directory with your own tests, which a night runs too; repeatable",
+        repeatable=True,
     )
     ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
     """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
@@ -588,7 +595,16 @@ def _seen_from(folder: Path, setting: Setting, text: str) -> str:
         job, _, script = text.partition("=")
         return f"{job}={folder / Path(script.strip()).expanduser()}"
     path = folder / Path(text).expanduser()
-    of_paths = (read.folder, read.page, read.program, read.terraform_program, read.file, read.jobs, read.baseline)
+    of_paths = (
+        read.folder,
+        read.page,
+        read.program,
+        read.terraform_program,
+        read.file,
+        read.jobs,
+        read.baseline,
+        read.tests,
+    )
     if setting.parse in of_paths or (setting.parse is read.folder_or_name and path.exists()):
         return str(path)
     return text
@@ -633,7 +649,7 @@ JOBS = (
 """Which of the project's jobs the suites run, and how."""
 SUBJECTS = (
     *("target", "example", "ami", "from_ami", "attach", "var_file", "setup", "jobs", "job_var_file", *AGENTS),
-    *("workspace", "amis", "from_amis", "from_example", "baseline", "job_pre_script"),
+    *("workspace", "amis", "from_amis", "from_example", "baseline", "job_pre_script", "tests"),
 )
 """The settings that say what is tested."""
 

@@ -202,6 +202,14 @@ def file(text: str) -> Path:
     return path
 
 
+def tests(text: str) -> Path:
+    """Read the path of a test module or of a directory, and make it absolute."""
+    path = Path(os.path.abspath(Path(text).expanduser()))  # noqa: PTH100 - as pytest does, without following links
+    if not (path.is_dir() or (path.is_file() and path.suffix == ".py")):
+        raise Wrong(f"a directory or a Python file with tests; {path} is neither")
+    return path
+
+
 def jobs(text: str) -> Path:
     """Read a job file, or a directory or glob with job files or `nomad_job` resources, and make it absolute."""
     from nomad_testkit.extensions import JOB_SEARCHES, load

@@ -8,13 +8,12 @@ mentions `basics`, or if this module is an argument. None depends on another.
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Cluster, Host
-from nomad_testkit.plugin.audit_hooks import record
+from nomad_testkit import Cluster
+from nomad_testkit.plugin.audit_hooks import warn_of
 from nomad_testkit.scenarios.basics import (
     IsWaived,
     try_daily_operations,
@@ -33,14 +32,10 @@ pytestmark = [pytest.mark.basics, pytest.mark.nomad_needs("dedicated", "shell")]
 @pytest.fixture(name="is_waived")
 def _is_waived(nomad_cluster: Cluster, _nomad_waivers: tuple[Waiver, ...]) -> IsWaived:
     """What a project accepts in the audit does not fail it here."""
+    from nomad_testkit.audit.waivers import is_waived  # only here, since it loads the whole audit
+
     groups = {host.name: host.instance.group for host in nomad_cluster.hosts}
-    today = datetime.now(UTC).date()
-    valid = [waiver.limited(groups) for waiver in _nomad_waivers if not waiver.until or today <= waiver.until]
-
-    def is_waived(rule: str, host: Host) -> bool:
-        return any(one.rule == rule and (not one.hosts or one.covers(host.name, groups)) for one in valid)
-
-    return is_waived
+    return lambda rule, host: is_waived(_nomad_waivers, rule, host.name, groups)
 
 
 @pytest.mark.nomad_needs("nomad")
@@ -57,14 +52,10 @@ def test_tasks_see_no_secret_of_the_agents(
     nomad_cluster: Cluster, is_waived: IsWaived, request: pytest.FixtureRequest
 ) -> None:
     """A file that a task reads only by Nomad's default capabilities just warns."""
-    from nomad_testkit.audit.result import Entry  # only here, since it loads the whole audit
-
-    if exposed := try_reading_secrets(nomad_cluster, is_waived=is_waived):
-        files = ", ".join(sorted({file for files in exposed.values() for file in files}))
-        found = f"an exec task has the capability dac_override, and so reads the agents' secrets in {files}"
-        remedy = "Move the files out of the client's chroot_env, or remove dac_override from exec's allow_caps."
-        hosts = tuple(host.name for host in exposed)
-        record(request.node, [Entry("warning", "secret-in-chroot", hosts, found, remedy)])
+    exposed = try_reading_secrets(nomad_cluster, is_waived=is_waived)
+    files = ", ".join(sorted({file for files in exposed.values() for file in files}))
+    found = f"an exec task has the capability dac_override, and so reads the agents' secrets in {files}"
+    warn_of(request.node, "secret-in-chroot", exposed, found)
 
 
 @pytest.mark.nomad_needs("nomad")

@@ -15,8 +15,9 @@ import pytest
 
 from nomad_testkit import Cluster, Settings, substitutions
 from nomad_testkit.amis.inspection.defects import BOOT_RULES, Defect, finds, require_none
+from nomad_testkit.plugin.judging import Excused
 from nomad_testkit.scenarios.boot import NOT_BOOTED
-from nomad_testkit.scenarios.boot.client import NotBooted, VirtualClient, virtual_client
+from nomad_testkit.scenarios.boot.client import NotBooted, NoVirtualMachines, VirtualClient, virtual_client
 
 pytestmark = [pytest.mark.boot, pytest.mark.nomad_needs("embedded", "nomad", "shell")]
 
@@ -27,6 +28,8 @@ def skipped_if_not_booted() -> Iterator[None]:
         yield
     except NotBooted as why:
         substitutions.record([f"{NOT_BOOTED}: {why}"])
+        if isinstance(why, NoVirtualMachines):
+            raise Excused(f"{NOT_BOOTED}: {why}") from None
         pytest.skip(f"{NOT_BOOTED}: {why}")
 
 
@@ -48,7 +51,7 @@ def launched(nomad_cluster: Cluster, nomad_settings: Settings, pytestconfig: pyt
 def joined(launched: VirtualClient, nomad_settings: Settings) -> VirtualClient:
     """The virtual machine as a client of the cluster."""
     if launched.has_failed:
-        pytest.skip("the virtual machine has not joined")
+        raise Excused("the virtual machine has not joined")  # the first test reports that
     if not launched.has_joined:  # the first test was not selected
         with skipped_if_not_booted():
             launched.await_join(nomad_settings.timeout)

@@ -35,7 +35,7 @@ from nomad_testkit.checks import (
 )
 from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
-from nomad_testkit.plugin.audit_hooks import record
+from nomad_testkit.plugin.audit_hooks import warn_of
 from nomad_testkit.scenarios.actions import (
     require_enabled_drivers,
     try_calls,
@@ -149,12 +149,9 @@ def test_a_batch_job_completes_and_its_log_is_read_back(nomad_cluster: Cluster) 
 @pytest.mark.nomad_needs("nomad")
 def test_a_task_runs_as_nobody(nomad_cluster: Cluster, request: pytest.FixtureRequest) -> None:
     """A data directory that keeps it out only warns, since that may be intended."""
-    from nomad_testkit.audit.result import Entry  # only here, since every run of the suite imports this module
-
-    if closed := try_tasks_as_nobody(nomad_cluster):
-        found = f'a raw_exec task with user = "nobody" cannot start: {", ".join(sorted(set(closed.values())))}'
-        remedy = "Run `chmod o+x` on the client's data directory, or set alloc_dir to a directory outside of it."
-        record(request.node, [Entry("warning", "task-as-nobody", tuple(host.name for host in closed), found, remedy)])
+    closed = try_tasks_as_nobody(nomad_cluster)
+    found = f'a raw_exec task with user = "nobody" cannot start: {", ".join(sorted(set(closed.values())))}'
+    warn_of(request.node, "task-as-nobody", closed, found)
 
 
 @ANY_CLUSTER

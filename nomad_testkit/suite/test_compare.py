@@ -14,10 +14,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit import Cluster, Settings
-from nomad_testkit.baseline.comparison import Comparison, lines, require_no_loss
+from nomad_testkit.baseline.comparison import Comparison
+from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import Record, write_record
-from nomad_testkit.plugin.baseline_hooks import baseline_of, loss_seconds, new_baseline_of, tell
+from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_seconds, new_baseline_of, tell
+from nomad_testkit.plugin.judging import is_accepted
+from nomad_testkit.plugin.session import note_results
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -38,18 +41,21 @@ def earlier(nomad_settings: Settings, pytestconfig: pytest.Config) -> Record | N
 def test_nothing_is_lost(
     earlier: Record | None,
     nomad_cluster: Cluster,
-    nomad_settings: Settings,
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
     request: pytest.FixtureRequest,
 ) -> None:
+    def is_intended(loss: Difference) -> bool:
+        return is_accepted(request.node, loss.result())
+
+    found = Comparison()
     with probed(nomad_cluster, _nomad_waivers) as observer:
-        found = observer.compared_with(earlier, within=loss_seconds(request.config)) if earlier else Comparison()
+        if earlier:
+            found = observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
         record = observer.record()
     if file := new_baseline_of(request.config):
         write_record(record, file)
+    note_results(request.node, [one.result() for one in found.differences])
     tell(request.node, "changed", lines(found.others))
-    tell(request.node, "not compared", found.not_compared)
-    if nomad_settings.accept_losses:
-        tell(request.node, "accepted loss", lines(found.losses))
-    else:
-        require_no_loss(found.losses, "the baseline")
+    tell(request.node, NOT_COMPARED, found.not_compared)
+    tell(request.node, "accepted loss", lines([loss for loss in found.losses if is_intended(loss)]))
+    require_no_loss([loss for loss in found.losses if not is_intended(loss)], "the baseline")

@@ -13,6 +13,7 @@ import logging
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -21,6 +22,8 @@ from nomad_testkit import Cluster, Example, Settings, diff_amis
 from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged
+from nomad_testkit.plugin.baseline_hooks import baseline_of
+from nomad_testkit.plugin.judging import Excused, tolerates
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, starting_settings
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
 from nomad_testkit.suite.own_clusters import hasten_votes, need_spare_server, own_cluster
@@ -45,7 +48,7 @@ def before(nomad_settings: Settings, pytestconfig: pytest.Config) -> Settings:
     if not (nomad_settings.from_ami or nomad_settings.from_amis or nomad_settings.from_example):
         if re.fullmatch(r"\W*rollout\W*", pytestconfig.getoption("markexpr")):
             pytest.fail("-m rollout: found no AMI to start from; expected --nomad-from-ami AMI", pytrace=False)
-        pytest.skip("needs an AMI to start from; see --nomad-from-ami")
+        raise Excused("needs an AMI to start from; see --nomad-from-ami")
     return starting_settings(nomad_settings)
 
 
@@ -94,6 +97,12 @@ def options(request: pytest.FixtureRequest, nomad_settings: Settings, jobs: list
     return job_options(request, nomad_settings, jobs)
 
 
+@pytest.fixture
+def accepted(request: pytest.FixtureRequest) -> Acceptance:
+    """What does not stop the rehearsal."""
+    return Acceptance(baseline=baseline_of(request.config), tolerates=partial(tolerates, request.node))
+
+
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,
@@ -101,6 +110,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     jobs: list[JobFile],
     options: JobOptions,
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
+    accepted: Acceptance,
 ) -> None:
     need_spare_server(nomad_cluster)
     try:
@@ -116,7 +126,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 files=jobs,
                 options=options,
                 settle=nomad_settings.job_settle_time,
-                accepted=Acceptance.of(nomad_settings),
+                accepted=accepted,
             ) as begin_rehearsal,
         ):
 

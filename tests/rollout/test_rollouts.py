@@ -11,6 +11,7 @@ from rollout_images import changed, image_with
 from team_jobs import job, written
 
 from nomad_testkit import Cluster, Example, Settings
+from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.checks import RunsVersion, ServiceHealthy
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
@@ -128,7 +129,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
     assert nomad_cluster.example is not None
     change = Change(Settings(ami=old), nomad_cluster.example, Settings(ami=new), nomad_cluster.example)
     bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
-        nomad_cluster, nomad_settings, change, [], JobOptions(), ()
+        nomad_cluster, nomad_settings, change, [], JobOptions(), (), Acceptance()
     )
     assert seen == [("servers", 4, 2)] * 3 + [("clients", 3, 3)] * 2, "each successor was there first"
     nomad_cluster.require(RunsVersion("nomad", NEW))

@@ -21,6 +21,7 @@ LAYERS = """
     errors extensions programs
     wait files hcl events redaction
     old_names interrupts ssh settings substitutions
+    results
     runs modules examples
     downloads setup
     ec2
@@ -49,10 +50,10 @@ PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_t
 INSIDE = {
     "test_ami": "amis.inspection amis.inspection.defects audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
-    "test_basics": "scenarios.basics audit.result plugin.audit_hooks",
-    "test_boot": "amis.inspection.defects scenarios.boot scenarios.boot.client substitutions",
+    "test_basics": "scenarios.basics audit.waivers plugin.audit_hooks",
+    "test_boot": "amis.inspection.defects scenarios.boot scenarios.boot.client substitutions plugin.judging",
     "test_cluster": (
-        "targets.base agents.agent scenarios.actions checks.entry audit.result plugin.audit_hooks "
+        "targets.base agents.agent scenarios.actions checks.entry plugin.audit_hooks "
         "scenarios.jobs.verdicts suite.own_jobs targets.aws.scaling_groups"
     ),
     "own_jobs": (
@@ -60,7 +61,10 @@ INSIDE = {
         "scenarios.jobs.sources plugin.topologies provision.terraform.jobs jobs.search"
     ),
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
-    "test_compare": "baseline.comparison baseline.observer baseline.record plugin.baseline_hooks",
+    "test_compare": (
+        "baseline.comparison baseline.difference baseline.observer baseline.record plugin.baseline_hooks "
+        "plugin.judging plugin.session"
+    ),
     "test_backups": "jobs.job suite.own_clusters",
     "test_encrypted": (
         "agents.inventory checks.per_agent cluster.secrets ec2.vpc.certificates faults.changes suite.own_clusters"
@@ -70,8 +74,10 @@ INSIDE = {
     "test_operations": "suite.own_clusters",
     "test_reboot": "scenarios.reboot scenarios.reboot.coming_back scenarios.jobs.verdicts suite.own_jobs",
     "test_rollout": (
-        "scenarios.rollout.rehearsal scenarios.rollout.change suite.own_clusters suite.own_jobs baseline.acceptance"
+        "scenarios.rollout.rehearsal scenarios.rollout.change suite.own_clusters suite.own_jobs baseline.acceptance "
+        "plugin.baseline_hooks plugin.judging"
     ),
+    "test_terraform": "provision.terraform.changes.second_plan results.of_errors",
     "test_upgrade": "downloads.agents.versions suite.own_clusters",
 }
 

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from nomad_testkit.audit.findings import Finding
+from nomad_testkit.results.result import FAILED, FINDING, Result
+from nomad_testkit.results.values import value_of
 
 PACKER_KEY, MACHINE_ID = "ami-packer-key", "ami-machine-id"
 _AGENTS = ("consul", "nomad")
@@ -63,6 +65,15 @@ class Defect:
         # These characters would end the name in a waiver, or need quoting in an ini file.
         name = re.sub(r"[^\w./@+=-]", "_", self.subject)
         return Finding(self.rule, "error", (name,) if name else (), self.found, RULES[self.rule])
+
+
+def image_failure(finding: Finding, ami: str) -> Result:
+    """Return the finding of a `Defect` as a failed result; `ami` is the AMI's name in a set."""
+    line, _, details = finding.found.partition("\n")
+    value = value_of(line) if finding.hosts else value_of(finding.found)
+    where = f"in the AMI {ami}: " if ami else ""
+    subject = " on ".join([finding.rule, *finding.hosts])
+    return Result(FINDING, subject, FAILED, f"{where}{finding.rule}: {line}", finding.remedy, (where + value,), details)
 
 
 class ImageDefects(AssertionError):

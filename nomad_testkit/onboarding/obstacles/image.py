@@ -6,13 +6,12 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import UTC, datetime
 from pathlib import Path
 
 from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY, Defect
 from nomad_testkit.amis.inspection.remedies import template_lines, waiver_lines
 from nomad_testkit.amis.packer.outline import Build
-from nomad_testkit.audit.waivers import parse_waivers
+from nomad_testkit.audit.waivers import is_waived, parse_waivers
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 from nomad_testkit.onboarding.repository.files import LARGEST, folders, text_of
@@ -94,8 +93,7 @@ def _check_egress(review: Review, commands: str, settings: Settings, *, is_bundl
 def _is_waived(review: Review, rule: str) -> bool:
     for line in review.ini.get(WAIVERS)[0]:
         with suppress(SettingsError):  # of another rule, or listed as an obstacle
-            (waiver,) = parse_waivers([line], [rule], WAIVERS)
-            if not waiver.hosts and (waiver.until is None or waiver.until >= datetime.now(UTC).date()):
+            if is_waived(parse_waivers([line], [rule], WAIVERS), rule, "", {}):
                 return True
     return False
 

@@ -24,6 +24,8 @@ from nomad_testkit.operations.http_traffic.discovery import AllocationWatch, Dis
 from nomad_testkit.operations.http_traffic.results import Attempt, Loss, Results, unexcused
 from nomad_testkit.operations.http_traffic.routes import Routes
 from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, Outcome, Request
+from nomad_testkit.results.of_errors import with_results
+from nomad_testkit.results.result import CHECK, FAILED, Result
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -131,9 +133,11 @@ class Traffic:
         lasted = time.time() - self._began
         emit(CheckEvent(self._cluster.run_id, "Traffic", "no request lost", seen, not lines, self._began, lasted))
         if self.undrained and not self.lost:
-            raise CheckFailed(f"hosts of {self.service} were taken away without a drain, although {seen}")
+            seen = f"hosts of {self.service} were taken away without a drain, although {seen}"
         if lines:
-            raise CheckFailed(seen)
+            # Without a drain, it is luck whether a request is lost.
+            value = "hosts are not drained" if self.undrained else "requests are lost"
+            raise with_results(CheckFailed(seen), [Result(CHECK, "Traffic", FAILED, values=(value,))])
 
     def _require_proof(self) -> None:
         __tracebackhide__ = True

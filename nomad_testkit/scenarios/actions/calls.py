@@ -17,7 +17,7 @@ from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.jobs.probes import MESSAGE, Probe, job_network
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.scenarios.actions.tasks import clients_for
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -45,11 +45,11 @@ def try_calls(cluster: Cluster, *, within: float = STARTS, only: Host | None = N
     probes = [(host, probe) for host, node in clients.items() for probe in http_probes(node)]
     rules = CloudRules(cluster, cluster.hosts)
 
-    def call(task: Started) -> list[Result]:
+    def call(task: Started) -> list[Action]:
         outcome = task.outcome
         if isinstance(outcome, Ok):
             outcome = settled(_Calls(cluster, rules, task.host, outcome.value).look, within)
-        return [Result(task.host, f"call of the {_described(task.probe)}", outcome)]
+        return [Action(task.host, f"call of the {_described(task.probe)}", outcome)]
 
     with started(cluster, "http", probes, within) as tasks:
         trial.conclude(results + at_once(tasks, call), needs="a client")

@@ -17,7 +17,7 @@ from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, every_agent
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once, every_agent
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
@@ -50,15 +50,15 @@ def try_handshakes(cluster: Cluster, *, renewal_seconds: float = RENEWAL_SECONDS
     __tracebackhide__ = True
     trial = Trial(cluster, "every agent serves the certificate in its file, and that is not about to expire")
 
-    def shake_hands(place: tuple[Host, AgentName]) -> list[Result]:
+    def shake_hands(place: tuple[Host, AgentName]) -> list[Action]:
         host, agent = place
         found = settled(lambda: listeners(agent, self_description(host, agent)))
         if isinstance(found, Pending):
-            return [Result(host, f"TLS handshake with {agent}", found)]
+            return [Action(host, f"TLS handshake with {agent}", found)]
 
-        def one(listener: Listener) -> list[Result]:
+        def one(listener: Listener) -> list[Action]:
             outcome = settled(lambda: _look(host, agent, listener), renewal_seconds)
-            return [Result(host, f"TLS handshake with {agent}'s {listener.purpose} port", outcome)]
+            return [Action(host, f"TLS handshake with {agent}'s {listener.purpose} port", outcome)]
 
         return at_once(found, one)
 

@@ -11,7 +11,7 @@ from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.probes import DRIVERS
 from nomad_testkit.scenarios.actions.certificates import self_description
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
@@ -30,8 +30,8 @@ def require_enabled_drivers(cluster: Cluster, *, within: float = FINGERPRINT_SEC
     __tracebackhide__ = True
     trial = Trial(cluster, "every driver that a client enables is healthy")
 
-    def observe(host: Host) -> list[Result]:
-        results: list[Result] = []
+    def observe(host: Host) -> list[Action]:
+        results: list[Action] = []
 
         def look() -> Pending | None:
             results.clear()
@@ -39,11 +39,11 @@ def require_enabled_drivers(cluster: Cluster, *, within: float = FINGERPRINT_SEC
             node = cluster.nomad.node(host.nomad.agent()["stats"]["client"]["node_id"])
             docker = {"enabled", "active", "failed"} & set(host.run(_DOCKER_STARTS, check=False).stdout.split())
             outcomes = judge_drivers(node.get("Drivers") or {}, config, starts_docker=bool(docker))
-            results.extend(Result(host, f"driver {name}", outcome) for name, outcome in outcomes)
+            results.extend(Action(host, f"driver {name}", outcome) for name, outcome in outcomes)
             return next((one.outcome for one in results if isinstance(one.outcome, Pending)), None)
 
         failure = settled(look, within)
-        return results or ([Result(host, "drivers", failure)] if failure else [])
+        return results or ([Action(host, "drivers", failure)] if failure else [])
 
     trial.conclude(at_once(cluster.nomad_clients, observe), needs="a client with a driver")
 

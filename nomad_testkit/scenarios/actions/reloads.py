@@ -19,7 +19,7 @@ from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.files.scripts import script
 from nomad_testkit.scenarios.actions.certificates import is_outdated, self_description
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, every_agent
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once, every_agent
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
@@ -46,13 +46,13 @@ def try_reloads(cluster: Cluster, *, signal_seconds: float = SIGNAL_SECONDS) -> 
     first = list({(host.instance.group, agent): (host, agent) for host, agent in reversed(agents)}.values())[::-1]
     stopped: set[tuple[str, AgentName]] = set()
 
-    def reload(place: tuple[Host, AgentName]) -> list[Result]:
+    def reload(place: tuple[Host, AgentName]) -> list[Action]:
         host, agent = place
         outcome: Outcome = NotLookedAt("a reload that does not stop the agent")
         if (host.instance.group, agent) not in stopped:
             outcome, survived = _try_at(host, agent, signal_seconds)
             stopped.update([] if survived else [(host.instance.group, agent)])
-        return [Result(host, f"reload of {agent}", outcome)]
+        return [Action(host, f"reload of {agent}", outcome)]
 
     results = at_once(first, reload) + at_once([place for place in agents if place not in first], reload)
     trial.conclude(results, needs="an agent")

@@ -16,6 +16,8 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import Cause, CheckFailed, NothingLookedAt, stable
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.redaction import redact
+from nomad_testkit.results.of_errors import from_cause, with_results
+from nomad_testkit.results.result import Result
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
@@ -29,8 +31,8 @@ _MOST_SHOWN = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
-    """The outcome of an action on a host; Pending is a failure too, since the wait is over."""
+class Action:
+    """An action that was tried on a host; Pending is a failure too, since the wait is over."""
 
     host: Host
     action: str
@@ -50,6 +52,12 @@ class Result:
         causes = self.outcome.causes or (Cause("action-failed", stable(self.action)),)
         return tuple(replace(cause, host=cause.host or self.host.name) for cause in causes)
 
+    def failures(self) -> list[Result]:
+        """Return a result for each of its causes."""
+        sentence, _, details = names_alone(str(self)).partition("\n")
+        found = [from_cause(cause, seen_in(self.outcome)) for cause in self.causes]
+        return [replace(one, cause=sentence, details=details) for one in found]
+
     def __str__(self) -> str:
         return redact(f"{self.host}: {self.action}: {seen_in(self.outcome)}")
 
@@ -59,7 +67,7 @@ def every_agent(cluster: Cluster) -> list[tuple[Host, AgentName]]:
     return [(host, agent) for agent in cluster.agents for host in hosts_of(cluster, agent)]
 
 
-def at_once(items: Sequence[T], action: Callable[[T], Iterable[Result]]) -> list[Result]:
+def at_once(items: Sequence[T], action: Callable[[T], Iterable[Action]]) -> list[Action]:
     """Call `action` for all items in parallel, and return the results in the order of the items."""
     with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-action") as pool:
         return [result for results in pool.map(lambda item: list(action(item)), items) for result in results]
@@ -73,7 +81,7 @@ class Trial:
         self._run_id, self._wanted = cluster.run_id, wanted
         self._began, self._started = time.time(), time.monotonic()
 
-    def conclude(self, results: Sequence[Result], *, needs: str, warns: bool = False) -> None:
+    def conclude(self, results: Sequence[Action], *, needs: str, warns: bool = False) -> None:
         """Report the results. Raises CheckFailed, or NothingLookedAt unless the caller `warns` of further results.
 
         `needs` says what the cluster lacks if there is no result at all.
@@ -86,13 +94,14 @@ class Trial:
             causes = [cause for result in failed for cause in result.causes]
             lines += [f"- {line}" for line in _first(failed)]
             lines += dict.fromkeys(f"remedy: {cause.remedy}" for cause in causes if cause.remedy)
-            raise CheckFailed("\n".join(lines)).with_causes(causes)
+            error = CheckFailed("\n".join(lines)).with_causes(causes)
+            raise with_results(error, [one for action in failed for one in action.failures()])
         if not warns and not any(isinstance(result.outcome, Ok) for result in results):
             raise NothingLookedAt(names_alone("; ".join(_first(results))) or f"needs {needs}")
 
-    def _emit(self, results: Sequence[Result]) -> None:
+    def _emit(self, results: Sequence[Action]) -> None:
         """Emit an event for each action and kind of outcome, so that the report does not grow with the cluster."""
-        alike: dict[tuple[str, bool, str], list[Result]] = {}
+        alike: dict[tuple[str, bool, str], list[Action]] = {}
         for result in results:
             untried = result.outcome.why if isinstance(result.outcome, NotLookedAt) else ""
             alike.setdefault((result.action, result.failed, untried), []).append(result)
@@ -102,7 +111,7 @@ class Trial:
             name = f"{action} on {', '.join(hosts)}" if untried else action
             seen = redact(seen_in(some[0].outcome)) if untried else "; ".join(_first(some))
             facts = (self._run_id, name, self._wanted, seen, not (failed or untried), self._began, seconds)
-            emit(CheckEvent(*facts, looked_at=not untried, why_not=redact(untried)))
+            emit(CheckEvent(*facts, looked_at=not untried, why_not=redact(untried), subject=action))
 
 
 def _first(items: Sequence[object]) -> list[str]:

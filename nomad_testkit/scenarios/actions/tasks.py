@@ -9,7 +9,7 @@ from nomad_testkit.checks.probe_tasks import STARTS, Started, drivers_of, starte
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.probes import DRIVERS, Probe
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial
 from nomad_testkit.wait import Broken, Ok
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def try_tasks_as_nobody(cluster: Cluster, *, within: float = STARTS) -> dict[Hos
             if task.probe.driver == "raw_exec" and (denied := CLOSED_DIRECTORY.search(error)):
                 closed[task.host] = denied[0]
             else:
-                results.append(Result(task.host, f"{task.probe.driver} task as nobody", _as_nobody(task)))
+                results.append(Action(task.host, f"{task.probe.driver} task as nobody", _as_nobody(task)))
         trial.conclude(results, needs="a client", warns=bool(closed))
     return closed
 
@@ -48,8 +48,8 @@ def _as_nobody(task: Started) -> Outcome:
     return task.outcome
 
 
-def clients_for(cluster: Cluster, action: str) -> tuple[dict[Host, dict[str, Any]], list[Result]]:
+def clients_for(cluster: Cluster, action: str) -> tuple[dict[Host, dict[str, Any]], list[Action]]:
     """Return the node of each host that can run a probe, and a result for each other client. Raises WaitTimeout."""
     nodes = usable_clients(cluster)
     untried = NotLookedAt(f"a ready, eligible client with {' or '.join(DRIVERS)}")
-    return nodes, [Result(host, action, untried) for host in cluster.nomad_clients if host not in nodes]
+    return nodes, [Action(host, action, untried) for host in cluster.nomad_clients if host not in nodes]

@@ -14,7 +14,7 @@ from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.scenarios.actions.results import Outcome, Result, Trial, at_once, every_agent
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once, every_agent
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
@@ -49,10 +49,10 @@ def try_writes_without_token(cluster: Cluster) -> None:
     __tracebackhide__ = True
     trial = Trial(cluster, "every agent with ACLs denies writes without a token")
 
-    def write(place: tuple[Host, AgentName]) -> Iterator[Result]:
+    def write(place: tuple[Host, AgentName]) -> Iterator[Action]:
         host, agent = place
         if outcome := settled(lambda: _try_at(host, agent)):
-            yield Result(host, f"write to {agent} without a token", outcome)
+            yield Action(host, f"write to {agent} without a token", outcome)
 
     trial.conclude(at_once(every_agent(cluster), write), needs="an agent with ACLs enabled")
 

@@ -12,7 +12,7 @@ from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, Cause, FaultError, HostError, WaitTimeout
-from nomad_testkit.scenarios.actions.results import Outcome, Result, at_once
+from nomad_testkit.scenarios.actions.results import Action, Outcome, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 T = TypeVar("T")
@@ -59,7 +59,7 @@ class Attempt:
     remedy: str
     """For a failure that has no cause of its own."""
 
-    def run(self) -> Result:
+    def run(self) -> Action:
         """Try the operation."""
         outcome: Outcome
         try:
@@ -72,9 +72,9 @@ class Attempt:
             outcome = Broken(str(error))
         if isinstance(outcome, Pending | Broken) and not outcome.causes:
             outcome = replace(outcome, cause=Cause("action-failed", self.action, remedy=self.remedy))
-        return Result(self.host, self.action, outcome)
+        return Action(self.host, self.action, outcome)
 
 
-def run_all(attempts: Sequence[Attempt]) -> list[Result]:
+def run_all(attempts: Sequence[Attempt]) -> list[Action]:
     """Try operations at the same time."""
     return at_once(attempts, lambda attempt: [attempt.run()])

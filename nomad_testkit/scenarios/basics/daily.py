@@ -22,7 +22,7 @@ from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import submit
-from nomad_testkit.scenarios.actions.results import Result, Trial, at_once
+from nomad_testkit.scenarios.actions.results import Action, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import await_allocation, service_spec, task_of
 from nomad_testkit.scenarios.basics.task_commands import try_commands
@@ -45,7 +45,7 @@ def try_daily_operations(cluster: Cluster) -> None:
     for client in clients:
         attempts += input_attempts(cluster, client)
 
-    def run(work: Client | Attempt) -> list[Result]:
+    def run(work: Client | Attempt) -> list[Action]:
         return [work.run()] if isinstance(work, Attempt) else try_commands(cluster, work)
 
     work: list[Client | Attempt] = [*clients, *attempts]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.operations.drain import drained
-from nomad_testkit.scenarios.actions.results import Result, Trial, at_once
+from nomad_testkit.scenarios.actions.results import Action, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt
 from nomad_testkit.scenarios.basics.workload import Workload
 
@@ -19,7 +19,7 @@ def try_drain(cluster: Cluster) -> None:
     __tracebackhide__ = True
     trial = Trial(cluster, "a drain empties a client, which takes tasks again afterwards")
 
-    def drain(client: Client) -> list[Result]:
+    def drain(client: Client) -> list[Action]:
         workload = Workload(cluster, client, client.probes[:1])
 
         def steps() -> str:

@@ -19,7 +19,7 @@ from nomad_testkit.errors import Cause, stable
 from nomad_testkit.faults.changes import make_eligible
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.health import server_checks
-from nomad_testkit.scenarios.actions.results import Result, Trial, at_once
+from nomad_testkit.scenarios.actions.results import Action, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
 from nomad_testkit.scenarios.basics.supervisors import Supervised, reconnect
 from nomad_testkit.scenarios.basics.workload import LOST, RESTARTED, Workload, require_none
@@ -92,7 +92,7 @@ class _Restarts:
         self._cluster, self._workloads, self._is_waived = cluster, workloads, is_waived
         self._drains = {one.host: one.client.node.get("LastDrain") for one in workloads}
 
-    def run(self, hosts: Sequence[Host]) -> list[Result]:
+    def run(self, hosts: Sequence[Host]) -> list[Action]:
         cluster = self._cluster
         before = {host: once_started(partial(self._possessions, host)) for host in hosts}
         results = at_once(self._workloads, Workload.start)
@@ -113,7 +113,7 @@ class _Restarts:
                 cluster.require(*server_checks(cluster), within=PATIENCE * 3)
         return results
 
-    def _step(self, verb: str, agent: AgentName, hosts: Sequence[Host]) -> list[Result]:
+    def _step(self, verb: str, agent: AgentName, hosts: Sequence[Host]) -> list[Action]:
         action = f"{verb} of {agent}"
         with Repairs() as repairs:
             for one in (one for one in self._workloads if one.host in hosts):  # it may drain when it stops
@@ -185,7 +185,7 @@ class _Restarts:
             self._drains[workload.host] = once_started(lambda: cluster.nomad.node(node_id)).get("LastDrain")
 
     def _reconnect_clients(self) -> None:
-        def nudge(host: Host) -> list[Result]:
+        def nudge(host: Host) -> list[Action]:
             reconnect(host)
             return []
 

@@ -11,7 +11,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import MESSAGE, submit
-from nomad_testkit.scenarios.actions.results import Result
+from nomad_testkit.scenarios.actions.results import Action
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import (
     TASK,
@@ -30,13 +30,13 @@ _REMEDY = "Repeat the command on a task of this client, and read the client's lo
 _SIGNALLED = "got SIGUSR1"
 
 
-def try_commands(cluster: Cluster, client: Client) -> list[Result]:
+def try_commands(cluster: Cluster, client: Client) -> list[Action]:
     """Try logs, fs, exec, signal and restart, with the client's cheapest driver."""
     host, probe = client.host, client.probes[0]
     spec, has_shell = service_spec([probe]), probe.driver != "docker"
     if has_shell:  # a signal ends `wait`, and with it the script
         run_first(task_of(spec), f"trap 'echo {_SIGNALLED}; wait' USR1")
-    results: list[Result] = []
+    results: list[Action] = []
 
     def steps() -> str:
         with submit(cluster, spec) as job:

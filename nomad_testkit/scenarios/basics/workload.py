@@ -14,7 +14,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError, Cause, HostError
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import Probe, submit
-from nomad_testkit.scenarios.actions.results import Result
+from nomad_testkit.scenarios.actions.results import Action
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import (
     SECOND,
@@ -93,7 +93,7 @@ class Workload:
                 if self._drivers and (pids := [str(one.pid) for one in processes_of(self.host, self.job)]):
                     self.host.run(f"kill -KILL {' '.join(pids)}", sudo=True, check=False)
 
-    def start(self) -> list[Result]:
+    def start(self) -> list[Action]:
         """Wait for a task of each probe that has none. Return the failures; their probes are not used again."""
         failures = []
         for probe in [probe for probe in self._probes if probe.name not in self.tasks]:

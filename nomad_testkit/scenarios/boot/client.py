@@ -59,6 +59,10 @@ class NotBooted(TestkitError):
     """No virtual machine can show whether the AMI boots; that says nothing about the AMI."""
 
 
+class NoVirtualMachines(NotBooted):
+    """This machine is missing KVM or QEMU."""
+
+
 @contextmanager
 def virtual_client(cluster: Cluster, artifacts: Path, *, may_emulate: bool) -> Iterator[VirtualClient]:
     """Launch the client, and remove it afterwards. Raises NotBooted, DeployError and AWS_ERRORS."""
@@ -67,7 +71,7 @@ def virtual_client(cluster: Cluster, artifacts: Path, *, may_emulate: bool) -> I
     _install_qemu(is_required=may_emulate)
     has_kvm = accelerator.kvm_works()
     if not (has_kvm or may_emulate):
-        raise NotBooted(NO_KVM)
+        raise NoVirtualMachines(NO_KVM)
     drivers = healthy_drivers(once_started(lambda: node_of(cluster, model)))
     slowness = 1.0 if has_kvm else accelerator.EMULATED_SLOWNESS
     client = None
@@ -91,7 +95,7 @@ def _install_qemu(*, is_required: bool) -> None:
         if is_required:
             raise
         # Nobody has asked for the boot, and this says nothing about the AMI.
-        raise NotBooted(f"QEMU could not be installed: {headline(error)}") from None
+        raise NoVirtualMachines(f"QEMU could not be installed: {headline(error)}") from None
 
 
 def _choose_model(cluster: Cluster, ec2: EmbeddedEc2) -> tuple[Host, BootFacts]:

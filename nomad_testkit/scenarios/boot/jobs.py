@@ -12,7 +12,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import NothingLookedAt
 from nomad_testkit.jobs.probes import DRIVERS, Probe
 from nomad_testkit.scenarios.actions.calls import has_bridge, http_probes, try_calls
-from nomad_testkit.scenarios.actions.results import Result, Trial
+from nomad_testkit.scenarios.actions.results import Action, Trial
 from nomad_testkit.scenarios.reboot.coming_back import not_tried
 
 
@@ -33,7 +33,7 @@ def run_jobs(cluster: Cluster, host: Host, expected_drivers: Collection[str], *,
     if others or not proven:
         trial = Trial(cluster, "a task of each driver completes in a virtual machine")
         with started(cluster, "batch", others, within) as tasks:
-            results = [Result(host, f"{one.probe.driver} task", one.outcome) for one in tasks]
+            results = [Action(host, f"{one.probe.driver} task", one.outcome) for one in tasks]
             trial.conclude(results, needs="a driver for a probe job")
     if not has_bridge(node):
         not_tried(cluster, f"bridge network on {host.name}", "needs the CNI plugins")

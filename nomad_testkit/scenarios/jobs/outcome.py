@@ -41,3 +41,5 @@ class Outcome:
     """Seconds for which its tasks ran at least."""
     is_machine_busy: bool = False
     """Whether it is not judged because this machine was too busy to start it."""
+    failures: tuple[str, ...] = ()
+    """How it has failed, without what differs between deployments."""

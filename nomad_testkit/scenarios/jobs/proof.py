@@ -21,6 +21,7 @@ from nomad_testkit.cluster.check import seen_in
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.redaction import redact
+from nomad_testkit.results.values import digest, value_of
 from nomad_testkit.scenarios.jobs import pages, placement
 from nomad_testkit.scenarios.jobs.busy import why_too_busy
 from nomad_testkit.scenarios.jobs.calls import Calls, call_job
@@ -323,12 +324,22 @@ class Proof:
             return self.outcome
         if self._state and self.cluster.has("embedded") and (busy := why_too_busy(self._state, seen)):
             return Outcome(NOT_JUDGED, f"{busy}: {seen}", is_machine_busy=True)
+        failure = self._how_it_fails()
         if self._crashes.count >= CRASHES:
             seen = f"it keeps crashing: {seen}"
         with suppress(AgentApiError):
             for output in failed_outputs(self.job.nomad, self.job.allocations())[:1]:
                 seen += f"; its task {output.task} wrote: {output.cause}"
-        return Outcome(FAILS, seen)
+                failure += f" (output {digest(value_of(output.cause))})"
+        return Outcome(FAILS, seen, failures=(failure,))
+
+    def _how_it_fails(self) -> str:
+        """A task's event is the same in each round of a crash loop, whereas the job's state is not."""
+        allocations = self._state.allocations if self._state else ()
+        events = [one.event for one in allocations if one.event and (one.restarts or one.status == "failed")]
+        if events:
+            return min(value_of(event, with_numbers=True) for event in events)
+        return value_of(self.outcome.seen.partition("; ")[0])
 
 
 def _unfinished(state: JobState) -> list[Allocation]:

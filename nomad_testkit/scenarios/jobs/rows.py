@@ -11,6 +11,9 @@ from nomad_testkit.errors import Cause, CheckFailed
 from nomad_testkit.events import JobEvent
 from nomad_testkit.jobs.lookups import looked_up_services
 from nomad_testkit.redaction import redact
+from nomad_testkit.results.of_errors import from_cause, with_results
+from nomad_testkit.results.of_events import of_job
+from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 
 if TYPE_CHECKING:
@@ -62,7 +65,8 @@ class Row:
     def fail(self, why: str) -> None:
         """Fail it after the change; an earlier cause stays first."""
         earlier = [self.after.seen] if self.after and self.after.state == FAILS else []
-        self.after = Outcome(FAILS, "; ".join([*earlier, why]))
+        failures = (*(self.after.failures if self.after else ()), value_of(why.partition(": ")[0]))
+        self.after = Outcome(FAILS, "; ".join([*earlier, why]), failures=failures)
 
     def event(self, cluster: Cluster, change: str) -> JobEvent:
         """Return its row; `change` is empty if the job was only run."""
@@ -87,6 +91,7 @@ class Row:
             failed=last.state == FAILS,
             warnings=tuple(map(line, self.warnings if change else own.warnings or ())),
             runs_only_once=self.runs_only_once,
+            failures=last.failures,
             statuses={name: max(answers.statuses) for name, answers in last.pages.items() if answers.statuses},
         )
 
@@ -100,11 +105,13 @@ def require_none_failed(events: Sequence[JobEvent], when: str) -> None:
     """Raise CheckFailed with each job that has failed."""
     __tracebackhide__ = True
     failed = [event for event in events if event.failed]
-    if len(failed) == 1:
-        raise CheckFailed(f"the job {failed[0].job} fails {when}: {failed[0].cause}")
-    if failed:
-        first = f"{len(failed)} jobs fail {when}: {', '.join(event.job for event in failed)}"
-        raise CheckFailed("\n".join([first, *(f"- {event.job}: {event.cause}" for event in failed)]))
+    if not failed:
+        return
+    lines = [f"the job {failed[0].job} fails {when}: {failed[0].cause}"]
+    if len(failed) > 1:
+        lines = [f"{len(failed)} jobs fail {when}: {', '.join(event.job for event in failed)}"]
+        lines += [f"- {event.job}: {event.cause}" for event in failed]
+    raise with_results(CheckFailed("\n".join(lines)), [result for event in failed for result in of_job(event)])
 
 
 def require_share_judged(events: Sequence[JobEvent], percent: float) -> None:
@@ -115,4 +122,6 @@ def require_share_judged(events: Sequence[JobEvent], percent: float) -> None:
     if 100 * judged < percent * len(events):
         first = f"{judged} of {len(events)} jobs judged, expected {percent:g}% or more by nomad_job_min_judged"
         lines = [first, *(f"- {event.job}: {event.cause}" for event in others)]
-        raise CheckFailed("\n".join(lines)).with_causes([Cause("too-few-jobs-judged")])
+        cause = Cause("too-few-jobs-judged")
+        result = replace(from_cause(cause, first), values=tuple(f"{event.job} is not judged" for event in others))
+        raise with_results(CheckFailed("\n".join(lines)).with_causes([cause]), [result])

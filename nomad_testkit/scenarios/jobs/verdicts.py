@@ -246,7 +246,7 @@ class ProvedJobs:
     def _prove_again(self, rows: Sequence[Row], when: str = "") -> None:
         for row, outcome in self._proved(rows):
             stands = outcome.state == WORKS or outcome.runs_long or outcome.is_machine_busy
-            row.after = outcome if stands else Outcome(FAILS, when + outcome.seen)
+            row.after = outcome if stands else Outcome(FAILS, when + outcome.seen, failures=outcome.failures)
 
     def _look_for_markers(self, row: Row) -> None:
         assert row.watched is not None

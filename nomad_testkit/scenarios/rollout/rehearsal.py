@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,10 +15,10 @@ from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.audit import Finding, Report, audit
 from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.baseline.acceptance import Acceptance
-from nomad_testkit.baseline.comparison import lines, require_no_loss
+from nomad_testkit.baseline.difference import lines, require_no_loss
 from nomad_testkit.baseline.observer import LOSS_SECONDS, Observer
 from nomad_testkit.baseline.record import Record
-from nomad_testkit.baseline.sources.findings import facts_of, is_new
+from nomad_testkit.baseline.sources.findings import facts_of, finding_result, is_new
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
 from nomad_testkit.checks.probe_tasks import drivers_of
 from nomad_testkit.checks.retries import once_started
@@ -35,6 +35,9 @@ from nomad_testkit.operations.http_traffic.flow import traffic
 from nomad_testkit.operations.http_traffic.sample import sample_service
 from nomad_testkit.operations.joining import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
+from nomad_testkit.results.of_errors import FOUND, failures_of, with_results
+from nomad_testkit.results.result import CHECK, FAILED, Result
+from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.actions.calls import http_probes, try_calls
 from nomad_testkit.scenarios.jobs.options import JobOptions, given_options
 from nomad_testkit.scenarios.jobs.proof import SETTLE
@@ -242,21 +245,23 @@ class Baseline:
         """
         cluster = self.cluster
         cluster.refresh()
-        problems = [
-            *(self._judged("RunsAmi", f"every host runs {ami}", lambda: self._others(ami, groups)) if ami else ()),
-            *self._judged("Drained", "every client drained", lambda: undrained(cluster, self.clients)),
-            *self._judged("NothingLost", "no job, variable or ACL token lost", self._lost),
-            *(problem for judge in also for problem in _failure(judge)),
+        judges: list[Callable[[], object]] = [
+            partial(self._require, "Drained", "every client drained", self._undrained),
+            partial(self._require, "NothingLost", "no job, variable or ACL token lost", self._lost),
+            *also,
         ]
-        problems = problems or _failure(lambda: cluster.require(*self._settled(), within=within))
+        if ami:
+            judges.insert(
+                0, partial(self._require, "RunsAmi", f"every host runs {ami}", partial(self._others, ami, groups))
+            )
+        _require_all(judges, accepted)
+        _require_all([lambda: cluster.require(*self._settled(), within=within)], accepted)
         findings = partial(self._lasting_findings, tuple(waivers), within, accepted)
-        problems = problems or self._judged("NoNewFinding", "no new audit finding", findings)
-        if len(problems) > 1:
-            first = f"{problems[0].splitlines()[0]} (and {len(problems) - 1} more)"
-            raise CheckFailed("\n- ".join([first, *problems]))
-        if problems:
-            raise CheckFailed(problems[0])
-        self._require_same_behaviour(accepted, within)
+        comparisons = [
+            partial(self._require, "NoNewFinding", "no new audit finding", findings),
+            partial(self._require_same_behaviour, accepted, within),
+        ]
+        _require_all(comparisons, accepted)
 
     def _require_same_behaviour(self, accepted: Acceptance, within: float) -> None:
         if self.record is None:
@@ -270,24 +275,31 @@ class Baseline:
         emit(CheckEvent(self.cluster.run_id, "NoLoss", wanted, seen or wanted, not losses, began, time.time() - began))
         require_no_loss(losses, "the rollout began")
 
-    def _judged(self, name: str, wanted: str, judge: Callable[[], Iterable[str]]) -> list[str]:
-        """Return a judge's problems, and tell the report."""
+    def _require(self, name: str, wanted: str, judge: Callable[[], list[Result]]) -> None:
+        """Tell the report about a judge, and raise CheckFailed with its failures."""
         began = time.time()
-        problems = once_started(lambda: list(judge()))
-        seen = "; ".join(problems) or wanted
-        emit(CheckEvent(self.cluster.run_id, name, wanted, seen, not problems, began, time.time() - began))
-        return problems
+        failures = once_started(judge)
+        seen = "; ".join(one.cause for one in failures) or wanted
+        emit(CheckEvent(self.cluster.run_id, name, wanted, seen, not failures, began, time.time() - began))
+        if failures:
+            raise with_results(CheckFailed(_listing([one.cause for one in failures])), failures)
 
-    def _others(self, ami: str, groups: Collection[str] | None) -> list[str]:
+    def _undrained(self) -> list[Result]:
+        # Which allocations a client had is up to the scheduler.
+        return [_failed("Drained", text, FOUND) for text in undrained(self.cluster, self.clients)]
+
+    def _others(self, ami: str, groups: Collection[str] | None) -> list[Result]:
         hosts = self.cluster.hosts if groups is None else self.cluster.in_groups(*groups)
         others = [f"{host} runs {host.instance.image_id}" for host in hosts if host.instance.image_id != ami]
         if others or not hosts:
-            return [f"expected every host to run {ami}, but {', '.join(others) or 'found none'}"]
+            return [
+                _failed("RunsAmi", f"expected every host to run {ami}, but {', '.join(others) or 'found none'}", FOUND)
+            ]
         return []
 
-    def _lost(self) -> list[str]:
+    def _lost(self) -> list[Result]:
         lost = sorted(set(self.objects) - stored_objects(self.cluster))
-        return [f"lost {', '.join(lost)}"] if lost else []
+        return [_failed("NothingLost", f"lost {', '.join(lost)}", *map(value_of, lost))] if lost else []
 
     def _settled(self) -> list[Check[Any]]:
         cluster = self.cluster
@@ -297,32 +309,58 @@ class Baseline:
         nodes = tuple(client.node for instance_id, client in self.clients.items() if instance_id in gone)
         return [*checks, *([NoStaleServices(nodes)] if nodes else [])]
 
-    def _lasting_findings(self, waivers: Sequence[Waiver], within: float, accepted: Acceptance) -> list[str]:
+    def _lasting_findings(self, waivers: Sequence[Waiver], within: float, accepted: Acceptance) -> list[Result]:
         """Audit until there is no new finding: a rule may catch a host that is busy, or has only just started."""
         deadline = Deadline.after(min(within, FINDING_SECONDS))
 
-        def probe() -> Ok[list[str]] | Pending:
+        def probe() -> Ok[list[Result]] | Pending:
             final, found = deadline.passed, self._findings(waivers, accepted)
-            return Pending(found[0]) if found and not final else Ok(found)
+            return Pending(found[0].cause) if found and not final else Ok(found)
 
         return wait_until("the audit", probe, deadline=deadline, interval=2.0, longest=15.0)
 
-    def _findings(self, waivers: Iterable[Waiver], accepted: Acceptance) -> list[str]:
+    def _findings(self, waivers: Iterable[Waiver], accepted: Acceptance) -> list[Result]:
         # A rule that could not look before may have missed the same defect.
         found = [one for one in audit(self.cluster).findings if one.rule not in self.report.not_checked]
         groups = {host.name: host.instance.group for host in self.cluster.hosts}
         new = [one for one in new_findings(self.report.findings, found) if not accepted.covers_finding(one)]
         result = apply_waivers(Report(tuple(new)), waivers, groups)
         entries = [entry for entry in result.entries() if entry.fails(strict=True)]
-        return [f"new audit finding: {entry}; remedy: {entry.remedy}" for entry in entries]
+        losses = [
+            replace(finding_result(one, FAILED), cause=f"new audit finding: {one}; remedy: {one.remedy}", is_loss=True)
+            for one in entries
+        ]
+        return [loss for loss in losses if not accepted.accepts(loss)]
 
 
-def _failure(judge: Callable[[], object]) -> list[str]:
+def _failed(check: str, cause: str, *values: str) -> Result:
+    return Result(CHECK, check, FAILED, cause, values=values)
+
+
+def _failure(judge: Callable[[], object]) -> CheckFailed | WaitTimeout | None:
     try:
         judge()
     except (CheckFailed, WaitTimeout) as error:
-        return [str(error)]
-    return []
+        return error
+    return None
+
+
+def _require_all(judges: Iterable[Callable[[], object]], accepted: Acceptance) -> None:
+    """Call all judges, and raise CheckFailed with what is not accepted."""
+    errors, failures = [], []
+    for error in filter(None, map(_failure, judges)):
+        if left := [one for one in failures_of(error, "the rollout") if not accepted.accepts(one)]:
+            errors.append(error)
+            failures += left
+    if errors:
+        causes = [cause for error in errors for cause in error.causes]
+        raise with_results(CheckFailed(_listing(list(map(str, errors)))).with_causes(causes), failures)
+
+
+def _listing(problems: Sequence[str]) -> str:
+    if len(problems) == 1:
+        return problems[0]
+    return "\n- ".join([f"{problems[0].splitlines()[0]} (and {len(problems) - 1} more)", *problems])
 
 
 def take_baseline(cluster: Cluster) -> Baseline:
@@ -485,4 +523,4 @@ def _containers_respond(cluster: Cluster) -> bool:
     probes = [probe for node in nodes if drivers_of(node) for probe in http_probes(node)]
     if not any(probe.bridge or probe.driver == "docker" for probe in probes):
         return False
-    return not _failure(partial(try_calls, cluster))
+    return _failure(partial(try_calls, cluster)) is None

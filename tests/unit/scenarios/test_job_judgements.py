@@ -190,14 +190,12 @@ def test_a_status_may_not_fall(before: tuple[int, ...], after: tuple[int, ...], 
 @pytest.mark.parametrize(
     ("old", "new", "lost"),
     [
-        ("works", "not judged", True),
-        ("not judged", None, False),
         (200, 500, True),
         (200, 401, False),
         (200, None, False),
     ],
 )
-def test_a_night_loses_a_job_that_is_no_longer_judged_or_answers_5xx(old: Any, new: Any, lost: bool) -> None:
+def test_a_night_loses_a_page_that_answers_5xx(old: Any, new: Any, lost: bool) -> None:
     assert is_loss("jobs", "web", old, new) == lost
 
 

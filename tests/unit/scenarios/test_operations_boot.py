@@ -152,7 +152,7 @@ def test_a_missing_volume_excuses_only_what_it_can_cause(
     assert found.partition(",")[0] == expected
 
 
-@pytest.mark.parametrize(("is_required", "expected"), [(True, TestkitError), (False, client.NotBooted)])
+@pytest.mark.parametrize(("is_required", "expected"), [(True, TestkitError), (False, client.NoVirtualMachines)])
 def test_qemu_has_to_be_installable_only_if_the_boot_was_asked_for(
     monkeypatch: pytest.MonkeyPatch, is_required: bool, expected: type[TestkitError]
 ) -> None:

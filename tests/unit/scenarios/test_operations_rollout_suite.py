@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from nomad_testkit import Example, Settings
+from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.errors import DeployError, HostError
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.rollout import change as rollout_change
@@ -67,7 +68,7 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
     )
     with pytest.raises(DeployError, match="stopped") as caught:
         bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
-            cluster, Settings(), CHANGE, [], JobOptions(), ()
+            cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance()
         )
     (added,) = caught.value.__notes__
     assert ("nomad-testkit ami diff ami-1 ami-2" in added, added.endswith(note)) == (True, True)
@@ -97,5 +98,7 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
     monkeypatch.setattr(bundled, "aged", lambda _: nullcontext(Mock(take_snapshots=lambda: done.append("snapshots"))))
     host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
     cluster: Any = SimpleNamespace(hosts=[host], example=None, agents=(), has=lambda _: has_terraform)
-    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(cluster, Settings(), CHANGE, [], JobOptions(), ())
+    bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
+        cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance()
+    )
     assert done == steps

@@ -17,6 +17,7 @@ from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.workspace import Workspace, saved_plan
 from nomad_testkit.redaction import HIDDEN, is_secret_name
+from nomad_testkit.results.result import DEFECT, FAILED, Result
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG
 from nomad_testkit.targets.base import as_target
@@ -44,6 +45,14 @@ class Change:
         return f"{self.action} {self.address}" + "".join(
             f"\n    {name}: {how}" for name, how in self.attributes.items()
         )
+
+
+def as_failure(change: Change) -> Result:
+    """Return a change that a second apply would make as a failed result."""
+    what, _, details = str(change).partition("\n")
+    values = tuple(f"{change.action} {name}" for name in change.attributes) or (change.action,)
+    cause = f"expected an empty plan; another apply would {what}"
+    return Result(DEFECT, f"second plan: {change.address}", FAILED, cause, values=values, details=details)
 
 
 def pending_changes(cluster: Cluster, *, within: float = 600) -> list[Change]:

@@ -1,0 +1,125 @@
+"""Make results of what a test has done, and apply the project's acceptances to its failures."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, replace
+
+import pytest
+
+from nomad_testkit.errors import causes_of
+from nomad_testkit.events import CheckEvent, Event, JobEvent
+from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.evidence_hooks import cluster_of
+from nomad_testkit.plugin.failures import shared_failure
+from nomad_testkit.plugin.planning import subject_of
+from nomad_testkit.plugin.session import RESULTS, SETTINGS, is_night, note_results
+from nomad_testkit.redaction import redact
+from nomad_testkit.results.acceptances import Accepted, accepting, utc_today
+from nomad_testkit.results.accepted_file import acceptances_in
+from nomad_testkit.results.of_errors import failures_of
+from nomad_testkit.results.of_events import of_check, of_job
+from nomad_testkit.results.result import DEFECT, ERROR, FAILED, Result
+from nomad_testkit.results.values import located, places_of
+from nomad_testkit.settings import Settings
+
+_ACCEPTANCES = pytest.StashKey[list[Accepted]]()
+_NO_CLUSTER = ("test_it_forms", "test_it_boots_and_joins")
+"""The bundled tests whose failure means that there is no cluster, or no host."""
+
+
+class Excused(pytest.skip.Exception):  # type: ignore[misc,name-defined]
+    """Skips a test for a reason that says nothing about what is tested, so that a night counts no loss."""
+
+
+def acceptances_of(config: pytest.Config) -> list[Accepted]:
+    """Return what the project accepts. Raise UsageError."""
+    if _ACCEPTANCES not in config.stash:
+        settings = config.stash[SETTINGS]
+        folder = config.invocation_params.dir
+        config.stash[_ACCEPTANCES] = acceptances_in(folder, settings) if isinstance(settings, Settings) else []
+    return config.stash[_ACCEPTANCES]
+
+
+def is_accepted(item: pytest.Item, result: Result) -> bool:
+    """Return whether the project accepts a failure that a test has found."""
+    return bool(accepting(_completed(item, result), acceptances_of(item.config), utc_today()))
+
+
+def tolerates(item: pytest.Item, result: Result) -> bool:
+    """Return whether a test may go on after a failure. The verdict then lists it as accepted."""
+    if not is_accepted(item, result):
+        return False
+    note_results(item, [result])
+    return True
+
+
+def judge_phase(
+    item: pytest.Item, report: pytest.TestReport, raised: Sequence[Result], events: Iterable[Event]
+) -> list[Result]:
+    """Return the results of one phase of a test. If all its failures are accepted, the report becomes an xfail."""
+    failures = raised if report.failed else []
+    results = [*failures, *item.stash.get(RESULTS, [])]
+    item.stash[RESULTS] = []
+    for event in events:
+        if isinstance(event, CheckEvent):
+            results += of_check(event)
+        elif isinstance(event, JobEvent) and (report.failed or not event.failed):  # a test may want a job to fail
+            # A change that has stopped leaves its jobs unjudged.
+            stops = [one.id for one in failures if event.change and not event.failed]
+            results += [replace(one, follows=(*one.follows, *stops)) for one in of_job(event)]
+    results = [_completed(item, one) for one in results]
+    if failures and (topologies.bundled_module(item.path) or is_night(item.config)):
+        _expect_if_accepted(report, [one for one in results if one.outcome == FAILED], acceptances_of(item.config))
+    return results
+
+
+def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
+    """Return the failures that a phase's error stands for."""
+    if call.excinfo is None:
+        return []
+    error, module = call.excinfo.value, topologies.bundled_module(item.path)
+    # The report gives a failed deployment to all tests that needed it. That of a rollout is of the old version.
+    if shared_failure(error) is not None and module != "test_rollout":
+        return []
+    place = "the teardown" if call.when == "teardown" else subject_of(item)
+    failures = failures_of(error, place)
+    if module and call.when == "call" and item.name.partition("[")[0] in _NO_CLUSTER:
+        # Such servers have formed a cluster this time.
+        is_fatal = not causes_of(error) or any(cause.kind != "bootstrap-expect" for cause in causes_of(error))
+        return [replace(one, is_fatal=is_fatal) for one in failures]
+    return failures
+
+
+def _completed(item: pytest.Item, result: Result) -> Result:
+    """Add the test and the places, and mask secrets."""
+    if result.hosts and result.values:
+        result = located(result, _places(item))
+    return replace(
+        result,
+        tests=(item.nodeid,),
+        subject=redact(result.subject) if result.kind in (DEFECT, ERROR) else result.subject,
+        cause=redact(result.cause),
+        details=redact(result.details),
+    )
+
+
+def _places(item: pytest.Item) -> dict[str, str]:
+    """Return the place of each group of the test's cluster, and of each host by its name and its id."""
+    from nomad_testkit.cluster.cluster import Cluster
+
+    cluster = cluster_of(item)
+    if not isinstance(cluster, Cluster):
+        return {}
+    places = places_of(asdict(cluster.roles))
+    for host in cluster.hosts:
+        group = host.instance.group
+        places[host.name] = places[host.instance_id] = places.setdefault(group, group)
+    return places
+
+
+def _expect_if_accepted(report: pytest.TestReport, failures: Sequence[Result], acceptances: Sequence[Accepted]) -> None:
+    covering = [accepting(one, acceptances, utc_today()) for one in failures]
+    if all(covering):
+        reasons = dict.fromkeys(one.reason for some in covering for one in some)
+        report.outcome, report.wasxfail = "skipped", redact(f"accepted: {'; '.join(reasons)}")
