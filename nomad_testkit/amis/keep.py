@@ -7,8 +7,8 @@ embedded target they are stored in the state folder.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -16,7 +16,8 @@ from typing import Any
 from nomad_testkit.amis.build import BuiltAmi
 from nomad_testkit.amis.export import exported
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.errors import DeployError
+from nomad_testkit.amis.tag_text import packed, unpacked
+from nomad_testkit.errors import DeployError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, PROMOTED_TAG, RUN_TAG, expiry_tags, tag_list, tag_value
@@ -38,6 +39,11 @@ PASSED_TAG = "nomad-testkit-passed"
 """When an AMI passed its night."""
 ROLE_TAG, SET_TAG = "nomad-testkit-nightly-role", "nomad-testkit-nightly-set"
 """Of an AMI that was built with others: its name among them, and the id that they share."""
+SIZE_TAG = "nomad-testkit-nightly-size"
+"""How many AMIs have passed together, so that a part of a set is never taken for all of it."""
+_MOST_TAGS = 40
+"""AWS allows 50, and `promote` adds the team's."""
+
 Build = Callable[..., AbstractContextManager[BuiltAmi]]
 
 
@@ -52,13 +58,16 @@ class NightlyAmi:
     role: str = ""
     """Its name in a set of AMIs; empty if it was built alone."""
     set_id: str = ""
+    set_size: str = ""
+    results: str = field(default="", repr=False)
+    """What `attach` has stored of its night."""
 
 
 def last_good(amis: Sequence[NightlyAmi]) -> list[NightlyAmi]:
     """Return the AMIs of the last night that passed. A set counts only once all of its AMIs are marked."""
     for ami in sorted(amis, key=lambda ami: ami.passed, reverse=True):
         members = [other for other in amis if other.set_id == ami.set_id] if ami.set_id else [ami]
-        if all(member.passed for member in members):
+        if all(member.passed for member in members) and ami.set_size in ("", str(len(members))):
             return members
     return []
 
@@ -83,6 +92,8 @@ class NightlyAmis:
                 passed=tag_value(tags, PASSED_TAG),
                 role=tag_value(tags, ROLE_TAG),
                 set_id=tag_value(tags, SET_TAG),
+                set_size=tag_value(tags, SIZE_TAG),
+                results=unpacked(tags),
             )
             for ami, tags in self._tags().items()
             if tag_value(tags, NAME_TAG) == self.name
@@ -106,11 +117,30 @@ class NightlyAmis:
             run.forget()
         return NightlyAmi(made.ami_id, made.run_id, role=role)
 
+    def attach(self, ami: NightlyAmi, results: str) -> bool:
+        """Store a text with an AMI, and return whether its tags had room for it."""
+        tags = packed(results)
+        has_room = len(self._tags().get(ami.ami_id, ())) + len(tags) <= _MOST_TAGS
+        if has_room:
+            self._set_tags(ami, tags)
+        return has_room
+
     def mark_good(self, *amis: NightlyAmi) -> None:
-        """Make the AMIs of one night the last good ones."""
-        with self._target() as target:
-            for ami in amis:  # the policy for Packer allows only tags of a run
-                _tag(target, ami.ami_id, {RUN_TAG: ami.run_id, PASSED_TAG: _now()})
+        """Make the AMIs of one night the last good ones; the last AMI's tag does that for all at once."""
+        size = {SIZE_TAG: str(len(amis))} if len(amis) > 1 else {}
+        try:
+            for ami in amis:
+                self._set_tags(ami, {PASSED_TAG: _now(), **size})
+        except TestkitError:
+            for ami in amis:  # `promote` trusts the tag, and a request may have worked although it failed
+                with suppress(TestkitError):
+                    self._set_tags(ami, {PASSED_TAG: ""})
+            if {ami.ami_id for ami in last_good(self.every())} != {ami.ami_id for ami in amis}:
+                raise
+
+    def _set_tags(self, ami: NightlyAmi, tags: Mapping[str, str]) -> None:
+        with self._target() as target:  # the policy for Packer allows only tags of a run
+            _tag(target, ami.ami_id, {RUN_TAG: ami.run_id, **tags})
 
     def delete(self, ami: NightlyAmi) -> None:
         """Delete an AMI and its snapshots, unless an instance uses it or it is promoted."""
@@ -160,9 +190,8 @@ class _Stored(NightlyAmis):
             stored.enter_context(exported(target, made.ami_id, run_id=made.run_id, progress=self.progress))
         return NightlyAmi(made.ami_id, made.run_id, role=role)
 
-    def mark_good(self, *amis: NightlyAmi) -> None:
-        for ami in amis:
-            imported.tag_image(ami.ami_id, tag_list({PASSED_TAG: _now()}))
+    def _set_tags(self, ami: NightlyAmi, tags: Mapping[str, str]) -> None:
+        imported.tag_image(ami.ami_id, tag_list(tags))
 
     def delete(self, ami: NightlyAmi) -> None:
         if image := imported.imported_image(ami.ami_id):

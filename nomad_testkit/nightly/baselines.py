@@ -2,41 +2,69 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.baseline.record import Record, read_file, read_record, recorded_name, write_record
+from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.events import Progress
-from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.suite_record import from_text, suite_record, suites_in, with_suites
 from nomad_testkit.nightly.suites import record_start
 from nomad_testkit.report.causes import causes
+from nomad_testkit.report.results import results_of
+from nomad_testkit.results.acceptances import utc_today
+from nomad_testkit.results.result import JOB
+from nomad_testkit.results.verdict import judge
 from nomad_testkit.runs.run import state_path
+
+_NOT_REPEATED = ("rollout", "boot")
+"""The suites that do not run on an old version: one needs an even older one, and the other may take many minutes."""
 
 
 @dataclass(frozen=True)
 class Stored:
-    """The record that the state directory has for a night's name. Methods raise TestkitError."""
+    """The records that the state directory has for a night's name. Methods raise TestkitError.
 
-    file: Path
+    Each has a file of its own, so writing tonight's changes nothing until tonight is the last good night.
+    """
+
+    name: str
 
     @classmethod
     def of(cls, project: Project) -> Stored:
-        """Return that of a project's night on its target."""
-        return cls(state_path() / "baselines" / f"{stored_name(project.name, project.settings.target)}.json")
+        """Return those of a project's night on its target."""
+        return cls(stored_name(project.name, project.settings.target))
 
-    def commit_of(self, subject: str) -> str | None:
-        """Return the commit of the recorded night, which may be empty; None unless the record is of this subject."""
-        facts = read_file(self.file) if self.file.exists() else {}
-        return str(facts.get("commit", "")) if facts.get("subject") == subject else None
+    def find(self, subject: str) -> Path | None:
+        """Return the file with the record of a subject."""
+        of_release_0_6 = self._folder / f"{self.name}.json"
+        for file in (self._file(subject), of_release_0_6):
+            if file.exists() and read_file(file).get("subject") == subject:
+                return file
+        return None
 
     def write(self, record: Record, subject: str, commit: str) -> None:
-        """Replace the record."""
-        write_record(record, self.file, subject=subject, commit=commit)
+        """Store the record of a subject."""
+        write_record(record, self._file(subject), subject=subject, commit=commit)
+
+    def prune(self, subject: str, spared: Collection[Path]) -> None:
+        """Delete the records of other subjects. Raise OSError."""
+        for file in self._folder.glob(f"{self.name}*"):
+            if file != self._file(subject) and file.resolve() not in spared:
+                file.unlink()
+
+    @property
+    def _folder(self) -> Path:
+        return state_path() / "baselines"
+
+    def _file(self, subject: str) -> Path:
+        return self._folder / f"{self.name}-{checksum(subject, 16)}.json"
 
 
 def subject_of(amis: Mapping[str, str], configuration: Path | None) -> str:
@@ -54,30 +82,71 @@ def own_file(project: Project) -> Path | None:
 
 def find_baseline(request: Request, project: Project, plan: Plan, built: Built, progress: Progress) -> Built:
     """Return `built` with the record that tonight is compared with, or with the reason why there is none."""
-    start, stored = built.start, Stored.of(project)
+    start = built.start
     # Without a start, given AMIs may be those of the last good night themselves.
-    subject = subject_of(start.amis, start.example) if start else subject_of(built.amis, None)
-    commit = stored.commit_of(subject)
+    subject = start_subject(start) if start else subject_of(built.amis, None)
+    stored = Stored.of(project).find(subject)
+    if stored:
+        built = replace(built, commit=str(read_file(stored).get("commit", "")))
+    in_state = suites_in(read_record(stored)) if stored else None
+    built = replace(built, remembered=in_state or _in_tags(built))
+
     file = own_file(project)
     if file and file.exists():
-        return replace(built, baseline=file, commit=commit or "")
-    if commit is not None and _is_of_tonights_example(stored.file, project, plan):
-        return replace(built, baseline=stored.file, commit=commit)
+        remembered = _as_reviewed(read_record(file), built.remembered)
+        notes = [] if remembered else [f"tests and jobs are not compared: {file} is not from a whole green night"]
+        return replace(built, baseline=file, remembered=remembered, notes=[*built.notes, *notes])
+    if file and start:
+        built = replace(built, notes=[*built.notes, f"there is no {file} yet, so the baseline is that of {subject}"])
+    if stored and _is_of_tonights_example(stored, project, plan) and (built.remembered or not start):
+        return replace(built, baseline=stored)
     if not start:
         return replace(built, no_baseline="there is no last good night")
-
+    if "compare" not in plan.suites:
+        return built
     progress(f"recording {subject} first: there is no baseline of it")
-    made = project.places.old_baseline
-    tested = record_start(request, project, plan, built, made)
+    return _recorded(request, project, plan, built)
+
+
+def start_subject(start: Start) -> str:
+    """Return the subject of the record that a night is compared with."""
+    return subject_of(start.amis, start.stored or start.example)
+
+
+def _in_tags(built: Built) -> Record | None:
+    """Return what the old AMIs carry of their night, for a runner that has kept nothing else."""
+    old = (built.start.amis or built.amis).values()
+    return next((from_text(ami.results) for ami in built.earlier if ami.ami_id in old and ami.results), None)
+
+
+def _as_reviewed(reviewed: Record, remembered: Record | None) -> Record | None:
+    """The repository's file decides, as far as it goes: one of release 0.6 has only the jobs."""
+    in_file = suites_in(reviewed)
+    if in_file and remembered and not reviewed.results:
+        others = [one for one in remembered.results if one.kind != JOB]
+        return replace(in_file, results=[*in_file.results, *others])
+    return in_file or remembered
+
+
+def _recorded(request: Request, project: Project, plan: Plan, built: Built) -> Built:
+    """Deploy the old version and record it. Its suites run too, unless their results are known."""
+    subject, made = start_subject(built.start), project.places.old_baseline
+    whole = ["compare"] if built.remembered else [suite for suite in plan.whole if suite not in _NOT_REPEATED]
+    chosen = [suite for suite in whole if suite in plan.suites] or ["compare"]
+    tested = record_start(request, project, replace(plan, suites=chosen, whole=whole), built, made)
     if tested.interrupted:
         raise KeyboardInterrupt
-    if not made.exists():
+    if not (made.exists() and tested.report):
         found = causes(tested.report) if tested.report else ()
         why = found[0].sentence if found else f"pytest exited with status {tested.status}"
         return replace(built, no_baseline=f"{subject} could not be recorded: {why}")
-    if not start.is_given:  # the next night needs it too if this one is red
-        stored.write(read_record(made), subject, commit or "")
-    return replace(built, baseline=made, commit=commit or "")
+    verdict = judge(tested.report.planned, results_of(tested.report.tests), (), (), utc_today())
+    suites = built.remembered or suite_record(tested.report, verdict.remembered)
+    record = with_suites(read_record(made), suites)
+    write_record(record, made)
+    if not (built.start.is_given or verdict.missing):  # the next night needs it too if this one is red
+        Stored.of(project).write(record, subject, built.commit)
+    return replace(built, baseline=made, remembered=suites)
 
 
 def _is_of_tonights_example(file: Path, project: Project, plan: Plan) -> bool:

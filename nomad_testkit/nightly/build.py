@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
+from nomad_testkit.baseline.record import Record
 from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.configurations import Configurations
@@ -27,6 +28,8 @@ class Start:
     """An earlier version of the Terraform configuration."""
     is_given: bool = False
     """Whether the user has named it, and so expects a rollout."""
+    stored: Path | None = None
+    """The last good configuration, which `example` completes with today's untracked files."""
 
     def __bool__(self) -> bool:
         return bool(self.amis or self.example)
@@ -51,6 +54,10 @@ class Built:
     """The git commit of the last good night, if it is known."""
     no_baseline: str = ""
     """Why there is no record."""
+    remembered: Record | None = None
+    """What the suites have shown on the last good night."""
+    notes: Sequence[str] = ()
+    """How what tonight is compared with differs from what a reader would expect."""
 
 
 def build(project: Project, plan: Plan, progress: Progress) -> Built:
@@ -60,8 +67,13 @@ def build(project: Project, plan: Plan, progress: Progress) -> Built:
         assert plan.example is not None
         progress("no build: there is no nomad_template, so the hosts boot the images that the configuration asks for")
         configurations = Configurations.of(project.name, settings.target)
-        start = _given_start(project) or Start({}, configurations.last_good())
-        return Built({}, start, configuration=configurations.store(plan.example.folder, night))
+        start, notes = _given_start(project), []
+        if not start and (stored := configurations.last_good()):
+            folder, changed = configurations.deployable(stored, plan.example.folder, night)
+            start = Start({}, folder, stored=stored)
+            notes = [f"the untracked {name} has changed; the rollout has today's on both sides" for name in changed]
+        copy = configurations.store(plan.example.folder, night)
+        return Built({}, start or Start({}), configuration=copy, notes=notes)
 
     store = NightlyAmis.of(settings, project.name, progress)
     earlier = store.every()
@@ -95,7 +107,7 @@ def discarded_on_error(project: Project, built: Built, progress: Progress) -> It
             for ami in built.new:
                 NightlyAmis.of(project.settings, project.name, progress).delete(ami)
             if built.configuration:
-                Configurations.of(project.name, project.settings.target).prune()
+                Configurations.of(project.name, project.settings.target).prune(project.settings.from_example)
         raise
 
 

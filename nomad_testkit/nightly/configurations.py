@@ -13,15 +13,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from nomad_testkit import programs
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.nightly.untracked import borrow, copy_tracked
 from nomad_testkit.provision.terraform.config.configuration import root
-from nomad_testkit.provision.terraform.workspace import _left_out
 from nomad_testkit.runs.run import state_path
 
 _FACTS = "last-good.json"
+_UNTRACKED = ".untracked.json"
 
 
 def stored_name(name: str, target: str) -> str:
@@ -59,9 +59,31 @@ class Configurations:
         copy = self.folder / night / top.name
         with self._writing():
             private_folder(copy.parent)
-            shutil.copytree(top, copy, ignore=_left_out)
-            _link_ignored(top, copy)
+            withheld = copy_tracked(top, copy)
+            replace_private(copy.parent / _UNTRACKED, json.dumps(numbered({"files": withheld})))
         return copy / directory.resolve().relative_to(top)
+
+    def deployable(self, stored: Path, today: Path, night: str) -> tuple[Path, list[str]]:
+        """Return a stored configuration with today's untracked files, until the next `prune`, and the changed ones."""
+        earlier, top, *below = stored.relative_to(self.folder).parts
+        if not (withheld := self._withheld(self.folder / earlier / _UNTRACKED)):
+            return stored, []
+        copy = self.folder / f"{night}-start" / top
+        todays_top = today.resolve().joinpath(*(".." for _ in below)).resolve()
+        with self._writing():
+            private_folder(copy.parent)
+            shutil.copytree(self.folder / earlier / top, copy)
+            return copy.joinpath(*below), borrow(withheld, todays_top, copy)
+
+    def _withheld(self, file: Path) -> dict[str, str]:
+        try:
+            facts = json.loads(file.read_text())
+            require_format(file, facts)
+            return dict(facts["files"])
+        except FileNotFoundError:  # a copy of release 0.6 has links instead
+            return {}
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+            raise TestkitError(f"{file} cannot be read: {error}; remove {self.folder} to start anew") from error
 
     def mark_good(self, stored: Path) -> None:
         """Make a stored configuration the last good one."""
@@ -69,12 +91,12 @@ class Configurations:
         with self._writing():
             replace_private(self.folder / _FACTS, json.dumps(facts))
 
-    def prune(self) -> None:
-        """Delete all copies but the last good one."""
-        good = self.last_good()
+    def prune(self, spared: Path | None = None) -> None:
+        """Delete all copies but the last good one, and the one with a directory that the user has named."""
+        needed = [path.resolve() for path in (self.last_good(), spared) if path]
         with self._writing():
             for copy in self.folder.glob("*/"):
-                if copy.is_dir() and not (good and good.is_relative_to(copy)):
+                if copy.is_dir() and not any(path.is_relative_to(copy.resolve()) for path in needed):
                     shutil.rmtree(copy)
 
     def forget(self) -> None:
@@ -87,22 +109,3 @@ class Configurations:
             yield
         except OSError as error:
             raise TestkitError(f"the night's configuration cannot be stored in {self.folder}: {error}") from error
-
-
-def _link_ignored(top: Path, copy: Path) -> None:
-    """Replace what git ignores by links to the originals: it may be secret, and CI caches the state directory."""
-    # As root in CI, git would refuse a checkout that another user owns.
-    git = ["git", "-c", "safe.directory=*", "-c", "core.fsmonitor=false", "-C", str(top)]
-    try:
-        listed = programs.run(*git, "ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
-    except TestkitError:  # not a repository
-        return
-    for name in listed.split("\0"):
-        copied = copy / name
-        if copied == copy or not copied.exists() or not copied.parent.resolve().is_relative_to(copy.resolve()):
-            continue
-        if copied.is_dir():
-            shutil.rmtree(copied)
-        else:
-            copied.unlink()
-        copied.symlink_to(top / name)

@@ -1,4 +1,4 @@
-"""Add a night's failed steps to its JUnit XML."""
+"""Make pytest's JUnit XML agree with a night's verdict."""
 
 from __future__ import annotations
 
@@ -26,5 +26,20 @@ def add_failures(file: Path, failures: Sequence[TestRecord]) -> None:
         case = ET.SubElement(suite, "testcase", classname=classname, name=name, time=f"{test.seconds:.3f}")
         failure = ET.SubElement(case, "failure", message=_NOT_XML.sub("?", test.headline))
         failure.text = _NOT_XML.sub("?", test.message)
+    _write(file, suites)
+
+
+def mark_accepted(file: Path) -> None:
+    """Turn all failures into expected ones; the session does that only for those with an error. Raise OSError."""
+    suites = ET.parse(file).getroot()  # noqa: S314 - this night's session wrote it
+    for suite in suites.iter("testsuite"):
+        for failure in (*suite.iter("failure"), *suite.iter("error")):
+            failure.tag = "skipped"
+            failure.set("message", f"accepted: {failure.get('message', '')}")
+        suite.attrib |= {"failures": "0", "errors": "0", "skipped": str(len(list(suite.iter("skipped"))))}
+    _write(file, suites)
+
+
+def _write(file: Path, suites: ET.Element) -> None:
     private_folder(file.parent)
     replace_private(file, '<?xml version="1.0" encoding="utf-8"?>' + ET.tostring(suites, encoding="unicode"))

@@ -1,17 +1,28 @@
-"""The step `keep`: make a good night the last good one, and delete what no later night needs."""
+"""The step `keep`: make a good night the last good one, and delete what no later night needs.
+
+A night's records and its configuration are stored first, under names that nothing refers to yet. One write then commits
+all of it: the tag on its last AMI or, without AMIs, the pointer to its configuration.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
-from nomad_testkit.amis.keep import NightlyAmis, last_good
-from nomad_testkit.baseline.record import write_record
+from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
+from nomad_testkit.baseline.record import Record, read_record, write_record
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.files.locks import FileLock
+from nomad_testkit.files.private import private_folder
+from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.baselines import Stored, own_file, subject_of
 from nomad_testkit.nightly.build import Built
-from nomad_testkit.nightly.configurations import Configurations
+from nomad_testkit.nightly.configurations import Configurations, stored_name
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.verdict import Verdict
+from nomad_testkit.nightly.suite_record import as_text, with_suites
+from nomad_testkit.results.verdict import Verdict
 
 
 @dataclass(frozen=True)
@@ -22,57 +33,104 @@ class Kept:
     """In words, for the verdict."""
 
 
-def keep(project: Project, built: Built, verdict: Verdict, commit: str, progress: Progress) -> Kept:
-    """Keep the last good night and tonight's AMIs; given AMIs are not kept. Raise TestkitError."""
-    if verdict.is_good:
-        _keep_record(project, built, verdict, commit, progress)
+@contextmanager
+def locked_name(project: Project, progress: Progress) -> Iterator[None]:
+    """Wait until no other night of a name runs on this machine. Raise TestkitError."""
+    settings = project.settings
+    lock = FileLock(state_path() / "nights" / f"{stored_name(project.name, settings.target)}.lock")
+    only_reads = bool(settings.ami or settings.amis)
+    try:
+        private_folder(lock.path.parent)
+        if not lock.try_acquire(shared=only_reads):
+            progress(f"another night of {project.name!r} is running; waiting for it to finish")
+            lock.acquire(f"the other night of {project.name!r}", shared=only_reads)
+    except OSError as error:
+        raise TestkitError(f"{lock.path} cannot be locked: {error.strerror}") from error
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+def complete_record(project: Project, suites: Record) -> Record | None:
+    """Add the suites to the record of tonight's cluster; None if it was not observed. Raise TestkitError."""
+    file = project.places.baseline
+    if not file.exists():
+        return None
+    record = with_suites(read_record(file), suites)
+    write_record(record, file)
+    return record
+
+
+def commit_night(project: Project, built: Built, suites: Record, git_commit: str, progress: Progress) -> None:
+    """Make tonight the last good night, unless its AMIs were given. After a TestkitError the old one stays."""
+    record = complete_record(project, suites)
+    if record and (built.new or built.configuration):
+        Stored.of(project).write(record, subject_of(built.amis, built.configuration), git_commit)
     if built.configuration:
-        return _keep_configuration(project, built, verdict)
-    if built.new:
-        return _keep_amis(project, built, verdict, progress)
-    return Kept(", ".join(built.amis.values()))
+        Configurations.of(project.name, project.settings.target).mark_good(built.configuration)
+    elif built.new:
+        store = NightlyAmis.of(project.settings, project.name, progress)
+        if not store.attach(built.new[0], as_text(suites)):
+            progress("the results do not fit into the AMI's tags, so a runner without state will test it again")
+        # The lock does not reach other machines that use the account.
+        if newer := _ids(last_good(store.every())) - _ids(last_good(built.earlier)):
+            raise TestkitError(
+                f"another night of {project.name!r} has passed meanwhile, with {min(newer)}; run this one again"
+            )
+        store.mark_good(*built.new)
 
 
-def _keep_record(project: Project, built: Built, verdict: Verdict, commit: str, progress: Progress) -> None:
-    record = verdict.news.record
-    if record is None:
-        return
-    if built.new or built.configuration:
-        Stored.of(project).write(record, subject_of(built.amis, built.configuration), commit)
-    # Only for a difference: facts that are seen at times would change the repository's file every night.
-    comparison = verdict.news.comparison
+def update_own_baseline(project: Project, verdict: Verdict, progress: Progress) -> None:
+    """Write a good night's record to the repository's file. Raise TestkitError."""
     file = own_file(project)
-    if file and (not file.exists() or comparison.differences or comparison.is_of_another_cluster):
+    if not (file and project.places.baseline.exists()):
+        return
+    record = read_record(project.places.baseline)
+    # Only for a difference: facts that are seen at times would change the file every night.
+    differs = any(one.differences for one in verdict.results)
+    if differs or not file.exists() or read_record(file).results != record.results:
         write_record(record, file)
         progress(f"wrote the baseline {file}; review and commit it")
 
 
-def _keep_configuration(project: Project, built: Built, verdict: Verdict) -> Kept:
-    assert built.configuration is not None
-    configurations = Configurations.of(project.name, project.settings.target)
-    if verdict.is_good:
-        configurations.mark_good(built.configuration)
-    configurations.prune()
-    if verdict.is_good:
-        return Kept(f"tonight's configuration is the last good one of {project.name!r}")
-    return Kept("tonight's configuration is not kept" + (", since only some tests ran" if verdict.passed else ""))
-
-
-def _keep_amis(project: Project, built: Built, verdict: Verdict, progress: Progress) -> Kept:
-    store = NightlyAmis.of(project.settings, project.name, progress)
-    needed = set(built.start.amis.values()) if built.start.is_given else set()
-    if verdict.is_good:
-        store.mark_good(*built.new)
-        Configurations.of(project.name, project.settings.target).forget()  # from before the project had a template
-    else:
-        needed |= {ami.ami_id for ami in last_good(built.earlier)}
+def delete_earlier(project: Project, built: Built, verdict: Verdict, progress: Progress) -> None:
+    """Delete all but the last good night, tonight's AMIs, and tonight's inputs. Raise TestkitError and OSError."""
+    settings = project.settings
+    if not (built.new or built.configuration):
+        return
+    if verdict.is_releasable:
+        Stored.of(project).prune(subject_of(built.amis, built.configuration), project.places.inputs)
+    configurations = Configurations.of(project.name, settings.target)
+    if built.configuration:
+        configurations.prune(settings.from_example)
+        return
+    needed = {settings.from_ami, *settings.from_amis.values(), *settings.var.values()}
+    store = NightlyAmis.of(settings, project.name, progress)
+    if not verdict.is_releasable:
+        needed |= _ids(last_good(built.earlier)) | _ids(last_good(store.every()))
+    elif not settings.from_example:
+        configurations.forget()  # from before the project had a template
     for ami in built.earlier:
         if ami.ami_id not in needed:
             store.delete(ami)
 
-    is_set = len(built.new) > 1
-    subject = " and ".join(f"{ami.ami_id} ({ami.role})" if ami.role else ami.ami_id for ami in built.new)
-    subject += " are" if is_set else " is"
-    if verdict.is_good:
-        return Kept(f"{subject} the last good {'AMIs' if is_set else 'AMI'} of {project.name!r}")
-    return Kept(f"{subject} kept until the next night" + (", since only some tests ran" if verdict.passed else ""))
+
+def what_is_kept(project: Project, built: Built, verdict: Verdict) -> Kept:
+    """Describe what becomes of tonight's AMIs or configuration."""
+    why = ", since only some tests ran" if verdict.passed else ""
+    if built.configuration and verdict.is_releasable:
+        return Kept(f"tonight's configuration is the last good one of {project.name!r}")
+    if built.configuration:
+        return Kept(f"tonight's configuration is not kept{why}")
+    if not built.new:
+        return Kept(", ".join(built.amis.values()))
+    names = " and ".join(f"{ami.ami_id} ({ami.role})" if ami.role else ami.ami_id for ami in built.new)
+    verb, noun = ("are", "AMIs") if len(built.new) > 1 else ("is", "AMI")
+    if verdict.is_releasable:
+        return Kept(f"{names} {verb} the last good {noun} of {project.name!r}")
+    return Kept(f"{names} {verb} kept until the next night{why}")
+
+
+def _ids(amis: Iterable[NightlyAmi]) -> set[str]:
+    return {ami.ami_id for ami in amis}

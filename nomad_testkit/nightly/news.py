@@ -1,75 +1,122 @@
-"""What is new tonight: the cluster's record and the suites' results, compared with the baseline."""
+"""What a verdict has to tell, as lines and as JSON: failures, acceptances, changes, and what was not judged."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Any
 
-from nomad_testkit.baseline.comparison import Comparison, Difference, compare, lines
-from nomad_testkit.baseline.record import FINDINGS, JOBS, SUITES, Group, Record, Value, read_record
-from nomad_testkit.baseline.sources.findings import facts_of
-from nomad_testkit.baseline.wording import safe_key
+from nomad_testkit.baseline.difference import Difference, by_line, lines
+from nomad_testkit.baseline.record import SUITES
 from nomad_testkit.nightly.build import Built
-from nomad_testkit.nightly.project import Project
-from nomad_testkit.plugin.baseline_hooks import KNOWN, known_line
+from nomad_testkit.plugin.baseline_hooks import KNOWN, NOT_COMPARED, known_line
+from nomad_testkit.report.causes import Failure, causes, shortened, where_and_remedy
 from nomad_testkit.report.model import RunReport
+from nomad_testkit.results.acceptances import EVERY_LOSS, accept_command
+from nomad_testkit.results.accepted_file import NAME
+from nomad_testkit.results.result import CHECK, FACT, JOB, NOT_JUDGED, PASSED, TEST, Result
+from nomad_testkit.results.verdict import GONE, Verdict
 
-_AUDIT = "test_audit.py"
-_MOST_CHANGES = 20
-"""The lines of the verdict for differences that are no losses; the JSON has all."""
-
-
-@dataclass(frozen=True)
-class News:
-    """Tonight's record, and how it differs from the baseline."""
-
-    record: Record | None = None
-    """None if the cluster was not observed."""
-    comparison: Comparison = field(default_factory=Comparison)
-    is_accepted: bool = False
-    known_warnings: Sequence[str] = ()
-    """The rule of each warning that the baseline has too."""
-
-    @property
-    def losses_of_suites(self) -> list[Difference]:
-        """The losses that no test can see: they are in the results of the tests."""
-        return [] if self.is_accepted else [loss for loss in self.comparison.losses if loss.group == SUITES]
-
-    def lines(self) -> list[str]:
-        """Describe it, the most urgent first."""
-        heading = "accepted loss" if self.is_accepted else "lost"
-        found = [f"{heading}: {line}" for line in lines(self.comparison.losses)]
-        changes = lines(self.comparison.others)
-        found += [f"changed: {line}" for line in changes[:_MOST_CHANGES]]
-        if len(changes) > _MOST_CHANGES:
-            found.append(f"changed: {len(changes) - _MOST_CHANGES} more, see night.json")
-        found += [f"not compared: {line}" for line in self.comparison.not_compared]
-        if self.known_warnings:
-            found.append(known_line(list(self.known_warnings)))
-        return found
+_MOST_CHANGES, _MOST_MISSING = 20, 3
+"""The JSON has all."""
 
 
-def news_of(project: Project, built: Built, report: RunReport) -> News:
-    """Compare the record that the session has written. Raise TestkitError."""
-    known = [rule for test in report.tests for name, rule in test.properties if name == KNOWN]
-    if not project.places.baseline.exists():
-        return News(known_warnings=known)
-    record = read_record(project.places.baseline)
-    # After a failure, or with only some tests, a missing result says nothing.
-    if report.outcome == "passed" and not project.is_partial:
-        record = replace(record, groups={**record.groups, SUITES: _results(report)})
-    if built.baseline is None:
-        return News(record, Comparison(not_compared=[f"everything: {built.no_baseline}"]))
-    return News(record, compare(read_record(built.baseline), record), project.settings.accept_losses, known)
+def news_lines(verdict: Verdict, report: RunReport, built: Built) -> list[str]:
+    """Describe a verdict, the most urgent first; `report` has its failures."""
+    found = list(_failure_lines(verdict, report))
+    for result, acceptances in verdict.accepted:
+        reasons = "; ".join(dict.fromkeys(one.reason for one in acceptances))
+        found.append(f"accepted {'loss' if result.is_loss else 'failure'}: {shortened(result.cause)} ({reasons})")
+    found += [
+        f"expired on {one.until}: {one.id}, {one.subject}; extend or remove it in {NAME}" for one in verdict.expired
+    ]
+    found += [f"spent: {one.id}, {one.subject}, matches no failure; remove it from {NAME}" for one in verdict.spent]
+    changed = lines(changes(verdict))
+    found += [f"changed: {line}" for line in changed[:_MOST_CHANGES]]
+    if len(changed) > _MOST_CHANGES:
+        found.append(f"changed: {len(changed) - _MOST_CHANGES} more, see night.json")
+    found += [f"not compared: {line}" for line in not_compared(report, built)]
+    if known := [rule for test in report.tests for name, rule in test.properties if name == KNOWN]:
+        found.append(known_line(known))
+    return ["".join(char if char.isprintable() else " " for char in line) for line in found]
 
 
-def _results(report: RunReport) -> Group:
-    """Return the jobs' rows and HTTP statuses, and the warnings of other tests than the audit's."""
-    jobs: dict[str, Value] = {}
-    for event in (event for event in report.jobs if not event.change):
-        jobs[safe_key(event.job)] = event.after
-        jobs |= {safe_key(f"{event.job}: {page}"): status for page, status in event.statuses.items() if status}
-    others = [test for test in report.tests if _AUDIT not in test.nodeid]
-    entries = [entry for test in others for entry in test.findings]
-    warnings = [(entry["rule"], entry["found"]) for entry in entries if entry["status"] == "warning"]
-    return Group({JOBS: jobs, FINDINGS: facts_of(warnings)})
+def _failure_lines(verdict: Verdict, report: RunReport) -> Iterator[str]:
+    """Yield each failure with its command. Many lost facts share a line."""
+    facts = [one for one in verdict.failures if one.kind == FACT and one.differences]
+    for failure in causes(replace(report, failures=tuple(one for one in verdict.failures if one not in facts))):
+        is_loss = bool(failure.results) and all(one.is_loss for one in failure.results)
+        yield f"{'lost' if is_loss else 'failure'}: {shortened(failure.sentence)}"
+        if not is_loss and failure.tests:
+            yield where_and_remedy(failure)
+        if command := accept_command(failure.results):
+            yield f"   to accept it: {command}"
+    for line, differences in by_line(_differences(facts)).items():
+        yield f"lost: {line}"
+        yield f"   to accept it: {accept_command([one.result() for one in differences])}"
+
+
+def unjudged_lines(verdict: Verdict) -> list[str]:
+    """Describe the planned tests without a result, and what only this machine could not judge."""
+    found = []
+    if missing := verdict.missing:
+        more = f" and {len(missing) - _MOST_MISSING} more" if len(missing) > _MOST_MISSING else ""
+        found.append(f"not releasable: no result for {', '.join(missing[:_MOST_MISSING])}{more}")
+    for excuse, count in Counter(one.excuse for one in verdict.excused).items():
+        found.append(f"{count} of the last good night's tests cannot run here, which is no loss: {excuse}")
+    return found
+
+
+def changes(verdict: Verdict) -> list[Difference]:
+    """List the differences that are no losses."""
+    return [one for one in _differences(verdict.results) if not one.is_loss]
+
+
+def not_compared(report: RunReport, built: Built) -> list[str]:
+    """List the parts of the cluster that had no baseline, or could not be observed."""
+    if built.no_baseline and any(test.bundled_module == "test_compare" and not test.bad for test in report.tests):
+        return [f"everything: {built.no_baseline}"]
+    return [text for test in report.tests for name, text in test.properties if name == NOT_COMPARED]
+
+
+def _differences(results: Iterable[Result]) -> list[Difference]:
+    """The comparison and the rollout may see the same one."""
+    found = [Difference(**fields) for result in results for fields in result.differences]
+    return list({(one.group, one.section, one.key): one for one in found}.values())
+
+
+def described_failure(failure: Failure) -> dict[str, Any]:
+    """Return all that is known of a failure, in JSON types."""
+    details = dict.fromkeys([failure.details, *(one.details for one in failure.results)])
+    return {
+        "id": failure.results[0].id if failure.results else None,
+        "cause": failure.sentence,
+        "details": "\n".join(filter(None, details)),
+        "remedy": " ".join(failure.remedies),
+        "tests": [test.nodeid for test in failure.tests],
+        "accept": accept_command(failure.results) or None,
+        "results": [one.describe() for one in failure.results],
+    }
+
+
+def described_losses(verdict: Verdict) -> list[dict[str, Any]]:
+    """Return the losses that no entry of the repository's file accepts, in JSON types."""
+    results = [*verdict.failures, *(one for one, acceptances in verdict.accepted if EVERY_LOSS in acceptances)]
+    losses = [one.describe() for one in _differences(results)]
+    for one in results:
+        if one.is_loss and one.kind in (TEST, JOB, CHECK):
+            old, new = "works" if one.kind == JOB else PASSED, None if GONE in one.values else NOT_JUDGED
+            loss = Difference(SUITES, f"{one.kind}s", one.subject, old, new, is_loss=True, detail=one.cause)
+            losses.append({**loss.describe(), "id": one.id})
+    return losses
+
+
+def described_acceptances(verdict: Verdict) -> list[dict[str, Any]]:
+    """Return each acceptance with its state, in JSON types."""
+    used = dict.fromkeys(one for _, acceptances in verdict.accepted for one in acceptances if one.id)
+    return [
+        {"id": one.id, "subject": one.subject, "reason": one.reason, "state": state}
+        for state, some in (("used", list(used)), ("spent", verdict.spent), ("expired", verdict.expired))
+        for one in some
+    ]

@@ -7,14 +7,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from nomad_testkit.errors import headline
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.culprit import Investigation
 from nomad_testkit.nightly.keep import Kept
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places
-from nomad_testkit.nightly.suites import Tested
-from nomad_testkit.nightly.verdict import Verdict
+from nomad_testkit.nightly.session import Tested
+from nomad_testkit.redaction import redact
+from nomad_testkit.results.verdict import Verdict
 
 
 @dataclass
@@ -40,6 +42,21 @@ class Night:
     verdict: Verdict | None = None
     investigation: Investigation | None = None
     kept: Kept | None = None
+    """Once this is set, the verdict is final."""
+    no_rollout: str = ""
+    """Why no rollout was rehearsed."""
+    is_waiting: bool = False
+    """Whether another night of its name still runs, whose outputs it has to leave alone."""
+    is_history_lost: bool = False
+    warnings: list[str] = field(default_factory=list)
+
+    @contextmanager
+    def only_warning(self, what: str) -> Iterator[None]:
+        """Make a warning of whatever ends a block: the exit code has to agree with what was committed."""
+        try:
+            yield
+        except (Exception, KeyboardInterrupt) as error:
+            self.warnings.append(redact(f"{what}: {headline(error)}"))
 
     @contextmanager
     def step(self, name: str) -> Iterator[Step]:
@@ -72,4 +89,4 @@ class Night:
     @property
     def is_releasable(self) -> bool:
         """Whether it has passed with all of its tests."""
-        return self.passed and self.verdict is not None and self.verdict.is_whole
+        return self.passed and self.verdict is not None and self.verdict.is_releasable

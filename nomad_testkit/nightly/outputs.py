@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from nomad_testkit.errors import PackerError, TestkitError
+from nomad_testkit.errors import PackerError, TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly import junit, release, summary
@@ -22,15 +22,27 @@ from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.runs.substituted import forget_substitutions
 
 
-def clear_outputs(places: Places) -> None:
+def clear_verdict(places: Places) -> None:
     """Delete an earlier night's verdict, which a killed night would leave in place. Raise TestkitError."""
-    verdict = (places.report, places.junit, places.facts, places.var_file, places.dotenv, places.packer_log)
-    for file in (*verdict, places.baseline, places.old_baseline):
+    files = (places.report, places.junit, places.facts, places.var_file, places.dotenv, places.packer_log)
+    inputs = [file for file in files if file.resolve() in places.inputs]
+    _delete(file for file in files if file not in inputs)
+    forget_substitutions(places.artifacts)
+    if inputs:
+        raise UsageError(f"{inputs[0]} is an input of the night, and also one of its outputs; use a copy of it")
+
+
+def clear_records(places: Places) -> None:
+    """Delete an earlier night's records, once the settings have shown that they are no inputs. Raise TestkitError."""
+    _delete([places.baseline, places.old_baseline])
+
+
+def _delete(files: Iterable[Path]) -> None:
+    for file in files:
         try:
             file.unlink(missing_ok=True)
         except OSError as error:
             raise TestkitError(f"{file} of an earlier night cannot be deleted: {error.strerror}") from error
-    forget_substitutions(places.artifacts)
 
 
 def write_files(night: Night) -> None:
@@ -41,25 +53,19 @@ def write_files(night: Night) -> None:
 
 
 def write_outputs(night: Night, progress: Progress) -> None:
-    """Write all outputs. One that cannot be written fails the night, and those that follow it say so."""
+    """Write all outputs. One that cannot be written is a warning in those that follow it."""
     writers: list[Callable[[Night], None]] = [
         _write_packer_log,
         _write_release,
         _write_report,
         _write_junit,
-        _write_facts,
         partial(_tell_github, progress=progress),
+        _write_job_outputs,
+        _write_facts,
     ]
     for write in writers:
-        try:
+        with night.only_warning("a part of the verdict cannot be written"):
             write(night)
-        except (OSError, TestkitError) as error:
-            with night.step("outputs") as step:
-                step.error = TestkitError(f"a part of the verdict cannot be written: {error}")
-    if not night.passed:
-        for file in (night.places.var_file, night.places.dotenv):
-            if file.exists():
-                file.unlink()
 
 
 def _write(file: Path, text: str) -> None:
@@ -86,6 +92,8 @@ def _write_report(night: Night) -> None:
 def _write_junit(night: Night) -> None:
     if failed := _failed_steps(summary.report_of(night)):
         junit.add_failures(night.places.junit, failed)
+    elif night.passed and night.tested and night.tested.status:
+        junit.mark_accepted(night.places.junit)
 
 
 def _write_facts(night: Night) -> None:
@@ -93,20 +101,24 @@ def _write_facts(night: Night) -> None:
 
 
 def _failed_steps(report: RunReport) -> list[TestRecord]:
-    return [test for test in report.tests if test.nodeid.startswith(summary.STEP)]
+    return [test for test in report.tests if test.nodeid.startswith(summary.OF_A_STEP)]
 
 
 def _tell_github(night: Night, progress: Progress) -> None:
-    """Annotate the failed steps, as the session has done with its tests, and write the job's summary and outputs."""
+    """Annotate the failed steps, as the session has done with its tests, and write the job's summary."""
     if os.environ.get("GITHUB_ACTIONS") != "true":
         return
     report = summary.report_of(night)
     for step in _failed_steps(report):
         progress(github.annotation(github.Failure(step.nodeid, "", 0, step.headline)))
-    if night.verdict and night.verdict.is_history_lost:
-        progress(github.warning({"rule": "no rollout", "hosts": [], "found": night.verdict.no_rollout}))
+    if night.is_history_lost:
+        progress(github.warning({"rule": "no rollout", "hosts": [], "found": night.no_rollout}))
     _append("GITHUB_STEP_SUMMARY", _job_summary(night, report))
-    _append("GITHUB_OUTPUT", "".join(f"{name}={value}\n" for name, value in release.job_outputs(night).items()))
+
+
+def _write_job_outputs(night: Night) -> None:
+    if os.environ.get("GITHUB_ACTIONS") == "true":
+        _append("GITHUB_OUTPUT", "".join(f"{name}={value}\n" for name, value in release.job_outputs(night).items()))
 
 
 def _job_summary(night: Night, report: RunReport) -> str:

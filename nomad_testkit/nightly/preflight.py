@@ -12,7 +12,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.plugin.topologies import DEFAULT, TOPOLOGIES, mark_for
+from nomad_testkit.plugin.topologies import DEFAULT, OWN_TESTS, TOPOLOGIES, mark_for
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import missing_variables
@@ -36,6 +36,8 @@ class Plan:
     """The AMIs to build, by name."""
     given: Mapping[str, str]
     """The AMIs that the user has named instead."""
+    whole: Sequence[str] = ()
+    """The suites of a whole night, whichever the user has chosen."""
 
     @property
     def boots_vendor_images(self) -> bool:
@@ -50,21 +52,22 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     settings = project.settings
     given = {"": settings.ami} if settings.ami else dict(settings.amis)
     recipes = {} if given else project.recipes
+    own = [OWN_TESTS] if settings.tests else []
     if project.has_template and not (settings.example or project.overrides_example):
         progress("only the AMI is tested: the bundled cluster may not fit it, and nomad_infrastructure names no other")
-        return Plan(None, suites or ["ami"], recipes, given)
+        return Plan(None, suites or ["ami", *own], recipes, given, ["ami", *own])
 
     example = chosen_example(settings, TOPOLOGIES[DEFAULT])
     # Who asks for the suite `ami` without a template gets the bundled one, as from pytest.
     if not project.has_template and "ami" not in suites and _chooses_its_images(example, settings):
         recipes = {}
     topology = mark_for(example) if example.security.lacking else "encrypted"
-    fitting = ["rollout", "compare", "audit", topology, "basics", "reboot"]
+    fitting = ["rollout", "compare", "audit", topology, *own, "basics", "reboot"]
     if settings.target == EmbeddedTarget.name and (settings.boot or accelerator.has_kvm()):
         fitting.append("boot")
     if recipes or given:
         fitting.insert(0, "ami")
-    plan = Plan(example, suites or fitting, recipes, given)
+    plan = Plan(example, suites or fitting, recipes, given, fitting)
 
     example.preflight(settings.terraform)
     if recipes:

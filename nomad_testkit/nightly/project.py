@@ -7,7 +7,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr, redirect_stdout
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +15,11 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import SettingsError, UsageError
 from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.results.acceptances import Accepted
+from nomad_testkit.results.accepted_file import acceptances_in
 from nomad_testkit.settings import Settings
 
 SUITE = "nomad_testkit.suite"
-_NARROWING = ("keyword", "lf", "collectonly", "setuponly", "setupplan")
-"""pytest's options with which a session passes without the whole job."""
 
 
 @dataclass(frozen=True)
@@ -33,12 +33,11 @@ class Project:
     """How its AMIs are built, by their names; a single one has the empty name."""
     overrides_example: bool
     """Whether a conftest.py chooses the example."""
-    is_partial: bool
-    """Whether only some of a night's tests run."""
     allows_workers: bool
     """Whether the night may choose pytest-xdist's workers."""
     mistakes: Sequence[str] = ()
     """What the ini files and the command line say in vain."""
+    acceptances: Sequence[Accepted] = ()
 
     @property
     def has_template(self) -> bool:
@@ -64,15 +63,18 @@ def read_project(request: Request) -> Project:
         if getattr(settings, moot):
             raise UsageError(f"{settings.source(moot)}: a nightly run deploys and destroys its clusters; leave it out")
     conftests = [plugin for file, plugin in config.pluginmanager.list_name_plugin() if file.endswith("conftest.py")]
-    is_narrowed = any(config.getoption(option, None) for option in _NARROWING)
-    has_marks = any(option.startswith("-m") for option in request.pytest_options)
+    places = Places.within(settings.artifacts, settings.report, _chosen_junit(request, config))
+    recipes = Recipe.every(ini_files_of(config))
+    inputs = [*settings.var_file, *settings.job_var_file, *(file for one in recipes.values() for file in one.var_files)]
+    if settings.baseline:
+        inputs.append(settings.baseline)
     return Project(
         name=name,
         settings=settings,
-        places=Places.within(settings.artifacts, settings.report, _chosen_junit(request, config)),
-        recipes=Recipe.every(ini_files_of(config)),
+        places=replace(places, inputs=frozenset(file.resolve() for file in inputs)),
+        recipes=recipes,
         overrides_example=any(hasattr(conftest, "nomad_example") for conftest in conftests),
-        is_partial=bool(request.suites) or is_narrowed or has_marks,
+        acceptances=acceptances_in(Path.cwd(), settings),
         allows_workers=_allows_workers(config, settings),
         mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config), *_misplaced_paths(request)],
     )

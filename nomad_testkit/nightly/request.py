@@ -64,6 +64,12 @@ class Places:
     artifacts: Path
     report: Path
     junit: Path
+    inputs: frozenset[Path] = frozenset()
+    """The resolved paths of the files that the night reads, and so must neither delete nor overwrite."""
+
+    def _unless_input(self, name: str) -> Path:
+        file = self.artifacts / name
+        return file.with_stem(f"{file.stem}-tonight") if file.resolve() in self.inputs else file
 
     @classmethod
     def within(cls, artifacts: Path, report: Path | None = None, junit: Path | None = None) -> Places:
@@ -84,12 +90,12 @@ class Places:
     @property
     def baseline(self) -> Path:
         """The record of tonight's cluster."""
-        return self.artifacts / "baseline.json"
+        return self._unless_input("baseline.json")
 
     @property
     def old_baseline(self) -> Path:
         """That of the AMIs to start from, if the night had to make it."""
-        return self.artifacts / "baseline-before.json"
+        return self._unless_input("baseline-before.json")
 
     @property
     def var_file(self) -> Path:

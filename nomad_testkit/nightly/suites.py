@@ -3,79 +3,46 @@
 from __future__ import annotations
 
 import os
-import pickle
-import signal
-import subprocess
-import sys
-import tempfile
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
-from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
-from nomad_testkit.files.orphans import terminated_if_orphaned
-from nomad_testkit.interrupts import interruptible_children
-from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.preflight import Plan
-from nomad_testkit.nightly.project import SUITE, Project
+from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request, infrastructure_options
-from nomad_testkit.report.model import RunReport
+from nomad_testkit.nightly.session import Tested, run_session
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
-PASSED, FAILED = 0, 1
-"""The statuses of pytest that are a verdict."""
-_STDERR = 2
 _USUAL_SIZES = {"nomad_servers": 3, "nomad_clients": 6}
 _SPARE_BYTES = 3 * 2**30
 """For two clouds, and two runs of Terraform with the AWS provider."""
-
-
-@dataclass(frozen=True)
-class Tested:
-    """How a session of pytest has ended."""
-
-    status: int
-    report: RunReport | None
-    """None if it ended before it could write one."""
-    interrupted: bool = False
-
-    def require_verdict(self) -> RunReport:
-        """Return the report. Raise KeyboardInterrupt or TestkitError if the session came to no verdict."""
-        if self.interrupted:
-            raise KeyboardInterrupt
-        if self.status not in (PASSED, FAILED) or self.report is None:
-            raise TestkitError(f"pytest exited with status {self.status}, expected passed or failed tests; see above")
-        return self.report
 
 
 def run_suites(request: Request, project: Project, plan: Plan, built: Built, progress: Progress) -> Tested:
     """Run the plan's suites on what was built."""
     places, start = project.places, built.start
     options = [
-        *("-m", " or ".join(plan.suites), "-ra"),
+        *plan_options(plan),
+        *start_options(start),
+        "-ra",
         f"--nomad-report={places.report}",
         f"--junitxml={places.junit}",
         f"--nomad-substitutions={places.artifacts}",
     ]
-    if plan.boots_vendor_images:
-        options.append("--nomad-source-required")
     if "boot" in plan.suites and not request.suites and not project.settings.boot:
         options.append("--nomad-may-skip=boot")  # nobody asked for it, and the AMI may have no kernel
     if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name:
         store_substitutions(places.artifacts, [_why_not_booted(request, plan)])
     if built.new:
         options += ami_options("ami", built.amis)
-    if not start.is_given:
-        options += ami_options("from-ami", start.amis)
-        if start.example:
-            options.append(f"--nomad-from-infrastructure={start.example}")
-        if not request.suites:  # nobody asked for it, and a single server cannot be rolled
-            options.append("--nomad-may-skip=rollout")
+    if not (start.is_given or request.suites):  # nobody asked for it, and a single server cannot be rolled
+        options.append("--nomad-may-skip=rollout")
     # With one server the rollout is skipped, and a worker for it would only cost its start.
     if start and "rollout" in plan.suites and len(plan.suites) > 1 and project.settings.servers != 1:
         if reason := _why_in_turn(project, plan):
@@ -87,7 +54,35 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
     options += request.session_options()
     if built.baseline:  # last, since the setting may name a file that does not exist yet
         options.append(f"--nomad-baseline={built.baseline}")
-    return run_session(options, quiet=request.quiet)
+    tested = run_session(options, quiet=request.quiet)
+    if tested.report and not tested.report.planned:
+        return replace(tested, report=replace(tested.report, planned=("the bundled tests",)))
+    return tested
+
+
+def plan_options(plan: Plan) -> list[str]:
+    """Return the options that every session of a night has."""
+    options = ["-m", " or ".join(plan.suites), *(f"--nomad-planned={suite}" for suite in plan.whole)]
+    if plan.boots_vendor_images:
+        options.append("--nomad-source-required")
+    return options
+
+
+def start_options(start: Start) -> list[str]:
+    """Return what a rollout starts from, unless the settings say it."""
+    if start.is_given:
+        return []
+    options = ami_options("from-ami", start.amis)
+    if start.example:
+        options.append(f"--nomad-from-infrastructure={start.example}")
+    return options
+
+
+def trial_options(request: Request, plan: Plan, *without: str) -> list[str]:
+    """Return the options of a further session, without the night's AMIs, its files, and some other settings."""
+    settings = {name: value for name, value in request.settings.items() if name not in ("ami", "amis", *without)}
+    may_skip = [f"--nomad-may-skip={suite}" for suite in plan.suites]  # a skipped test must not fail its suite
+    return [*plan_options(plan), *may_skip, *replace(request, settings=settings).session_options()]
 
 
 def _why_not_booted(request: Request, plan: Plan) -> str:
@@ -97,18 +92,16 @@ def _why_not_booted(request: Request, plan: Plan) -> str:
 
 
 def record_start(request: Request, project: Project, plan: Plan, built: Built, file: Path) -> Tested:
-    """Deploy what tonight's rollout would start from, and record how it behaves."""
+    """Deploy what tonight's rollout would start from, run the plan's suites on it, and record how it behaves."""
     start = built.start
-    without = dict.fromkeys(("ami", "amis", "from_ami", "from_amis", "from_example"))
-    options = replace(request, settings={**request.settings, **without}).session_options()
+    options = trial_options(request, plan, "from_ami", "from_amis", "from_example")
     options += ami_options("ami", start.amis or built.amis)
     if start.example:
         options += infrastructure_options(start.example)
-    if plan.boots_vendor_images:
-        options.append("--nomad-source-required")
     # These come last, in place of the user's. The night's session writes its own JUnit XML afterwards.
-    options += ["-m", "compare", "-k", "", f"--nomad-new-baseline={file}", f"--nomad-report={project.places.report}"]
-    return run_session(["--nomad-accept-losses", *options], quiet=request.quiet)
+    options += ["-m", " or ".join(plan.suites), "-k", "", "--maxfail=0"]
+    options += [f"--nomad-new-baseline={file}", f"--nomad-report={project.places.report}"]
+    return run_session(options, quiet=request.quiet)
 
 
 def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
@@ -147,31 +140,3 @@ def _hosts_of(example: Example | None) -> int:
         sizes = [str(example.variables.get(name)) for name in names if example and name]
         total += sum(map(int, sizes)) if sizes and all(map(str.isdecimal, sizes)) else usual
     return total
-
-
-def run_session(options: Sequence[str], *, quiet: bool) -> Tested:
-    """Run pytest on the bundled suites, and wait for its clean-up after Ctrl-C; `quiet` spares standard output."""
-    # The file has no name, so nothing is left after SIGKILL, and only the session can write it.
-    with tempfile.TemporaryFile() as result:
-        command = [sys.executable, "-m", "pytest", "--pyargs", SUITE, f"--nomad-night={result.fileno()}", *options]
-        interrupted = False
-        with (
-            interruptible_children(),
-            # In its own session, so that Ctrl-C reaches it once, from here.
-            subprocess.Popen(
-                command, stdout=_STDERR if quiet else None, start_new_session=True, pass_fds=[result.fileno()]
-            ) as process,
-            terminated_if_orphaned(process.pid),
-        ):
-            try:
-                process.wait()
-            except KeyboardInterrupt:
-                interrupted = True
-                process.send_signal(signal.SIGINT)
-                process.wait()
-        result.seek(0)
-        try:
-            report = pickle.load(result)  # noqa: S301 - the session runs this same code
-        except (EOFError, pickle.UnpicklingError):
-            report = None
-    return Tested(process.returncode, report, interrupted)

@@ -8,23 +8,28 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.baseline.comparison import Comparison
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
 from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
+from nomad_testkit.nightly import news
 from nomad_testkit.nightly.night import Night, Step
 from nomad_testkit.redaction import redact
-from nomad_testkit.report.causes import causes
+from nomad_testkit.report.causes import causes, failed_results
 from nomad_testkit.report.jobs import job_tables, judged_line
 from nomad_testkit.report.model import RunOutcome, RunReport, TestRecord
 from nomad_testkit.report.origin import origin
+from nomad_testkit.report.words import short
+from nomad_testkit.results.acceptances import accept_command
+from nomad_testkit.results.result import FAILED, STEP, Result
+from nomad_testkit.results.verdict import Verdict
 from nomad_testkit.runs.substituted import stored_substitutions
 from nomad_testkit.substitutions import closing_lines
 
 SINGLE = "default"
 """The name in the outputs of an AMI that is no part of a set."""
-STEP = "nightly::"
+OF_A_STEP = "nightly::"
 """Begins the id of a failed step among the tests."""
+_COMMAND = "nomad-testkit nightly"
 
 
 def report_of(night: Night) -> RunReport:
@@ -42,16 +47,44 @@ def report_of(night: Night) -> RunReport:
             substitutions=tuple(stored_substitutions(night.places.artifacts)),
         )
     outcome: RunOutcome = "passed" if night.passed else "failed"
+    if night.verdict:
+        report = _with_verdict(report, night.verdict)
+    steps = [_as_test(step, night) for step in night.failed_steps]
+    of_steps = [
+        Result(STEP, short(one.nodeid), FAILED, one.headline, details=one.evidence, tests=(one.nodeid,), is_fatal=True)
+        for one in steps
+    ]
     return replace(
         report,
+        failures=(*failed_results(report), *of_steps),
         outcome="interrupted" if night.is_interrupted else outcome,
         began=began,
         seconds=time.time() - began,
-        tests=(*report.tests, *(_as_test(step, night) for step in night.failed_steps)),
+        tests=(*report.tests, *steps),
         notes=tuple(notes(night)),
         culprit=tuple(night.investigation.lines()) if night.investigation else (),
-        news=tuple(night.verdict.news.lines()) if night.verdict else (),
+        news=tuple(news.news_lines(night.verdict, report, night.built)) if night.verdict and night.built else (),
     )
+
+
+def _with_verdict(report: RunReport, verdict: Verdict) -> RunReport:
+    """Add the verdict's failures to a report. One more test fails for those that no failed test has."""
+    if verdict.passed:
+        tests = tuple(replace(test, outcome="xfailed") if test.bad else test for test in report.tests)
+        return replace(report, failures=(), tests=tests)
+    nodeid, own = f"{OF_A_STEP}verdict", _without_a_failed_test(verdict, report)
+    failures = tuple(replace(one, tests=(nodeid,)) if one in own else one for one in verdict.failures)
+    if not own:
+        return replace(report, failures=failures)
+    message = "\n".join(line for one in own for line in (one.cause, accept_command([one])) if line)
+    began = report.began + report.seconds
+    test = TestRecord(nodeid, "failed", began, finished=True, headline=own[0].cause, message=message, command=_COMMAND)
+    return replace(report, failures=failures, tests=(*report.tests, test))
+
+
+def _without_a_failed_test(verdict: Verdict, report: RunReport) -> list[Result]:
+    failed = {test.nodeid for test in report.tests if test.bad}
+    return [one for one in verdict.failures if failed.isdisjoint(one.tests)]
 
 
 def _as_test(step: Step, night: Night) -> TestRecord:
@@ -65,7 +98,7 @@ def _as_test(step: Step, night: Night) -> TestRecord:
         cause = message = f"nomad_testkit failed with {type(error).__name__}: {full_message(error)}"
     has_log = isinstance(error, PackerError) and error.log
     return TestRecord(
-        f"{STEP}{step.name}",
+        f"{OF_A_STEP}{step.name}",
         "failed",
         began=step.began,
         call_seconds=step.seconds,
@@ -74,7 +107,7 @@ def _as_test(step: Step, night: Night) -> TestRecord:
         message=redact(message),
         evidence=redact(message) if message != cause else "",
         artifacts=str(night.places.packer_log.parent.absolute()) if has_log else "",
-        command="nomad-testkit nightly",
+        command=_COMMAND,
     )
 
 
@@ -83,9 +116,11 @@ def notes(night: Night) -> list[str]:
     lines = []
     if rows := _jobs(night):
         lines.append(judged_line(rows))
-    if night.verdict and night.verdict.no_rollout:
-        lines.append(f"no rollout: {night.verdict.no_rollout}")
-    return lines
+    if night.no_rollout:
+        lines.append(f"no rollout: {night.no_rollout}")
+    if night.verdict and night.built:
+        lines += [*news.unjudged_lines(night.verdict), *night.built.notes]
+    return [*lines, *(f"warning: {text}" for text in night.warnings)]
 
 
 def _jobs(night: Night) -> list[JobEvent]:
@@ -105,7 +140,7 @@ def facts(night: Night) -> dict[str, Any]:
     report = report_of(night)
     amis = night.built.amis if night.built else {}
     old = night.built.start.amis if night.built else {}
-    comparison = night.verdict.news.comparison if night.verdict else Comparison()
+    verdict = night.verdict
     return {
         "passed": night.passed,
         "releasable": night.is_releasable,
@@ -118,24 +153,27 @@ def facts(night: Night) -> dict[str, Any]:
             {"name": step.name, "passed": _has_passed(step, night), "seconds": round(step.seconds, 1)}
             for step in night.steps
         ],
-        "failures": [
-            {"cause": cause.sentence, "tests": [test.nodeid for test in cause.tests]} for cause in causes(report)
-        ],
+        "failures": [news.described_failure(cause) for cause in causes(report)],
         "culprits": list(night.investigation.culprits) if night.investigation else [],
         "search": night.investigation.describe() if night.investigation else None,
-        "losses": [loss.describe() for loss in comparison.losses],
-        "changes": [change.describe() for change in comparison.others],
-        "not_compared": list(comparison.not_compared),
+        "losses": news.described_losses(verdict) if verdict else [],
+        "changes": [change.describe() for change in news.changes(verdict)] if verdict else [],
+        "not_compared": news.not_compared(report, night.built) if night.built else [],
+        "acceptances": news.described_acceptances(verdict) if verdict else [],
+        "missing": list(verdict.missing) if verdict else [],
         "jobs": {"judged": sum(row.is_judged for row in _jobs(night)), "total": len(_jobs(night))},
         "notes": list(report.notes),
         "report": str(night.places.report),
         "substitutions": list(report.substitutions),
+        "results": [one.describe() for one in verdict.results] if verdict else [],
     }
 
 
 def _has_passed(step: Step, night: Night) -> bool:
     if step.name == "suites" and night.tested is not None:
         return step.error is None and night.tested.status == 0
+    if step.name == "verdict" and night.verdict and night.tested and night.tested.report:
+        return not _without_a_failed_test(night.verdict, night.tested.report)
     return step.error is None
 
 

@@ -1,81 +1,77 @@
-"""The step `verdict`: decide whether a night has passed, and what it has not shown."""
+"""The step `verdict`: gather a night's results for `results.verdict`, and say what it has not shown."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
-from nomad_testkit.baseline.comparison import require_no_loss
-from nomad_testkit.errors import CheckFailed
+from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.nightly.baselines import start_subject
 from nomad_testkit.nightly.build import Built
-from nomad_testkit.nightly.news import News, news_of
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.suite_record import suite_record
+from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport
+from nomad_testkit.report.results import results_of
+from nomad_testkit.results.acceptances import utc_today
+from nomad_testkit.results.result import FAILED, NOT_JUDGED, STEP, TEST, Result
+from nomad_testkit.results.values import digest
+from nomad_testkit.results.verdict import Verdict, judge
+from nomad_testkit.scenarios.boot import NO_KVM
 from nomad_testkit.substitutions import unused_image
 
-_ROLLOUT = "test_rollout.py"
 
-
-@dataclass(frozen=True)
-class Verdict:
-    """The result of a night whose suites have run."""
-
-    passed: bool
-    is_whole: bool
-    """Whether all of a night's tests ran."""
-    objection: CheckFailed | None = None
-    """Why it fails although its tests have passed."""
-    no_rollout: str = ""
-    """Why no rollout was rehearsed."""
-    is_history_lost: bool = False
-    news: News = field(default_factory=News)
-
-    @property
-    def is_good(self) -> bool:
-        """Whether this night becomes the last good one, and its AMIs may be released."""
-        return self.passed and self.is_whole
-
-
-def judge(request: Request, project: Project, plan: Plan, built: Built, report: RunReport) -> Verdict:
+def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -> Verdict:
     """Judge a night by the report of its suites."""
-    news = news_of(project, built, report)
-    passed, objection = report.outcome == "passed", None
-    if passed:
-        try:
-            _require_amis_in_use(built, report)
-            _require_a_baseline(project, built, news)
-            require_no_loss(news.losses_of_suites, "the baseline")
-        except CheckFailed as error:
-            passed, objection = False, error
-    wants_rollout = "rollout" in plan.suites
-    is_history_lost = wants_rollout and request.expect_last_good and not built.start
-    no_rollout = _why_no_rollout(project, built, report, is_history_lost) if wants_rollout else ""
-    return Verdict(passed, not project.is_partial, objection, no_rollout, is_history_lost, news)
+    earlier = built.remembered.results if built.remembered else ()
+    results = [*results_of(report.tests), *of_problems(report)]
+    results += _of_the_session(built, report, results)
+    results += _of_the_baseline(project, built, report)
+    if "boot" not in plan.whole and plan.example is not None:
+        booted = [one for one in earlier if one.kind == TEST and one.subject.startswith("test_boot::")]
+        results += [replace(one, outcome=NOT_JUDGED, cause=NO_KVM, excuse=NO_KVM) for one in booted]
+    return judge(report.planned, results, earlier, project.acceptances, utc_today())
 
 
-def _require_amis_in_use(built: Built, report: RunReport) -> None:
-    if unused := [ami for ami in built.amis.values() if unused_image(ami) in report.substitutions]:
-        raise CheckFailed(f"no host of the cluster has {' or '.join(unused)}; give the hosts their AMI from a variable")
+def _of_the_session(built: Built, report: RunReport, results: Sequence[Result]) -> list[Result]:
+    """Return the failures that no test reports."""
+    causes = {}
+    if report.outcome != "passed" and not (report.problems or any(test.bad for test in report.tests)):
+        causes["pytest"] = "pytest has failed, although none of its tests has; see above"
+    unused = [ami for ami in built.amis.values() if unused_image(ami) in report.substitutions]
+    if unused and not any(one.is_fatal for one in results):
+        remedy = "give the hosts their AMI from a variable"
+        causes["the AMIs in use"] = f"no host of the cluster has {' or '.join(unused)}; {remedy}"
+    return [Result(STEP, subject, FAILED, cause, is_fatal=True) for subject, cause in causes.items()]
 
 
-def _require_a_baseline(project: Project, built: Built, news: News) -> None:
-    """A night that replaces the last good one without a comparison would make its losses the new baseline."""
-    is_uncompared = built.start and built.baseline is None and news.record is not None
-    if is_uncompared and not project.settings.accept_losses:
-        raise CheckFailed(
-            f"tonight's cluster has no baseline to be compared with: {built.no_baseline}\n"
-            "remedy: If the old version can no longer be deployed, run the night once with --accept-losses."
-        )
+def _of_the_baseline(project: Project, built: Built, report: RunReport) -> Iterator[Result]:
+    """Yield the differences that no test can see, since they are in what the tests report."""
+    if built.start and built.baseline is None and project.places.baseline.exists():
+        # A night that replaces the last good one without a comparison would make its losses the new baseline.
+        cause = f"tonight's cluster has no baseline to be compared with: {built.no_baseline}"
+        remedy = "Accept this if the old version can no longer be deployed."
+        value = f"the version {digest(start_subject(built.start))} cannot be recorded"
+        yield Result(STEP, "baseline", FAILED, cause, remedy, (value,), is_loss=True)
+    if built.remembered:
+        has_run_all = report.outcome == "passed" and set(report.planned) <= {test.subject for test in report.tests}
+        for one in compare(built.remembered, suite_record(report)).differences:
+            if one.new is not None or has_run_all:
+                yield one.result()
 
 
-def _why_no_rollout(project: Project, built: Built, report: RunReport, is_history_lost: bool) -> str:
-    if is_history_lost:
+def why_no_rollout(request: Request, project: Project, plan: Plan, built: Built, report: RunReport) -> str:
+    """Return why no rollout was rehearsed; empty if one was, or if none was planned."""
+    if "rollout" not in plan.suites:
+        return ""
+    if request.expect_last_good and not built.start:
         return f"earlier nights of {project.name!r} have passed, but what they kept is lost, as with an evicted cache"
     if not built.start:
         return (
             f"no earlier night of {project.name!r} has passed here, or the cache that kept it is lost; "
             "--from-ami names an AMI to start from"
         )
-    skipped = [test for test in report.tests if _ROLLOUT in test.nodeid and test.outcome == "skipped"]
-    return "; ".join(dict.fromkeys(test.headline for test in skipped))
+    rollouts = [test for test in report.tests if test.bundled_module == "test_rollout"]
+    return "; ".join(dict.fromkeys(test.headline for test in rollouts if test.outcome in ("skipped", "xfailed")))

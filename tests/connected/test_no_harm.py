@@ -29,7 +29,9 @@ READING = [
     "ui",
 ]
 NEEDING_SSH = ["cp one:/etc/hostname .", "exec one true", "port-forward one 80", "reach one spare:22", "ssh one true"]
-WITHOUT_A_CLUSTER = "ami bench cloud completion config doctor examples iam-policy image init nightly promote report up"
+WITHOUT_A_CLUSTER = (
+    "accept ami bench cloud completion config doctor examples iam-policy image init nightly promote report up"
+)
 
 HARMFUL = """
 import pytest

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from nomad_testkit import Cluster, Example, Settings, deployed
-from nomad_testkit.baseline.comparison import compare, lines
+from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.difference import lines
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.checks import NodesReady

@@ -37,6 +37,13 @@ build {
 """
 
 
+ONLY_ONE_TEST = """
+def pytest_collection_modifyitems(items):
+    for item in (item for item in items if "credential_is_left" not in item.name):
+        item.add_marker("skip")
+"""
+
+
 @pytest.fixture
 def account(nomad_settings: Settings, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[EmbeddedEc2, str]]:
     """A cloud and its AMI with the agents; the environment has the key of a user with the bundled policies."""
@@ -65,8 +72,7 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
     where += [f"--aws-source-cidr={cloud.machine_address}/32", f"--aws-endpoint-url={cloud.endpoint_url}"]
     project.write("[pytest]\nnomad_template = image/node.pkr.hcl\nnomad_template_cwd = image\n", "pytest.ini")
     # One test is enough here; with -k the night would count as partial.
-    only = 'def pytest_collection_modifyitems(items): items[:] = [i for i in items if "credential_is_left" in i.name]'
-    project.write(only, "conftest.py")
+    project.write(ONLY_ONE_TEST, "conftest.py")
 
     def command(*words: str, exits: int = 0) -> Any:
         run = project.start_module("nomad_testkit", *words)

@@ -15,10 +15,19 @@ from tutorial import with_opentofu, write_tutorial
 from workflows import Runner
 
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.results.acceptances import Accepted
+from nomad_testkit.results.accepted_file import accepted_file, add_accepted
+from nomad_testkit.results.result import FACT, id_of
 
 WARNINGS = ["acls-disabled", "gossip-unencrypted", "imdsv1", "no-drain", "single-server", "tls-disabled"]
 TEMPLATE, CONFIGURATION = "packer/nomad.pkr.hcl", "terraform/main.tf"
 START = "systemctl enable --now nomad"
+UNITS = r"""for unit in old-name:1d retired:2d; do
+      printf '[Service]\nExecStart=/bin/sleep %s\n' "$${unit#*:}" > "/etc/systemd/system/$${unit%:*}.service"
+      systemctl start "$${unit%:*}"
+    done
+    """
+OWN_TEST = "def test_one_client(nomad_cluster): assert len(nomad_cluster.nomad_clients) == 1"
 
 
 @pytest.fixture
@@ -63,19 +72,29 @@ def stored(runner: Runner) -> set[str]:
 
 def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
     assert call("init", str(runner.repository)).exit_code == 0
+    (runner.repository / "test_ours.py").write_text(OWN_TEST)
+    edit(runner, "pytest.ini", "nomad_servers", "nomad_tests = test_ours.py\nnomad_servers")
+    edit(runner, CONFIGURATION, START, UNITS + START)
     good = night(runner, is_green=True)
+    assert {one["subject"]: one["outcome"] for one in good["results"]}["test_ours.py::test_one_client"] == "passed"
     assert warnings(runner) == WARNINGS
 
     edit(runner, TEMPLATE, "KillMode=process\n", "KillMode=process\n      ProtectSystem=strict\n")
     red = night(runner, is_green=False)
     assert red["culprits"] == ["/etc/systemd/system/nomad.service"]
+    assert [one["accept"] for one in red["failures"]] == [None]
     assert stored(runner) == {good["ami"], red["ami"]}
     assert os.path.samefile(*runner.kept.glob("state/images/*/root/usr/bin/bash"))  # noqa: PTH121
 
     edit(runner, TEMPLATE, "      ProtectSystem=strict\n", "")
     harmless = "echo 'client { reserved { memory = 128 } }' > /etc/nomad.d/reserved.hcl"
     edit(runner, CONFIGURATION, START, f"{harmless}\n    {START}")
+    edit(runner, CONFIGURATION, "old-name:1d retired:2d", "new-name:1d")
+    subject, values = "units: retired.service", ("on nomad_clients: is gone", "on nomad_servers: is gone")
+    add_accepted(accepted_file(runner.repository), [Accepted(id_of(FACT, subject), values, "Unused.", None, subject)])
     again = night(runner, is_green=True)
+    assert [one["state"] for one in again["acceptances"]] == ["used"]
+    assert "the name of old-name.service" in str(again["changes"])
     assert (again["from_ami"], again["losses"], again["not_compared"]) == (good["ami"], [], [])
     assert "Client.Reserved.MemoryMB" in str(again["changes"])
     assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})

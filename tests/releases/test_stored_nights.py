@@ -15,6 +15,8 @@ from nomad_testkit.amis.keep import NightlyAmis, last_good
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.nightly.baselines import Stored
 from nomad_testkit.nightly.configurations import stored_name
+from nomad_testkit.nightly.suite_record import suites_in
+from nomad_testkit.results.result import JOB, PASSED, Result
 
 NAME = "tutorial"
 
@@ -28,7 +30,11 @@ def state(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 def test_the_last_good_ami_has_its_baseline(state: Path) -> None:
     (good,) = last_good(NightlyAmis.of(Settings(), NAME, print).every())
     assert good.ami_id == json.loads((state / "night.json").read_text())["ami"]
-    assert Stored(state / "baselines" / f"{stored_name(NAME, 'embedded')}.json").commit_of(good.ami_id) is not None
+    file = Stored(stored_name(NAME, "embedded")).find(good.ami_id)
+    assert file is not None
+    suites = suites_in(read_record(file))
+    assert suites is not None
+    assert Result(JOB, "worker", PASSED) in suites.results
 
 
 @pytest.mark.parametrize("pattern", ["baseline.json", "baselines/*.json"])

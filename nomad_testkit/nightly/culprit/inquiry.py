@@ -32,7 +32,7 @@ class Inquiry:
     def run(self) -> Investigation:
         """Investigate the failures until one has an explanation. Trouble with that is a result, too."""
         began, results = time.monotonic(), []
-        failures = symptoms(self.report)
+        failures = symptoms(self.report, self.trials.gate)
         for symptom in failures:
             results.append(replace(self._of(symptom), test=symptom.test.nodeid))
             if results[-1].result not in ("not-reproducible", "inconclusive") or self.trials.deadline.passed:

@@ -10,14 +10,15 @@ from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.events import Progress
 from nomad_testkit.nightly.culprit.inquiry import Inquiry
 from nomad_testkit.nightly.culprit.investigation import Investigation
-from nomad_testkit.nightly.culprit.of_night import DEFAULT_SECONDS, trial_options
+from nomad_testkit.nightly.culprit.of_night import DEFAULT_SECONDS
 from nomad_testkit.nightly.culprit.session import Workspace, workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
-from nomad_testkit.nightly.culprit.symptom import symptoms
+from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.culprit.trials import Trials, Versions
 from nomad_testkit.nightly.preflight import preflight
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.suites import trial_options
 from nomad_testkit.report.words import short
 from nomad_testkit.targets.embedded.imported import imported_images
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -42,7 +43,7 @@ def bisect_amis(request: Request, old: str, new: str, progress: Progress) -> Inv
     plan = preflight(project, request.suites, progress)
     if not request.suites:
         plan = replace(plan, suites=[suite for suite in plan.suites if suite != "rollout"])
-    options = trial_options(request, plan)
+    options, gate = trial_options(request, plan), Gate((), project.acceptances)
 
     with workspace(EmbeddedTarget.name, progress) as space:
         if "compare" in plan.suites:
@@ -52,20 +53,22 @@ def bisect_amis(request: Request, old: str, new: str, progress: Progress) -> Inv
         ended = space.run([*options, f"--nomad-ami={new}", "--exitfirst"], None)
         if ended.report is None:
             raise TestkitError(f"{new} cannot be tested: {ended.why}")
-        if not (failures := symptoms(ended.report)):
+        if not (failures := symptoms(ended.report, gate)):
             passed = ended.report.count("passed")
             return Investigation("not-reproducible", f"There is no failure to explain: {new} passes {passed} tests.")
         test = failures[0].test
         progress(f"{short(test.nodeid)} fails: {test.headline}")
         deadline = Deadline.after(request.culprit_seconds or DEFAULT_SECONDS)
-        trials = Trials(space, Versions({"": old}, {"": new}, old, new), options, project.settings.timeout, deadline)
+        trials = Trials(
+            space, Versions({"": old}, {"": new}, old, new), options, project.settings.timeout, deadline, gate
+        )
         return Inquiry(trials, ended.report, smallest(plan.example, project.settings)).run()
 
 
 def _recorded(space: Workspace, options: Sequence[str], ami: str) -> Path:
     """Deploy an AMI and return its record, so that a loss counts as a failure. Raise TestkitError."""
     file = space.folder / "baseline.json"
-    own = [f"--nomad-ami={ami}", "-m", "compare", "-k", "", f"--nomad-new-baseline={file}", "--nomad-accept-losses"]
+    own = [f"--nomad-ami={ami}", "-m", "compare", "-k", "", f"--nomad-new-baseline={file}"]
     ended = space.run([*options, *own], None)
     if not file.exists():
         why = "; ".join(test.headline for test in ended.report.tests) if ended.report else ended.why

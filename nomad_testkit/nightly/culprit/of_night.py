@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -14,12 +13,12 @@ from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.repository import changes_since
 from nomad_testkit.nightly.culprit.session import workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
-from nomad_testkit.nightly.culprit.symptom import symptoms
+from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.culprit.trials import Trials, Versions
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.suites import ami_options
+from nomad_testkit.nightly.suites import start_options, trial_options
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import format_duration
@@ -41,7 +40,8 @@ def investigate(
     seconds = request.culprit_seconds
     if seconds is None:
         seconds = DEFAULT_SECONDS if is_embedded else 0.0
-    if not (seconds and built.start and symptoms(report)):
+    gate = Gate(built.remembered.results if built.remembered else (), project.acceptances)
+    if not (seconds and built.start and symptoms(report, gate)):
         return None
     repository = partial(changes_since, built.commit, Path.cwd(), artifacts=project.places.artifacts)
     versions = _versions(project, built)
@@ -61,35 +61,13 @@ def investigate(
     progress(f"searching for the culprit, for at most {format_duration(seconds)}")
     try:
         with workspace(project.settings.target, progress) as space:
-            options = [*trial_options(request, plan), *_start_options(built)]
+            options = [*trial_options(request, plan), *start_options(built.start)]
             if built.baseline:
                 options.append(f"--nomad-baseline={built.baseline}")
-            trials = Trials(space, versions, options, project.settings.timeout, Deadline.after(seconds))
+            trials = Trials(space, versions, options, project.settings.timeout, Deadline.after(seconds), gate)
             return Inquiry(trials, report, smallest(plan.example, project.settings), why_no_mixes, repository).run()
     except TestkitError as error:
         return Investigation("inconclusive", redact(f"No culprit is proven: the search failed: {headline(error)}"))
-
-
-def trial_options(request: Request, plan: Plan) -> list[str]:
-    """Return the options of a night's session, without its AMIs and its files."""
-    settings = {name: value for name, value in request.settings.items() if name not in ("ami", "amis")}
-    options = ["-m", " or ".join(plan.suites)]
-    # A skipped test must not count as a failed suite.
-    options += [f"--nomad-may-skip={suite}" for suite in plan.suites]
-    if plan.boots_vendor_images:
-        options.append("--nomad-source-required")
-    return [*options, *replace(request, settings=settings).session_options()]
-
-
-def _start_options(built: Built) -> list[str]:
-    """Return what a rollout starts from, unless the settings say it."""
-    start = built.start
-    if start.is_given:
-        return []
-    options = ami_options("from-ami", start.amis)
-    if start.example:
-        options.append(f"--nomad-from-infrastructure={start.example}")
-    return options
 
 
 def _versions(project: Project, built: Built) -> Versions | None:

@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import json
-import pickle
 import shutil
-import signal
-import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -16,15 +12,11 @@ from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.files.orphans import removed_if_orphaned, terminated_if_orphaned
-from nomad_testkit.interrupts import deferred
-from nomad_testkit.nightly.project import SUITE
+from nomad_testkit.files.orphans import removed_if_orphaned
+from nomad_testkit.nightly.session import run_session
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.targets.embedded import imported
-
-_TEARDOWN_SECONDS = 60.0
-"""After this, a session on the embedded target is killed; its hosts end with it."""
 
 
 @dataclass(frozen=True)
@@ -77,13 +69,11 @@ class Workspace:
         mixes: Sequence[Mix] = (),
     ) -> Ended:
         """Run the bundled suites, or one test of them. After Ctrl-C, wait for the clean-up and raise it."""
-        with self.trial_folder() as folder, (folder / "result").open("w+b") as result:
+        with self.trial_folder() as folder, (folder / "log").open("wb") as log:
             described = [[mix.ami_id, str(mix.layer), mix.below] for mix in mixes]
             trial = {"test": test, "setup_only": setup_only, "longest_wait": longest_wait, "mixes": described}
             (folder / "trial").write_text(json.dumps(trial))
-            command = [
-                *(sys.executable, "-m", "pytest", "--pyargs", SUITE, *options),
-                f"--nomad-night={result.fileno()}",
+            own = [
                 f"--nomad-trial={folder / 'trial'}",
                 f"--nomad-artifacts={folder / 'artifacts'}",
                 f"--nomad-report={folder / 'report.html'}",
@@ -91,51 +81,18 @@ class Workspace:
                 "--color=no",
             ]
             # The output would also annotate the night's job in GitHub Actions.
-            log = folder / "log"
-            if not self._complete(command, log, result.fileno(), seconds):
+            tested = run_session(
+                [*options, *own], log=log, seconds=seconds, may_kill=self.is_embedded, inherited=[self.lifeline]
+            )
+            if tested.interrupted:
+                raise KeyboardInterrupt
+            if tested.timed_out:
                 return Ended(None, f"it did not end in {seconds:.0f} s")
-            result.seek(0)
-            try:
-                report: RunReport = pickle.load(result)  # noqa: S301 - the session runs this same code
-            except (EOFError, pickle.UnpicklingError):
-                return _without_verdict(log.read_text(errors="replace"))
+            if (report := tested.report) is None:
+                return _without_verdict((folder / "log").read_text(errors="replace"))
         if report.outcome == "interrupted" or report.problems:
             return _without_verdict("\n".join(report.problems) or "it was interrupted")
         return Ended(report)
-
-    def _complete(self, command: list[str], log: Path, result: int, seconds: float | None) -> bool:
-        """Return whether the session has ended in time."""
-        with (
-            log.open("wb") as output,
-            # In its own session, so that Ctrl-C reaches it once, from here.
-            subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                start_new_session=True,
-                pass_fds=[result, self.lifeline],
-            ) as process,
-            terminated_if_orphaned(process.pid),
-        ):
-            try:
-                process.wait(seconds)
-            except subprocess.TimeoutExpired:
-                return False
-            finally:
-                self._stop(process)
-        return True
-
-    def _stop(self, process: subprocess.Popen[bytes]) -> None:
-        if process.poll() is not None:
-            return
-        with deferred(self.progress):
-            process.send_signal(signal.SIGINT)
-            try:
-                process.wait(_TEARDOWN_SECONDS if self.is_embedded else None)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
 
 
 def _without_verdict(output: str) -> Ended:

@@ -2,57 +2,78 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.report.model import RunReport, TestRecord
+from nomad_testkit.report.results import results_of
+from nomad_testkit.results.acceptances import Accepted, utc_today
+from nomad_testkit.results.result import ERROR, FINDING, JOB, Result
+from nomad_testkit.results.verdict import judge
 
 Key = tuple[str, str]
-"""That of a `Cause`."""
+"""The id of a failure, and one of its values if the id alone does not say how it has failed."""
+_BY_VALUE = (JOB, FINDING, ERROR)
+"""The values of other kinds change with the smaller cluster and the shorter waits of a trial."""
 _CLUSTER_SECONDS = 15.0
 """About what a small cluster takes longer than one instance."""
 
 
 @dataclass(frozen=True)
+class Gate:
+    """What the night's verdict has judged by, so that a trial is judged alike."""
+
+    earlier: Sequence[Result] = ()
+    acceptances: Sequence[Accepted] = ()
+
+    def failures(self, *tests: TestRecord) -> Sequence[Result]:
+        """Return the failures and losses of some tests."""
+        verdict = judge((), results_of(tests), self.earlier, self.acceptances, utc_today())
+        return [one for one in verdict.failures if one.tests]  # all other tests and jobs only seem to be gone
+
+
+@dataclass(frozen=True)
 class Symptom:
-    """One failed test."""
+    """One test that has failed, or has met a loss."""
 
     test: TestRecord
+    failures: Sequence[Result]
     in_setup: bool
     """Whether it failed before it began, as with a failed deployment."""
 
     @property
     def keys(self) -> frozenset[Key]:
         """What another failure has to share with it."""
-        return keys_of(self.test)
+        return keys_of(self.failures)
 
     @property
     def is_rollout(self) -> bool:
         """Whether it needs the old AMI too, and a quorum that can lose a server."""
-        return self._module == "test_rollout.py"
+        return self.test.bundled_module == "test_rollout"
 
     @property
     def has_any_size(self) -> bool:
         """Whether it uses a cluster that may be smaller."""
-        return not self.is_rollout and self._module != "test_ami.py"
+        return not self.is_rollout and self.test.bundled_module != "test_ami"
 
     @property
     def text(self) -> str:
         """What it says about its causes."""
-        return "\n".join([self.test.headline, *(cause.subject for cause in self.test.causes)])
+        return "\n".join([self.test.headline, *(f"{one.subject}\n{one.cause}" for one in self.failures)])
 
     @property
     def evidence(self) -> str:
         """All else that it has reported."""
         return "\n".join([self.test.message, self.test.evidence, *self.test.notes])
 
-    @property
-    def _module(self) -> str:
-        return self.test.nodeid.partition("::")[0].rpartition("/")[2]
 
-
-def keys_of(test: TestRecord) -> frozenset[Key]:
-    """Return the keys of a test's causes."""
-    return frozenset(cause.key for cause in test.causes)
+def keys_of(failures: Iterable[Result]) -> frozenset[Key]:
+    """Return what the same failures have on another deployment."""
+    keys: set[Key] = set()
+    for one in failures:
+        values = one.values if one.kind in _BY_VALUE else ("",)
+        keys.update((one.id, value) for value in values)
+    return frozenset(keys)
 
 
 def failed_in_setup(test: TestRecord) -> bool:
@@ -60,7 +81,7 @@ def failed_in_setup(test: TestRecord) -> bool:
     return test.outcome == "error" and not test.call_seconds
 
 
-def symptoms(report: RunReport) -> list[Symptom]:
+def symptoms(report: RunReport, gate: Gate) -> list[Symptom]:
     """List a test for each different failure, the best first.
 
     A failed deployment is best, since it hides all else; then the fastest test. A rollout takes minutes.
@@ -71,7 +92,12 @@ def symptoms(report: RunReport) -> list[Symptom]:
         return symptom.is_rollout, not symptom.in_setup, seconds
 
     chosen: list[Symptom] = []
-    failed = [Symptom(test, failed_in_setup(test)) for test in report.tests if test.bad and test.causes]
+    of_the_night = {one.id for one in gate.failures(*report.tests)}
+    failed = []
+    for test in report.tests:
+        failures = [one for one in gate.failures(test) if one.id in of_the_night]
+        if failures and test.reporter in ("", test.nodeid):
+            failed.append(Symptom(test, failures, failed_in_setup(test)))
     for symptom in sorted(failed, key=cost):
         if all(symptom.keys.isdisjoint(other.keys) for other in chosen):
             chosen.append(symptom)

@@ -15,7 +15,7 @@ from nomad_testkit.amis.mix.shown import shown_name
 from nomad_testkit.errors import ImageError
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
 from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
-from nomad_testkit.nightly.culprit.symptom import Key, Symptom, failed_in_setup, keys_of
+from nomad_testkit.nightly.culprit.symptom import Gate, Key, Symptom, failed_in_setup, keys_of
 from nomad_testkit.nightly.request import infrastructure_options
 from nomad_testkit.nightly.suites import ami_options
 from nomad_testkit.report.words import format_duration
@@ -82,6 +82,7 @@ class Trials:
     timeout: float
     """The project's time for a deployment."""
     deadline: Deadline
+    gate: Gate
     log: list[Tried] = field(default_factory=list)
 
     def of(self, symptom: Symptom, size: Sequence[str], ready_seconds: float | None) -> Bench:
@@ -174,7 +175,7 @@ class Bench:
         if ended.report is None and trials.deadline.passed:
             raise OutOfTimeError
         what += " on the smallest cluster" if self.size else ""
-        tried = replace(_judged(what, ended, symptom), seconds=time.monotonic() - began)
+        tried = replace(_judged(what, ended, symptom, trials.gate), seconds=time.monotonic() - began)
         trials.log.append(tried)
         why = f": {tried.why}" if tried.why and not tried.is_same else ""
         trials.workspace.progress(
@@ -197,14 +198,14 @@ class Bench:
         return timeout, min(remaining, 2 * self._sound_seconds + failing + _EVIDENCE_SECONDS)
 
 
-def _judged(what: str, ended: Ended, symptom: Symptom) -> Tried:
+def _judged(what: str, ended: Ended, symptom: Symptom, gate: Gate) -> Tried:
     if ended.report is None or not ended.report.tests:
         return Tried(what, None, is_same=False, why=ended.why or "the test was not selected")
     test = ended.report.tests[0]
-    keys = keys_of(test) if test.bad else frozenset()
+    keys = keys_of(gate.failures(test))
     is_same = not keys.isdisjoint(symptom.keys)
     why = "" if test.outcome == "passed" else test.headline.strip().partition("\n")[0][:_WIDTH]
-    has_run = test.outcome == "passed" or (bool(keys) and (symptom.in_setup or not failed_in_setup(test)))
+    has_run = test.outcome in ("passed", "xfailed") or (bool(keys) and (symptom.in_setup or not failed_in_setup(test)))
     ready = max((one.ready_seconds for one in ended.report.clusters if one.ready_seconds is not None), default=None)
     return Tried(
         what, keys if has_run or is_same else None, is_same, why, ready_seconds=ready, call_seconds=test.call_seconds

@@ -205,9 +205,10 @@ def require_free(name: str, owner: str) -> None:
 
 
 def tag_image(ami_id: str, tags: Sequence[Mapping[str, str]]) -> None:
-    """Add tags to a stored image; embedded EC2s that start from now on show them. Raise ImageError."""
+    """Set tags of a stored image; embedded EC2s that start from now on show them. Raise ImageError."""
     image = _read(images_path() / ami_id)
-    tagged = replace(image, attributes={**image.attributes, "Tags": [*image.attributes.get("Tags", ()), *tags]})
+    by_key = {tag["Key"]: tag for tag in (*image.attributes.get("Tags", ()), *tags)}
+    tagged = replace(image, attributes={**image.attributes, "Tags": list(by_key.values())})
     try:
         replace_private(image.folder / _FACTS, json.dumps(numbered(asdict(tagged))))
     except OSError as error:

@@ -19,7 +19,7 @@ from nomad_testkit.scenarios.actions.calls import http_probes
 from nomad_testkit.scenarios.actions.certificates import judge_certificate
 from nomad_testkit.scenarios.actions.enabled_drivers import judge_drivers
 from nomad_testkit.scenarios.actions.reloads import reload_errors
-from nomad_testkit.scenarios.actions.results import Result, Trial
+from nomad_testkit.scenarios.actions.results import Action, Trial
 from nomad_testkit.wait import Broken, Ok, Pending
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -145,7 +145,7 @@ def test_an_action_that_was_not_tried_is_reported_with_its_reason() -> None:
     emitted: list[Any] = []
     stop = events.listen(emitted.append)
     try:
-        Trial(Mock(), "a reload").conclude([Result(host, "reload", NotLookedAt("a unit"))], needs="", warns=True)
+        Trial(Mock(), "a reload").conclude([Action(host, "reload", NotLookedAt("a unit"))], needs="", warns=True)
     finally:
         stop()
     assert [(one.seen, one.why_not) for one in emitted] == [("not looked at: needs a unit", "needs a unit")]

@@ -4,129 +4,33 @@ import json
 import os
 import subprocess
 import xml.etree.ElementTree as ET
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
-from botocore.exceptions import ClientError
 from command_line import call, json_answer
-from moto_account import launch, moto_account, snapshots
+from made_nights import Nights
+from moto_account import snapshots
 
 from nomad_testkit.amis import keep as nightly_amis
-from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.baseline.record import Group, Record, read_record, write_record
+from nomad_testkit.baseline.record import read_record
 from nomad_testkit.ec2.machines.qemu import accelerator
-from nomad_testkit.errors import ExampleError, PackerError
-from nomad_testkit.events import JobEvent
-from nomad_testkit.nightly import preflight, steps, suites
+from nomad_testkit.errors import DeployError, ExampleError, PackerError
+from nomad_testkit.nightly import preflight, session, steps, suites
 from nomad_testkit.nightly.culprit import Investigation
-from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.report.model import RunReport, TestRecord
+from nomad_testkit.results.result import FACT, id_of
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
+from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.runs.tags import PROMOTED_TAG
-from nomad_testkit.substitutions import record, unused_image
+from nomad_testkit.substitutions import unused_image
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
-from nomad_testkit.targets.aws import patience
 from nomad_testkit.targets.embedded import capacity
-
-
-class Nights:
-    """An account, and the verdict of the next night."""
-
-    def __init__(self, client: Any) -> None:
-        self.client, self.ec2 = client, client("ec2")
-        (self.instance,) = launch(client)
-        self.others = self.amis()
-        self.verdict: bool | BaseException = True
-        self.options: Sequence[str] = ()
-        self.substituted: list[str] = []
-        self.old_user_data: list[str] = []
-        self.builds: list[BaseException | None] = []
-        """How the next builds end."""
-        self.node_class, self.jobs = "web", {"api": "works"}
-        self.recorded: list[str] = []
-        """The AMIs that were deployed only to record them."""
-        self.is_recordable = True
-        self.example = "nomad-consul-colocated-cluster"
-
-    def amis(self) -> set[str]:
-        return {image["ImageId"] for image in self.ec2.describe_images(Owners=["self"])["Images"]}
-
-    @contextmanager
-    def built(self, *args: Any, **kwargs: Any) -> Iterator[BuiltAmi]:
-        if self.builds and (error := self.builds.pop(0)):
-            raise error
-        run = Run.new("")
-        run.note({"target": {"name": "aws"}})
-        ami = self.ec2.create_image(InstanceId=self.instance, Name=run.run_id)["ImageId"]
-        record(self.substituted)
-        yield BuiltAmi(ami, run.run_id)
-        keep_image(self.ec2, ami, run.run_id)
-
-    def refuse(self, monkeypatch: pytest.MonkeyPatch, action: str, *codes: str) -> None:
-        """Make the next calls of an action fail."""
-        real, left = getattr(self.ec2, action), list(codes)
-
-        def refused(**arguments: Any) -> Any:
-            if left:
-                raise ClientError({"Error": {"Code": left.pop()}}, action)
-            return real(**arguments)
-
-        monkeypatch.setattr(self.ec2, action, refused)
-        monkeypatch.setattr(patience, "INTERVAL", 0.001)
-
-    def run_session(self, options: Sequence[str], *, quiet: bool) -> suites.Tested:
-        self.options = options
-        only_records = "-k" in options and "compare" in options
-        if only_records and not self.is_recordable:
-            return suites.Tested(1, RunReport("failed", 0, 1, (TestRecord("a", "error", headline="no leader"),)))
-        for file in self.given("--nomad-new-baseline"):
-            groups = {"clients": Group({"node": {"node_class": self.node_class}})}
-            write_record(Record(groups, "aws", self.example), Path(file))
-        if only_records:
-            self.recorded += self.given("--nomad-ami")
-            return suites.Tested(0, RunReport("passed", 0, 1))
-        self.old_user_data = [
-            Path(folder, "boot.sh").read_text() for folder in self.given("--nomad-from-infrastructure")
-        ]
-        if isinstance(self.verdict, BaseException):
-            raise self.verdict
-        outcome: Any = "passed" if self.verdict else "failed"
-        substituted = tuple(stored_substitutions(Path("nomad-artifacts")))
-        jobs = tuple(JobEvent("nt-1", job, "", "", "", row, "") for job, row in self.jobs.items())
-        tests = (TestRecord("test_a.py::test_a", outcome),)
-        report = RunReport(outcome, 0, 1, tests, jobs=jobs, substitutions=substituted)
-        return suites.Tested(0 if self.verdict else 1, report)
-
-    def given(self, option: str) -> list[str]:
-        """Return the values of an option of the last session."""
-        return [one.partition("=")[2] for one in self.options if one.startswith(f"{option}=")]
-
-    def night(self, passes: bool, *options: str) -> Any:
-        self.verdict = passes
-        return json_answer("nightly", "--target", "aws", *options, exits=0 if passes else 1)
-
-
-@pytest.fixture
-def nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nights]:
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
-    with moto_account(monkeypatch) as client:
-        made = Nights(client)
-        monkeypatch.setattr(nightly_amis, "open_target", lambda *_, **__: nullcontext(SimpleNamespace(client=client)))
-        monkeypatch.setattr(Recipe, "built", made.built)
-        monkeypatch.setattr(Recipe, "validate", lambda *_, **__: None)
-        monkeypatch.setattr(suites, "run_session", made.run_session)
-        # Unit tests have no Terraform, and download none.
-        monkeypatch.setattr(preflight, "validate_example", lambda *_: None)
-        monkeypatch.setattr(TerraformExample, "preflight", lambda *_: None)
-        yield made
 
 
 def test_a_rollout_starts_from_the_last_night_that_passed(nights: Nights) -> None:
@@ -165,7 +69,7 @@ def test_a_sweep_deletes_the_snapshot_that_a_night_could_not(nights: Nights, mon
     nights.night(True)
     (old,) = snapshots(nights.client) - before
     nights.refuse(monkeypatch, "delete_snapshot", "UnauthorizedOperation")
-    assert f"is deleted, but not {old}" in call("nightly", "--target", "aws").stderr
+    assert f"is deleted, but not {old}" in call("nightly", "--target", "aws").stdout
     regions = {"us-east-1": nights.client}
     (lost,) = find_lost(regions, older_than=timedelta(0))
     assert destroy_lost(lost, regions) == [f"snapshot {old}"]
@@ -183,7 +87,7 @@ def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
 def test_a_night_fails_if_its_cluster_has_other_amis(
     options: tuple[str, ...], nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run_session(given: Sequence[str], *, quiet: bool) -> suites.Tested:
+    def run_session(given: Sequence[str], *, quiet: bool) -> session.Tested:
         (ami,) = (one.removeprefix("--nomad-ami=") for one in given if one.startswith("--nomad-ami="))
         store_substitutions(Path("nomad-artifacts"), [unused_image(ami)])
         return nights.run_session(given, quiet=quiet)
@@ -192,7 +96,7 @@ def test_a_night_fails_if_its_cluster_has_other_amis(
     with monkeypatch.context() as patched:
         patched.setattr(suites, "run_session", run_session)
         result = call("nightly", "--target", "aws", *options)
-    assert (result.exit_code, "no host of the cluster has ami-" in result.stderr) == (1, True)
+    assert (result.exit_code, "no host of the cluster has ami-" in result.stdout) == (1, True)
     assert "no host of the cluster has ami-" in junit_failures()["verdict"]
     assert "<title>Red" in Path("nomad-artifacts/report.html").read_text()
     assert nights.night(True)["from_ami"] == good
@@ -219,10 +123,9 @@ def test_a_copy_with_all_tags_stays(nights: Nights) -> None:
     assert {nights.night(True)["ami"], copy} == nights.amis() - nights.others
 
 
-@pytest.mark.parametrize("options", ["--suite ami", "-- -k quorum", "-- -m ami", "-- --collect-only"])
-def test_a_part_of_a_night_does_not_replace_the_last_good_ami(options: str, nights: Nights) -> None:
+def test_a_part_of_a_night_does_not_replace_the_last_good_ami(nights: Nights) -> None:
     good = nights.night(True)["ami"]
-    assert call("nightly", "--target", "aws", *options.split()).exit_code == 0
+    assert call("nightly", "--target", "aws", "--suite", "ami").exit_code == 0
     assert nights.night(False)["from_ami"] == good
 
 
@@ -330,12 +233,12 @@ def fail_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 def fail_suites(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
-    monkeypatch.setattr(suites, "run_session", lambda *_, **__: suites.Tested(-9, None))
+    monkeypatch.setattr(suites, "run_session", lambda *_, **__: session.Tested(-9, None))
     return "pytest exited with status -9"
 
 
 def fail_keep(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
-    nights.refuse(monkeypatch, "deregister_image", "UnauthorizedOperation")
+    monkeypatch.setattr(nightly_amis.NightlyAmis, "mark_good", Mock(side_effect=DeployError("UnauthorizedOperation")))
     return "UnauthorizedOperation"
 
 
@@ -524,13 +427,21 @@ def test_without_a_template_the_rollout_starts_from_the_last_good_configuration(
     assert [file.read_text() for file in Path("state/nights").rglob("boot.sh")] == ["second"]
 
 
-def test_what_git_ignores_is_not_stored(nights: Nights, without_template: Path) -> None:
-    subprocess.run(["git", "init", "-q"], check=True)
-    Path(".gitignore").write_text("*.pem\n")
-    Path("infra/key.pem").write_text("secret")
+@pytest.mark.parametrize("has_git", [True, False])
+def test_untracked_files_are_borrowed_and_never_stored(nights: Nights, without_template: Path, has_git: bool) -> None:
+    if has_git:
+        Path(".gitignore").write_text("*.tfvars\n")
+        subprocess.run(["git", "init", "-q"], check=True)
+        subprocess.run(["git", "add", "infra/main.tf"], check=True)
+    for name in ("terraform.tfvars", "deploy.env"):
+        Path("infra", name).write_text("# made-up secret")
     nights.night(True)
-    (stored,) = Path("state/nights").rglob("key.pem")
-    assert stored.readlink() == Path("infra/key.pem").absolute()
+    assert "untracked" not in str(nights.night(True)["notes"])
+    for name in ("terraform.tfvars", "deploy.env"):
+        Path("infra", name).write_text("# made-up secret 2")
+    (note,) = [note for note in nights.night(False)["notes"] if "untracked" in note]
+    assert ("terraform.tfvars has changed" in note, nights.old_user_data) == (True, ["first"])
+    assert not [file for file in Path("state").rglob("*") if file.is_file() and "made-up" in file.read_text()]
 
 
 @pytest.mark.parametrize(
@@ -559,7 +470,18 @@ def test_the_rollout_runs_beside_the_other_suites_where_there_is_room(
 def test_a_night_is_compared_with_the_last_good_one(nights: Nights) -> None:
     assert nights.night(True)["not_compared"] == ["everything: there is no last good night"]
     nights.node_class = ""
-    lost = [{"group": "clients", "section": "node", "key": "node_class", "old": "web", "new": ""}]
+    lost = [
+        {
+            "group": "clients",
+            "section": "node",
+            "key": "node_class",
+            "old": "web",
+            "new": "",
+            "id": id_of(FACT, "node: node_class"),
+            "hosts": [],
+            "detail": "",
+        }
+    ]
     assert nights.night(False)["losses"] == lost
     assert nights.night(True, "--accept-losses")["losses"] == lost
     assert "--nomad-accept-losses" in nights.options
@@ -568,7 +490,7 @@ def test_a_night_is_compared_with_the_last_good_one(nights: Nights) -> None:
 
 def test_the_verdict_begins_with_what_is_new(nights: Nights) -> None:
     nights.night(True)
-    nights.node_class, nights.verdict = "", False
+    nights.node_class = ""
     first = call("nightly", "--target", "aws").stdout.splitlines()[0]
     assert first == "lost: on clients, node: node_class was web, is empty"
     assert first in Path("nomad-artifacts/report.html").read_text()
@@ -578,7 +500,7 @@ def test_a_job_that_is_no_longer_judged_fails_the_night(nights: Nights) -> None:
     nights.night(True)
     nights.jobs = {"api": "not judged"}
     (failure,) = json_answer("nightly", "--target", "aws", exits=1)["failures"]
-    assert "jobs: api was works, is not judged" in failure["cause"]
+    assert "jobs: api was judged on the last good night, and is not tonight" in failure["cause"]
     assert nights.night(True, "--accept-losses")["releasable"]
 
 

@@ -12,16 +12,19 @@ from ami_trees import seen, store_ami
 from command_line import call
 
 from nomad_testkit import Example, Settings
+from nomad_testkit.baseline.record import Record
 from nomad_testkit.errors import Cause
+from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.culprit import Investigation, investigate
 from nomad_testkit.nightly.culprit.repository import changes_since
 from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
-from nomad_testkit.nightly.culprit.symptom import symptoms
+from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
+from nomad_testkit.results.of_events import of_job
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.wait import Deadline
 
@@ -36,7 +39,9 @@ def failed(*subjects: str, test: str = PASSED.nodeid, seconds: float = 1) -> Tes
     """Return a failed test; without `seconds`, its cluster has failed."""
     causes = tuple(Cause("kind", subject) for subject in subjects)
     outcome: Any = "failed" if seconds else "error"
-    return TestRecord(test, outcome, call_seconds=seconds, headline=" ".join(subjects), causes=causes)
+    return TestRecord(
+        test, outcome, call_seconds=seconds, headline=" ".join(subjects), causes=causes, subject=test.replace(".py", "")
+    )
 
 
 def report_of(*tests: TestRecord) -> RunReport:
@@ -69,7 +74,7 @@ class Night:
     def __init__(self, folder: Path) -> None:
         self.old, self.new = store_ami(OLD), store_ami(NEW)
         self.request = Request()
-        self.project = Project("a", Settings(), Places.within(folder), {}, False, False, True)
+        self.project = Project("a", Settings(), Places.within(folder), {}, False, True)
         self.plan = Plan(Example.load("nomad-consul-colocated-cluster"), ["colocated", "rollout"], {}, {})
         self.built = Built({"": self.new}, Start({"": self.old}), baseline=Path("record.json"))
         self.behaves: Callable[[Session], TestRecord | None] = strict_fails
@@ -267,7 +272,7 @@ def test_a_failed_deployment_comes_first_and_a_rollout_last() -> None:
         failed("b", test="test_ami.py::b", seconds=5),
         failed("d", test="test_audit.py::d", seconds=0),
     ]
-    assert [one.test for one in symptoms(report_of(PASSED, *tests))] == [tests[4], tests[3], tests[2], tests[0]]
+    assert [one.test for one in symptoms(report_of(PASSED, *tests), Gate())] == [tests[4], tests[3], tests[2], tests[0]]
 
 
 def test_commits_and_files_since_the_last_good_night_are_listed(tmp_path: Path) -> None:
@@ -310,3 +315,20 @@ def test_commits_and_files_since_the_last_good_night_are_listed(tmp_path: Path) 
 def test_bisect_refuses_bad_input(night: Night, arguments: str, error: str) -> None:
     result = call("ami", "bisect", *arguments.replace("OLD", night.old).replace("NEW", night.new).split())
     assert (result.exit_code, error in result.stderr, night.sessions) == (2, True, [])
+
+
+def with_job(state: str, *failures: str) -> TestRecord:
+    event = JobEvent("nt-1", "api", "api.hcl", "", "", state, "", failed=bool(failures), failures=failures)
+    results = tuple(replace(one, tests=(PASSED.nodeid,)) for one in of_job(event))
+    return replace(PASSED, outcome="failed" if failures else "passed", results=results)
+
+
+def test_another_failure_of_a_job_does_not_clear_the_ami(night: Night) -> None:
+    night.behaves = lambda session: with_job("fails", "exit 127" if session.is_strict() else "exit 1")
+    assert night.found(with_job("fails", "exit 127")).culprits == (UNIT,)
+
+
+def test_a_job_that_is_no_longer_judged_has_a_culprit(night: Night) -> None:
+    night.built = replace(night.built, remembered=Record({}, results=with_job("works").results))
+    night.behaves = lambda session: with_job("not judged" if session.is_strict() else "works")
+    assert night.found(with_job("not judged")).culprits == (UNIT,)

@@ -1,0 +1,65 @@
+"""Accept failures of a night, in a file of the repository."""
+
+from __future__ import annotations
+
+import os
+from datetime import datetime
+from pathlib import Path
+
+import click
+
+from nomad_testkit.cli.group import answer, json_option, main
+from nomad_testkit.cli.options import not_empty
+from nomad_testkit.errors import UsageError
+from nomad_testkit.settings import table
+from nomad_testkit.settings.ini_files import IniFiles
+
+
+@main.command(short_help="Accept a night's failures, each with its value.")
+@click.argument("ids", nargs=-1, metavar="[ID...]")
+@click.option("--all", "everything", is_flag=True, help="Accept all failures of the verdict.")
+@click.option("--reason", required=True, callback=not_empty, help="Why they do not stop a release.")
+@click.option(
+    "--until",
+    type=click.DateTime(["%Y-%m-%d"]),
+    metavar="YYYY-MM-DD",
+    help="The last day on which this applies, in UTC.",
+)
+@click.option(
+    "--from",
+    "verdict",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="A night.json, such as a downloaded one (default: that of the last night here).",
+)
+@json_option
+def accept(
+    ids: tuple[str, ...], everything: bool, reason: str, until: datetime | None, verdict: Path | None, as_json: bool
+) -> None:
+    """Add failures and losses of the last night to nomad-accepted.toml; commit that file with your change.
+
+    A night prints each failure's ID. An acceptance covers that subject with the value that the night found, and nothing
+    else. A failed build, or a cluster that does not form, cannot be accepted.
+    """
+    from nomad_testkit.nightly.accepting import chosen_failures
+    from nomad_testkit.results.acceptances import utc_today
+    from nomad_testkit.results.accepted_file import accepted_file, add_accepted
+
+    if everything == bool(ids):
+        raise UsageError("expected either the ids of failures, or --all; a night.json is given with --from")
+    last_day = until.date() if until else None
+    if last_day and last_day < utc_today():
+        raise UsageError(f"--until: found {last_day}, expected {utc_today()} or a later day")
+    verdict = verdict or _artifacts() / "night.json"
+    file = accepted_file(Path.cwd())
+    added = add_accepted(file, chosen_failures(verdict, ids, reason, last_day))
+    lines = [f"accepted {one.id}: {one.subject}: {'; '.join(one.values or ())}" for one in added]
+    lines.append(
+        f"wrote {file}; review and commit it" if added else f"{verdict} has no failure that is not accepted yet"
+    )
+    answer({"file": str(file), "accepted": [one.id for one in added]}, "\n".join(lines), as_json=as_json)
+
+
+def _artifacts() -> Path:
+    others = [setting.name for setting in table() if setting.name != "artifacts"]
+    return IniFiles.find(Path.cwd()).settings({}, os.environ, skip=others).artifacts

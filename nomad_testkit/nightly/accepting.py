@@ -1,0 +1,47 @@
+"""Choose failures of a stored verdict, and make acceptances of them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import date
+from pathlib import Path
+
+from nomad_testkit.errors import UsageError, near_miss
+from nomad_testkit.results.acceptances import Accepted
+from nomad_testkit.results.result import FAILED, Result
+
+
+def chosen_failures(verdict: Path, ids: Sequence[str], reason: str, until: date | None) -> list[Accepted]:
+    """Return an acceptance for each id, or without ids for every failure in a night.json. Raise UsageError."""
+    failures = {one.id: one for one in _read_failures(verdict)}
+    for id in ids:
+        if id not in failures:
+            raise UsageError(f"{verdict} has no failure {id}; {near_miss(id, failures)}")
+    chosen = [failures[id] for id in dict.fromkeys(ids or failures)]
+    for one in chosen:
+        if one.is_fatal:
+            raise UsageError(f"{one.id} cannot be accepted, since it keeps the night from judging: {one.cause}")
+    return [Accepted(one.id, one.values, reason, until, one.subject) for one in chosen]
+
+
+def _read_failures(file: Path) -> list[Result]:
+    try:
+        return [
+            Result(
+                str(one["kind"]),
+                str(one["subject"]),
+                FAILED,
+                str(failure["cause"]),
+                values=tuple(map(str, one["values"])),
+                is_fatal=not failure["accept"],
+            )
+            for failure in json.loads(file.read_bytes())["failures"]
+            for one in failure["results"]
+        ]
+    except OSError as error:
+        remedy = "run a night, or download its night.json and pass it with --from"
+        raise UsageError(f"{file} cannot be read: {error.strerror}; {remedy}") from error
+    except (KeyError, TypeError, ValueError, RecursionError) as error:
+        found = f"no {error}" if isinstance(error, KeyError) else error
+        raise UsageError(f"{file}: expected the night.json of release 0.7 or later, found {found}") from error

@@ -1,0 +1,54 @@
+"""What a night remembers of its suites: their results, the statuses of the jobs' pages, and the tests' warnings."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+
+from nomad_testkit.baseline.record import FINDINGS, JOBS, SUITES, Group, Record, Value
+from nomad_testkit.baseline.sources.findings import facts_of
+from nomad_testkit.baseline.wording import safe_key
+from nomad_testkit.files.formats import FORMAT, numbered
+from nomad_testkit.report.model import RunReport
+from nomad_testkit.results.result import JOB, PASSED, Result
+
+
+def suite_record(report: RunReport, results: Sequence[Result] = ()) -> Record:
+    """Return a record with only the group of the suites. The audit's warnings are among the facts of the hosts."""
+    pages: dict[str, Value] = {}
+    for event in (event for event in report.jobs if not event.change):
+        pages |= {safe_key(f"{event.job}: {page}"): status for page, status in event.statuses.items() if status}
+    entries = [entry for test in report.tests if test.bundled_module != "test_audit" for entry in test.findings]
+    warnings = [(entry["rule"], entry["found"]) for entry in entries if entry["status"] == "warning"]
+    return Record({SUITES: Group({JOBS: pages, FINDINGS: facts_of(warnings)})}, results=results)
+
+
+def with_suites(cluster: Record, suites: Record) -> Record:
+    """Add what the suites have shown to the record of a cluster."""
+    return replace(cluster, groups={**cluster.groups, **suites.groups}, results=suites.results)
+
+
+def suites_in(record: Record) -> Record | None:
+    """Return the part of a record that `with_suites` has added; None if it has none."""
+    if SUITES not in record.groups:
+        return None
+    sections = record.groups[SUITES].sections
+    # Release 0.6 stored no results, but each job's row among the statuses.
+    jobs = [Result(JOB, name, PASSED) for name, row in sections.get(JOBS, {}).items() if row == "works"]
+    pages = {name: status for name, status in sections.get(JOBS, {}).items() if isinstance(status, int)}
+    return Record({SUITES: Group({**sections, JOBS: pages})}, results=(*record.results, *jobs))
+
+
+def as_text(suites: Record) -> str:
+    """Return it for the tags of an AMI."""
+    return json.dumps(numbered(suites.describe()), separators=(",", ":"))
+
+
+def from_text(text: str) -> Record | None:
+    """Read the result of `as_text`. None if it is damaged or too new; the suites then run on the old AMI again."""
+    try:
+        facts = json.loads(text)
+        return suites_in(Record.from_description(facts)) if facts[FORMAT] == 1 else None
+    except (KeyError, TypeError, ValueError, AttributeError):
+        return None
