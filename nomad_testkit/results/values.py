@@ -12,7 +12,8 @@ from nomad_testkit.errors import stable
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.result import Result
 
-_HOST = re.compile(r"(?:[\w.-]+ )?\(i-[0-9a-f]{8,17}[^()]*\)|\bi-[0-9a-f]{8,17}(?: \([\d.]+\))?|\b[a-z][\w-]*-\d+\b")
+_INSTANCE = re.compile(r"(?:[\w.-]+ )?\(i-[0-9a-f]{8,17}[^()]*\)|\bi-[0-9a-f]{8,17}(?: \([\d.]+\))?")
+_HOST = re.compile(r"\b[a-z][\w-]*-\d+\b")
 _GENERATED = re.compile(r"(?<=[_-])[0-9a-f]{6,}(-[0-9a-f]+)*\b")
 _SMALL_NUMBER = re.compile(r"(?<![\w.:-])(\d{1,4})(?![\w-]|[.:]\d| s\b)")
 _SEVERAL = re.compile(r"#((, | and )#)+")
@@ -27,7 +28,9 @@ def value_of(text: str, *, with_numbers: bool = False) -> str:
     >>> value_of("10.0.3.7:8080 sent 503 after 1.5 s", with_numbers=True)
     '# sent 503 after # s'
     """
-    text = _HOST.sub("#", _GENERATED.sub("#", redact(text)))
+    text = redact(text)
+    for pattern in (_INSTANCE, _GENERATED, _HOST):
+        text = pattern.sub("#", text)
     pieces = _SMALL_NUMBER.split(text) if with_numbers else [text]
     pieces[::2] = [stable(piece) for piece in pieces[::2]]
     line = "".join(filter(str.isprintable, _SEVERAL.sub("#", " ".join(pieces)))).strip()

@@ -128,7 +128,7 @@ def test_exit_codes_are_told_and_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ("dwon", "there is no command 'dwon' in main; did you mean down"),
         ("ami biuld", "there is no command 'biuld' in main ami; did you mean build"),
-        ("xyz", "expected one of ami, audit, bench, check"),
+        ("xyz", "expected one of accept, ami, audit"),
         ("check node-ready", "there is no check 'node-ready'; did you mean nodes-ready"),
         ("check --within nan", "found 'nan', expected a duration, such as 300"),
         ("check --within \u0663", "expected a duration"),  # as int() and \d would take it

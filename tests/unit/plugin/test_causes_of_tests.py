@@ -114,4 +114,4 @@ def test_the_reporter_gets_the_cause_from_the_worker_that_deployed() -> None:
     collector = Collector()
     collector.add_phase(PhaseFacts("a", "setup", "failed", causes=[{"kind": "vague"}], reporter="a", repeated=True))
     collector.add_phase(PhaseFacts("b", "setup", "skipped", causes=[{"kind": "exact"}], reporter="a"))
-    assert [test.causes for test in collector.report(outcome="failed").tests] == [(Cause("exact"),), ()]
+    assert [test.causes for test in collector.report(outcome="failed").tests] == [(Cause("exact"),)] * 2
