@@ -66,6 +66,8 @@ class Difference:
         if self.section == FINDINGS:
             kind, subject = FINDING, rule_of(self.key)
             value = self.key if self.old is None else f"{self.key} {self.change}"
+        elif self.section == "hosts" and self.new is None:  # the cluster no longer knows its place
+            value = f"{self.group} {value}"
         elif str(self.old).endswith(INHERITED):  # it depends on the machine
             value = f"is {in_words(self.new)}"
         return Result(

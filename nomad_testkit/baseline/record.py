@@ -12,7 +12,7 @@ from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.ownership import replace_user_file
 from nomad_testkit.files.private import private_folder
-from nomad_testkit.results.result import FAILED, PASSED, Result
+from nomad_testkit.results.result import FAILED, PASSED, WARNED, Result
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.example import Example
@@ -133,7 +133,7 @@ class Record:
         if not groups:
             raise ValueError("it has no group of hosts")
         results = tuple(
-            Result(kind, subject, FAILED if outcome == FAILED else PASSED)
+            Result(kind, subject, outcome if outcome in (WARNED, FAILED) else PASSED)
             for kind, outcomes in facts.get("results", {}).items()
             for subject, outcome in outcomes.items()
         )

@@ -17,7 +17,7 @@ _HOST = re.compile(r"\b[a-z][\w-]*-\d+\b")
 _GENERATED = re.compile(r"(?<=[_-])[0-9a-f]{6,}(-[0-9a-f]+)*\b")
 _SMALL_NUMBER = re.compile(r"(?<![\w.:-])(\d{1,4})(?![\w-]|[.:]\d| s\b)")
 _SEVERAL = re.compile(r"#((, | and )#)+")
-_LONGEST = 160
+_LONGEST, _MOST_READ = 160, 4000
 
 
 def value_of(text: str, *, with_numbers: bool = False) -> str:
@@ -28,7 +28,7 @@ def value_of(text: str, *, with_numbers: bool = False) -> str:
     >>> value_of("10.0.3.7:8080 sent 503 after 1.5 s", with_numbers=True)
     '# sent 503 after # s'
     """
-    text = redact(text)
+    text = redact(text[:_MOST_READ])
     for pattern in (_INSTANCE, _GENERATED, _HOST):
         text = pattern.sub("#", text)
     pieces = _SMALL_NUMBER.split(text) if with_numbers else [text]

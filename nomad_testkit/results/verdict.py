@@ -7,10 +7,24 @@ from dataclasses import dataclass, replace
 from datetime import date
 
 from nomad_testkit.results.acceptances import Accepted, accepting
-from nomad_testkit.results.result import CHECK, FAILED, JOB, NOT_JUDGED, TEST, Result, id_of, merged, severity
+from nomad_testkit.results.result import (
+    CHECK,
+    FAILED,
+    JOB,
+    NOT_JUDGED,
+    TEST,
+    WARNED,
+    Outcome,
+    Result,
+    id_of,
+    merged,
+    severity,
+)
 
 GONE = "gone"
 _REMEMBERED = (TEST, JOB, CHECK)
+_IN_PART: Outcome = WARNED
+"""How a check is remembered that was made on some hosts, and left out on others."""
 _EXPECTED_AGAIN = (TEST, JOB)
 """A test chooses its checks by what the cluster has, so a check is lost only if the test says that it left it out."""
 _REMEDY = "Restore it, or accept the loss if it is intended."
@@ -60,7 +74,7 @@ def judge(
     has_seen_all = not missing and not any(one.is_fatal for one in results.values())
 
     objections = [one for one in tonight if one.outcome == FAILED]
-    unjudged = merged(one for one in tonight if one.outcome == NOT_JUDGED and one.id in before)
+    unjudged = _less_judged(tonight, before)
     objections += [_no_longer_judged(one) for one in unjudged if not one.excuse]
     if has_seen_all:
         objections += [_gone(one) for one in earlier if one.id not in results and _is_expected_again(one)]
@@ -85,10 +99,17 @@ def judge(
 
 
 def remembered(results: Sequence[Result]) -> list[Result]:
-    """Return the tests, jobs and checks that were judged everywhere, without any text but their subjects."""
+    """Return the tests, jobs and checks that were judged, without any text but their subjects."""
     unjudged = {one.id for one in results if one.outcome == NOT_JUDGED}
-    judged = merged(one for one in results if one.kind in _REMEMBERED and one.id not in unjudged)
-    return [Result(one.kind, one.subject, one.outcome) for one in judged]
+    judged = merged(one for one in results if one.kind in _REMEMBERED and one.outcome != NOT_JUDGED)
+    return [Result(one.kind, one.subject, _IN_PART if one.id in unjudged else one.outcome) for one in judged]
+
+
+def _less_judged(tonight: Sequence[Result], before: Mapping[str, Result]) -> list[Result]:
+    """List what was judged everywhere and no longer is, and what was judged in part and now is nowhere."""
+    judged = {one.id for one in tonight if one.outcome != NOT_JUDGED}
+    unjudged = merged(one for one in tonight if one.outcome == NOT_JUDGED and one.id in before)
+    return [one for one in unjudged if before[one.id].outcome != _IN_PART or one.id not in judged]
 
 
 def _is_whole(test: Result | None, results: Mapping[str, Result]) -> bool:

@@ -45,7 +45,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("AgentFailure._reason", "status == _OWN_EXIT", "True"),
     ],
     ("deployment/failed_units.py", "failed_units"): [("failed_units", "shown for shown, _", "raw for _, raw")],
-    ("errors.py", "wait"): [("causes_of", "link.__suppress_context__", "True")],
+    ("errors.py", "wait"): [("wrapped_errors", "link.__suppress_context__", "True")],
     ("cluster/matching.py", "checks_names"): [
         ("HostIndex._find", "named_after, by_address, by_name)", "named_after, by_name, by_address)"),
         ("HostIndex.current", "agent.live, has_id", "True, has_id"),
@@ -347,6 +347,26 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_nothing", "if faults_due and not done", "if False"),
         ("check_kv", 'found.verdict != "ok"', 'found.verdict == "illegal"'),
     ],
+    # The gate
+    ("results/verdict.py", "verdict"): [
+        ("Verdict.is_releasable", " and not self.missing", ""),
+        ("_is_whole", "part in results", "True"),
+        ("_less_judged", " or one.id not in judged", ""),
+        ("_is_expected_again", "earlier.kind in _EXPECTED_AGAIN", "False"),
+    ],
+    ("results/acceptances.py", "verdict"): [
+        ("Accepted.covers", "value in self.values", "True"),
+        ("Accepted.covers", "result.is_fatal or ", ""),
+        ("Accepted.is_expired", "< today", "<= today"),
+    ],
+    ("baseline/comparison.py", "baseline_comparison"): [("_of_group", "differences += of_some", "pass")],
+    ("baseline/renaming.py", "baseline_comparison"): [
+        ("renamed_units", "new.definitions[other] == definition", "True")
+    ],
+    ("nightly/baselines.py", "cli_gate"): [("find_baseline", " or _in_tags(built)", "")],
+    ("nightly/keep.py", "cli_gate"): [("locked_name", "bool(settings.ami or settings.amis)", "True")],
+    ("nightly/culprit/symptom.py", "culprit_inquiry"): [("keys_of", "one.kind in _BY_VALUE", "False")],
+    ("scenarios/jobs/outages.py", "job_outages"): [("_why_uncovered", "in watch.drains", "in ()")],
     ("report/history/series.py", "history"): [
         ("_figures", "if run.outcome == NOT_READY:", "if False:"),
     ],

@@ -286,3 +286,8 @@ def test_a_message_that_was_stored_as_text_equals_its_checksum() -> None:
     text = "[WARN] login with plumtree failed"
     assert "plumtree" not in message_key(text)
     assert outcome(*(record({"errors nomad": {key: True}}) for key in (text, message_key(text)))) == SAME
+
+
+def test_two_lost_groups_need_two_acceptances() -> None:
+    old = Record({name: Group({}) for name in ("web", "gpu")})
+    assert len({loss.result().values for loss in compare(old, Record({})).losses}) == 2

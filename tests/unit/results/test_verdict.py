@@ -162,3 +162,11 @@ def test_an_acceptance_applies_on_its_last_day_and_only_to_its_group() -> None:
 
 def test_ids_stay_as_users_have_them() -> None:
     assert Result(JOB, "worker", PASSED).id == "job-87eba76e"
+
+
+@pytest.mark.parametrize(("before", "now", "is_loss"), [("++", "+-", True), ("+-", "+-", False), ("+-", "--", True)])
+def test_a_check_that_is_made_on_fewer_hosts_is_a_loss(before: str, now: str, is_loss: bool) -> None:
+    old, new = (
+        [Result(CHECK, "reload", PASSED if host == "+" else NOT_JUDGED) for host in hosts] for hosts in (before, now)
+    )
+    assert judge([], new, remembered(old), [], TODAY).passed != is_loss
