@@ -27,7 +27,8 @@ def news_lines(verdict: Verdict, report: RunReport, built: Built) -> list[str]:
     found = list(_failure_lines(verdict, report))
     for result, acceptances in verdict.accepted:
         reasons = "; ".join(dict.fromkeys(one.reason for one in acceptances))
-        found.append(f"accepted {'loss' if result.is_loss else 'failure'}: {shortened(result.cause)} ({reasons})")
+        cause = "; ".join(lines(_differences([result]))) or result.cause
+        found.append(f"accepted {'loss' if result.is_loss else 'failure'}: {shortened(cause)} ({reasons})")
     found += [
         f"expired on {one.until}: {one.id}, {one.subject}; extend or remove it in {NAME}" for one in verdict.expired
     ]
