@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from nomad_testkit.baseline.record import ERRORS, FINDINGS, WARNINGS, Value, kind_of
-from nomad_testkit.baseline.sources.findings import rule_of
+from nomad_testkit.baseline.sources.findings import finding_value, rule_of
 from nomad_testkit.baseline.sources.host import INHERITED
 from nomad_testkit.baseline.wording import in_words
 from nomad_testkit.errors import Cause, CheckFailed
@@ -65,7 +65,9 @@ class Difference:
         kind, subject, value = FACT, f"{self.section}: {self.key}", self.change
         if self.section == FINDINGS:
             kind, subject = FINDING, rule_of(self.key)
-            value = self.key if self.old is None else f"{self.key} {self.change}"
+            value = finding_value(self.key)
+            if self.old is not None:
+                value += f" {self.change}"
         elif self.section == "hosts" and self.new is None:  # the cluster no longer knows its place
             value = f"{self.group} {value}"
         elif str(self.old).endswith(INHERITED):  # it depends on the machine

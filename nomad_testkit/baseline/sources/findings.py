@@ -34,9 +34,18 @@ def rule_of(key: str) -> str:
     return key.partition(": ")[0]
 
 
+def finding_value(key: str) -> str:
+    """Return a key without its rule, and without the names of resources, which Terraform may generate.
+
+    >>> finding_value(key_of("closed", "no rule of sg-0a1b2c3d (web-shy-cat) has port 8301"))
+    'no rule of <id> has port 8301'
+    """
+    return re.sub(r"<id> \([^()]*\)", "<id>", key.partition(": ")[2])
+
+
 def finding_result(entry: Entry, outcome: Outcome) -> Result:
     """Return a finding as a result. The comparison gives the same finding the same id."""
-    value = key_of(entry.rule, entry.found)
+    value = finding_value(key_of(entry.rule, entry.found))
     return Result(FINDING, entry.rule, outcome, str(entry), entry.remedy, (value,), hosts=entry.hosts)
 
 
