@@ -23,8 +23,9 @@ WARNINGS = ["acls-disabled", "gossip-unencrypted", "imdsv1", "no-drain", "single
 TEMPLATE, CONFIGURATION = "packer/nomad.pkr.hcl", "terraform/main.tf"
 START = "systemctl enable --now nomad"
 UNITS = r"""for unit in old-name:1d retired:2d; do
-      printf '[Service]\nExecStart=/bin/sleep %s\n' "$${unit#*:}" > "/etc/systemd/system/$${unit%:*}.service"
-      systemctl start "$${unit%:*}"
+      printf '[Service]\nExecStart=/bin/sleep %s\n[Install]\nWantedBy=multi-user.target\n' "$${unit#*:}" \
+        > "/etc/systemd/system/$${unit%:*}.service"
+      systemctl enable --now "$${unit%:*}"
     done
     """
 OWN_TEST = "def test_one_client(nomad_cluster): assert len(nomad_cluster.nomad_clients) == 1"
