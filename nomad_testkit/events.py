@@ -119,6 +119,8 @@ class JobEvent:
     """The highest HTTP status of each of its pages, by the name of the request."""
     failures: tuple[str, ...] = ()
     """How it has failed, without what differs between deployments."""
+    reached: Mapping[str, bool] = field(default_factory=dict)
+    """Whether other hosts reach each of its ports; empty after a change, which requires that itself."""
 
     @property
     def is_judged(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from nomad_testkit.baseline.difference import PROBLEMS, Difference
@@ -17,9 +17,11 @@ from nomad_testkit.baseline.record import (
     NODE,
     OBSERVATION,
     OF_EACH_HOST,
+    REACH,
     SUITES,
     TASK,
     TASK_STARTS,
+    TIMERS,
     UNITS,
     Facts,
     Group,
@@ -27,9 +29,10 @@ from nomad_testkit.baseline.record import (
     Value,
     kind_of,
 )
-from nomad_testkit.baseline.renaming import renamed_units, with_units, without_log_text
+from nomad_testkit.baseline.renaming import renamed_units, with_group_names, with_units, without_log_text
 from nomad_testkit.baseline.sources.agents import VERSION, respelled
 from nomad_testkit.baseline.sources.findings import is_new, known_as, rule_of
+from nomad_testkit.baseline.views.comparison import compare_view
 
 
 @dataclass(frozen=True)
@@ -63,7 +66,7 @@ def compare(old: Record, new: Record) -> Comparison:
         return Comparison([loss], [f"everything: {why}"], is_of_another_cluster=True)
     old, new = without_log_text(old), without_log_text(new)
     not_compared: list[str] = []
-    partners = _partners(old, new)
+    partners = _partners(old.groups, new.groups)
     gone = sorted(old.groups.keys() - partners.values() - {SUITES})
     differences = [Difference(name, "hosts", "the group", True, None, is_loss=True) for name in gone]
     is_resized = any(new.groups[name].hosts != old.groups[partner].hosts for name, partner in partners.items())
@@ -72,11 +75,28 @@ def compare(old: Record, new: Record) -> Comparison:
             if name != SUITES:
                 differences.append(Difference(name, "hosts", "the group", None, True, is_loss=False))
             continue
-        found = _of_group(name, old.groups[partners[name]], group, is_resized)
+        found = _of_group(name, with_group_names(old.groups[partners[name]], partners), group, is_resized)
         not_compared += found.not_compared
         for one in found.differences:
             detail = one.detail or new.details.get((name, one.section, one.key), "")
             differences.append(replace(one, detail=detail))
+    of_views = compare_views(old, new)
+    return Comparison([*differences, *of_views.differences], [*not_compared, *of_views.not_compared])
+
+
+def compare_views(old: Record, new: Record) -> Comparison:
+    """Compare the views that the new record has."""
+    differences: list[Difference] = []
+    not_compared = []
+    for view, groups in new.views.items():
+        if (earlier := old.views.get(view)) is None:
+            not_compared.append(f"{view}: the baseline is of an earlier release, which did not record that")
+            continue
+        partners = _partners(earlier, groups)
+        differences += compare_view(view, earlier, groups, partners)
+        for name, partner in partners.items():
+            unseen = {**earlier[partner].unseen, **groups[name].unseen}
+            not_compared += [f"{section} on {name}: {why}" for section, why in unseen.items()]
     return Comparison(differences, not_compared)
 
 
@@ -138,12 +158,12 @@ def _of_hosts(name: str, old: Group, new: Group) -> Iterator[Difference]:
         yield Difference(name, "hosts", "a Nomad client on these servers", None, True, is_loss=True)
 
 
-def _partners(old: Record, new: Record) -> dict[str, str]:
+def _partners(old: Mapping[str, Group], new: Mapping[str, Group]) -> dict[str, str]:
     """Map tonight's groups to the earlier ones: by name, or if one was renamed by its roles."""
-    partners = {name: name for name in new.groups if name in old.groups}
-    for name in sorted(new.groups.keys() - partners.keys() - {SUITES}):
-        free = sorted(old.groups.keys() - partners.values() - {SUITES})
-        alike = [other for other in free if old.groups[other].roles == new.groups[name].roles]
+    partners = {name: name for name in new if name in old}
+    for name in sorted(new.keys() - partners.keys() - {SUITES}):
+        free = sorted(old.keys() - partners.values() - {SUITES})
+        alike = [other for other in free if old[other].roles == new[name].roles]
         if len(alike) == 1:
             partners[name] = alike[0]
     return partners
@@ -153,6 +173,8 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
     kind = kind_of(section)
     before, now = old.sections.get(section, {}), new.sections.get(section, {})
     if kind == LIMITS and not (before and now):  # the process is new or gone, which its unit shows
+        return
+    if kind in (TIMERS, REACH) and not (section in old.sections and section in new.sections):
         return
     if kind == FINDINGS:
         before, now = _under_common_keys(before, now)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from nomad_testkit.baseline.record import ERRORS, FINDINGS, WARNINGS, Value, kind_of
+from nomad_testkit.baseline.record import CONFIGURATION, ERRORS, FINDINGS, THE_AMI, WARNINGS, Value, kind_of
 from nomad_testkit.baseline.sources.findings import finding_value, rule_of
 from nomad_testkit.baseline.sources.host import INHERITED
 from nomad_testkit.baseline.wording import in_words
@@ -47,6 +47,8 @@ class Difference:
             return "is new" if self.new is True else f"is new: {in_words(self.new)}"
         if self.new is None:
             return "is gone" if self.old is True else f"is gone, was {in_words(self.old)}"
+        if self.old is True and self.new is True:
+            return "has changed"
         old, new = in_words(self.old), in_words(self.new)
         return "has another value" if old == new else f"was {old}, is {new}"
 
@@ -76,7 +78,7 @@ class Difference:
             kind,
             subject,
             FAILED if self.is_loss else PASSED,
-            cause=f"on {self.place}, {self}",
+            cause=f"{_at(self.place)}, {self}",
             remedy=REMEDY if self.is_loss else "",
             values=(f"{value}, on some hosts" if self.hosts else value,),
             hosts=tuple(self.hosts) or (self.group,),
@@ -88,6 +90,10 @@ class Difference:
         """Return it as JSON types."""
         described = {"group": self.group, "section": self.section, "key": self.key, "old": self.old, "new": self.new}
         return {**described, "id": self.result().id, "hosts": list(self.hosts), "detail": self.detail}
+
+
+def _at(place: str) -> str:
+    return f"in {place}" if place.startswith((CONFIGURATION, THE_AMI)) else f"on {place}"
 
 
 def lines(differences: Sequence[Difference]) -> list[str]:
@@ -112,10 +118,10 @@ def by_line(differences: Sequence[Difference]) -> dict[str, list[Difference]]:
     found: dict[str, list[Difference]] = {}
     for (hosts, section, change), some in alike.items():
         if len(some) <= _MOST_ALIKE:
-            found |= {f"on {hosts}, {one}": [one] for one in some}
+            found |= {f"{_at(hosts)}, {one}": [one] for one in some}
         else:
             examples = ", ".join(one.key for one in some[:_MOST_ALIKE])
-            found[f"on {hosts}, {section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}"] = some
+            found[f"{_at(hosts)}, {section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}"] = some
     return found
 
 

@@ -6,12 +6,17 @@ import re
 from http import HTTPStatus
 
 from nomad_testkit.baseline.record import (
+    CANNOT_RUN,
     CONFIG,
     ERRORS,
     FINDINGS,
     JOBS,
     LIMITS,
     PORTS,
+    REACH,
+    RUNS_ON,
+    SUCCEEDS,
+    TIMERS,
     VARIES,
     WARNINGS,
     Value,
@@ -46,6 +51,12 @@ def is_loss(section: str, key: str, old: Value, new: Value) -> bool:
         return new is not None and (old is None or is_clearly_worse(key, old, new))
     if kind == WARNINGS:
         return False
+    if kind == REACH:  # a port that is gone from the job's file is no longer meant to be reached
+        return old is True and new is False
+    if kind == TIMERS:
+        # Without a way out many services fail, and how is up to their scripts.
+        has_broken = str(new).startswith(CANNOT_RUN) and not str(old).startswith(CANNOT_RUN)
+        return has_broken or (old == SUCCEEDS and new not in (None, RUNS_ON))
     if kind == JOBS and isinstance(old, int):
         # The status of a page. A job's file may have changed since, and with it its paths and who may read them.
         return old < HTTPStatus.BAD_REQUEST and isinstance(new, int) and new >= HTTPStatus.INTERNAL_SERVER_ERROR

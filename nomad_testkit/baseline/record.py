@@ -39,6 +39,14 @@ OBSERVATION = "observation"
 
 SUITES = "the suites"
 """The name of the group with the results of a night's tests, which belong to no host."""
+TIMERS, REACH = "timers", "reach"
+"""Sections of that group: how each timer's service ends, and whether other hosts reach each port of a job."""
+SUCCEEDS, RUNS_ON, CANNOT_RUN = "succeeding", "still running", "unable to run"
+"""How the facts of TIMERS begin, but for other failures."""
+CLOUD, FILES, CONFIGURATION = "what the cloud grants", "the team's files", "the configuration"
+"""The views of a record. The last has one group, of the same name."""
+THE_AMI = "the AMI"
+"""Begins the group of a difference between two AMIs."""
 _LARGEST = 16 << 20
 """The bytes of a file. A group of hosts takes some 40 KiB."""
 
@@ -107,29 +115,22 @@ class Record:
     """For a fact, by its group, section and key, the log line or remedy that explains it. It is not stored."""
     results: Sequence[Result] = ()
     """The tests, jobs and checks that its night has judged."""
+    views: Mapping[str, Mapping[str, Group]] = field(default_factory=dict)
+    """The groups of each view; release 0.6 recorded none."""
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, in an order that keeps the changes of its file small."""
-        groups = {name: group.describe() for name, group in sorted(self.groups.items())}
+        groups, views = _described(self.groups), {name: _described(view) for name, view in sorted(self.views.items())}
         results: dict[str, dict[str, str]] = {}
         for one in sorted(self.results, key=lambda one: (one.kind, one.subject)):
             results.setdefault(one.kind, {})[one.subject] = one.outcome
-        return {"target": self.target, "example": self.example, "groups": groups, "results": results}
+        return {"target": self.target, "example": self.example, "groups": groups, "results": results, "views": views}
 
     @classmethod
     def from_description(cls, facts: Mapping[str, Any]) -> Record:
         """Read the result of `describe`. Raise KeyError, TypeError, ValueError or AttributeError."""
-        groups = {
-            name: Group(
-                sections={key: _facts(key, values) for key, values in group["sections"].items()},
-                hosts=int(group.get("hosts", 0)),
-                roles=tuple(group.get("roles", ())),
-                unseen=dict(group.get("unseen", {})),
-                uneven={key: list(keys) for key, keys in group["uneven"].items()} if "uneven" in group else None,
-                definitions=dict(group.get("definitions", {})),
-            )
-            for name, group in facts["groups"].items()
-        }
+        groups = _groups(facts["groups"])
+        views = {name: _groups(view) for name, view in facts.get("views", {}).items()}
         if not groups:
             raise ValueError("it has no group of hosts")
         results = tuple(
@@ -137,7 +138,25 @@ class Record:
             for kind, outcomes in facts.get("results", {}).items()
             for subject, outcome in outcomes.items()
         )
-        return cls(groups, str(facts.get("target", "")), str(facts.get("example", "")), results=results)
+        return cls(groups, str(facts.get("target", "")), str(facts.get("example", "")), results=results, views=views)
+
+
+def _described(groups: Mapping[str, Group]) -> dict[str, Any]:
+    return {name: group.describe() for name, group in sorted(groups.items())}
+
+
+def _groups(stored: Mapping[str, Any]) -> dict[str, Group]:
+    return {
+        name: Group(
+            sections={key: _facts(key, values) for key, values in group["sections"].items()},
+            hosts=int(group.get("hosts", 0)),
+            roles=tuple(group.get("roles", ())),
+            unseen=dict(group.get("unseen", {})),
+            uneven={key: list(keys) for key, keys in group["uneven"].items()} if "uneven" in group else None,
+            definitions=dict(group.get("definitions", {})),
+        )
+        for name, group in stored.items()
+    }
 
 
 def _facts(section: str, stored: Mapping[str, Any]) -> Facts:

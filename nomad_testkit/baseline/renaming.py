@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 
-from nomad_testkit.baseline.record import ERRORS, MASKED, UNITS, WARNINGS, Group, Record
+from nomad_testkit.baseline.record import AT_TIMES, ERRORS, FINDINGS, MASKED, UNITS, WARNINGS, Group, Record
 from nomad_testkit.baseline.sources.logs import message_key
 
 _OF_AGENTS = [f"{kind} {agent}" for kind in (ERRORS, WARNINGS) for agent in ("consul", "nomad")]
@@ -46,3 +47,16 @@ def with_units(group: Group, names: Mapping[str, str]) -> Group:
     if uneven and UNITS in uneven:
         uneven = {**uneven, UNITS: [names.get(unit, unit) for unit in uneven[UNITS]]}
     return replace(group, sections=sections, uneven=uneven)
+
+
+def with_group_names(group: Group, partners: Mapping[str, str]) -> Group:
+    """Rename the groups that findings mention; `partners` has the earlier name of each of today's."""
+    names = {before: now for now, before in partners.items() if before != now}
+    if not names or FINDINGS not in group.sections:
+        return group
+    facts = dict(group.sections[FINDINGS])
+    for key in group.sections[FINDINGS]:
+        renamed = re.sub(r"[\w-]+", lambda word: names.get(word[0], word[0]), key)
+        if renamed != key:  # either form is known, since a name such as "clients" may also be a plain word
+            facts[key] = facts[renamed] = AT_TIMES
+    return replace(group, sections={**group.sections, FINDINGS: facts})

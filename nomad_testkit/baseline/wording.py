@@ -42,6 +42,17 @@ def general(text: str, own_names: Iterable[str] = ()) -> str:
     return text
 
 
+def general_but_networks(text: str) -> str:
+    """Like `general`, but keep the blocks of addresses, which a configuration chooses.
+
+    >>> general_but_networks("10.0.3.7 in 10.0.0.0/16")
+    '<address> in 10.0.0.0/16'
+    """
+    pieces = re.split(r"(\b\d{1,3}(?:\.\d{1,3}){3}/\d\d?\b)", text)
+    pieces[::2] = map(general, pieces[::2])
+    return "".join(pieces)
+
+
 def checksum(text: str, digits: int) -> str:
     """Return the beginning of a text's hash."""
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:digits]

@@ -28,6 +28,7 @@ SECOND_OPERATIONS = (*FIRST_OPERATIONS, "certificate", "given_images", "interrup
 """What they can ask of any other whose description lists no operations."""
 OPERATIONS = (
     *SECOND_OPERATIONS,
+    "close",
     *("add_images", "export_image", "export_snapshot", "lowest_layer", "remove_image"),
     *("container_images", "publish_image", "start_registry"),
     *("answer_lookup", "layers", "simulated", "take_lookups"),

@@ -218,6 +218,13 @@ class EmbeddedEc2:
         with aws_proxy((str(urlsplit(self.endpoint_url).hostname), 443), bundle) as variables:
             yield variables
 
+    @contextlib.contextmanager
+    def closed(self) -> Iterator[None]:
+        """Keep all hosts from the internet and from this machine's ports meanwhile. Raises Ec2Error."""
+        self._ask("close", is_closed=True)
+        yield
+        self._ask("close", is_closed=False)  # not after an error, which may have left something running
+
     def given_images(self) -> list[str]:
         """Return the ids of the images that came from this machine's disk."""
         if "given_images" in self._operations:

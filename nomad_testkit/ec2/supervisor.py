@@ -30,7 +30,7 @@ from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.spec import NO_EGRESS
 from nomad_testkit.ec2.registry.store import Store, machine_skopeo
-from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER, egress_rules
+from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER, closing_rules, egress_rules
 from nomad_testkit.ec2.vpc.network import (
     API_ADDRESS,
     METADATA_ADDRESS,
@@ -205,6 +205,7 @@ class Supervisor:
         self._operations["run"] = lambda instance_id, script, seconds: asdict(
             machines.run(instance_id, script, timeout=seconds)
         )
+        self._operations["close"] = lambda is_closed: apply_rules(closing_rules(is_closed=is_closed))
         self._operations["take_lookups"] = api.take_lookups
         self._operations["answer_lookup"] = api.answer_lookup
         self._operations["add_images"] = api.add_images

@@ -16,7 +16,8 @@ from nomad_testkit.settings import values as read
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.result import Entry
-    from nomad_testkit.baseline.record import Record
+    from nomad_testkit.baseline.difference import Difference
+    from nomad_testkit.baseline.record import Facts, Record
 
 KNOWN = "known warning"
 """The name of a test's property with the rule of a warning that the baseline has too."""
@@ -74,6 +75,18 @@ def loss_seconds(config: pytest.Config) -> float:
     from nomad_testkit.plugin.trial_hooks import is_shortened  # after pytest has loaded it as a plugin
 
     return _LOSS_SECONDS_IN_A_TRIAL if is_shortened(config) else LOSS_SECONDS
+
+
+def suite_losses(config: pytest.Config, section: str, facts: Facts) -> list[Difference]:
+    """Compare facts of the suites with the baseline, so that a loss has a test that a search can repeat."""
+    from nomad_testkit.baseline.comparison import compare
+    from nomad_testkit.baseline.record import SUITES, Group, Record
+
+    earlier = baseline_of(config)
+    if earlier is None or SUITES not in earlier.groups:
+        return []
+    found = compare(Record({SUITES: earlier.groups[SUITES]}), Record({SUITES: Group({section: facts})}))
+    return [loss for loss in found.losses if loss.section == section]
 
 
 def is_known(config: pytest.Config, entry: Entry) -> bool:

@@ -7,9 +7,11 @@ from dataclasses import asdict, replace
 
 import pytest
 
+from nomad_testkit.baseline.record import REACH
 from nomad_testkit.errors import causes_of
 from nomad_testkit.events import CheckEvent, Event, JobEvent
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.baseline_hooks import suite_losses
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import shared_failure
 from nomad_testkit.plugin.planning import subject_of
@@ -68,6 +70,8 @@ def judge_phase(
             # A change that has stopped leaves its jobs unjudged.
             stops = [one.id for one in failures if event.change and not event.failed]
             results += [replace(one, follows=(*one.follows, *stops)) for one in of_job(event)]
+            if event.reached and is_night(item.config):
+                results += [loss.result() for loss in suite_losses(item.config, REACH, event.reached)]
     results = [_completed(item, one) for one in results]
     if failures and (topologies.bundled_module(item.path) or is_night(item.config)):
         _expect_if_accepted(report, [one for one in results if one.outcome == FAILED], acceptances_of(item.config))

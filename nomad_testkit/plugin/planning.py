@@ -28,6 +28,7 @@ _MODULES = {
     "colocated": ("cluster", "terraform"),
     "separate": ("cluster", "terraform", "separate"),
     "encrypted": ("cluster", "encrypted"),
+    "basics": ("basics", "timers"),
     OWN_TESTS: (),
 }
 """The bundled modules of the suites that do not have just the one of their name."""

@@ -79,8 +79,9 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
         settings = with_ami_labels(settings, ini)
     if settings.example and Path(settings.example).is_dir():
         from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
+        from nomad_testkit.provision.terraform.stored import as_stored
 
-        return with_region(with_sensitive(settings))
+        return with_region(with_sensitive(as_stored(settings, Path(settings.example))))
     return settings
 
 

@@ -44,6 +44,8 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Collect some suites only if -m mentions them; pytest does not ask about a module that is an argument."""
     name = collection_path.stem.removeprefix("test_")
+    if name == "timers" and topologies.bundled_module(collection_path):
+        return None if "basics" in config.option.nomad_planned else True
     if name in _ON_REQUEST and topologies.bundled_module(collection_path):
         return None if name in _mentioned(config) else True
     return None

@@ -28,7 +28,7 @@ CONNECTED = "connected"
 MARKER = "nomad_topology"
 OWN_TESTS = "nomad_tests"
 """The marker that a night gives the tests of the setting of this name."""
-_DISRUPTIVE = ("test_boot", "test_basics", "test_reboot")
+_DISRUPTIVE = ("test_boot", "test_basics", "test_reboot", "test_timers")
 """The bundled modules that add or restart hosts or agents of the session's cluster, in the order in which they run."""
 
 

@@ -9,18 +9,20 @@ mentions `compare`, or if this module is an argument.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
 
 from nomad_testkit import Cluster, Settings
-from nomad_testkit.baseline.comparison import Comparison
+from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_seconds, new_baseline_of, tell
 from nomad_testkit.plugin.judging import is_accepted
 from nomad_testkit.plugin.session import note_results
+from nomad_testkit.scenarios.views import leak_warnings, views_of
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -47,11 +49,15 @@ def test_nothing_is_lost(
     def is_intended(loss: Difference) -> bool:
         return is_accepted(request.node, loss.result())
 
-    found = Comparison()
     with probed(nomad_cluster, _nomad_waivers) as observer:
         if earlier:
-            found = observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
+            observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
         record = observer.record()
+    views = views_of(nomad_cluster, record)
+    record = replace(record, views=views)
+    found = compare(earlier, record) if earlier else Comparison()
+    if not (earlier and earlier.views):
+        note_results(request.node, leak_warnings(views))
     if file := new_baseline_of(request.config):
         write_record(record, file)
     note_results(request.node, [one.result() for one in found.differences])

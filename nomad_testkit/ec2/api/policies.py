@@ -87,6 +87,11 @@ def evaluate_resource_policy(request: AccessRequest, callers: Sequence[str]) -> 
     return decision
 
 
+def is_about(statement: Mapping[str, Any], action: str) -> bool:
+    """Return whether a statement's Action or NotAction includes an action."""
+    return _concerns(statement, "Action", action.lower(), None)
+
+
 def missing_keys(documents: Iterable[str], request: AccessRequest) -> list[str]:
     """List the condition keys that policies use for an action and that the request's context lacks."""
     return sorted(
@@ -94,7 +99,7 @@ def missing_keys(documents: Iterable[str], request: AccessRequest) -> list[str]:
             key
             for document in documents
             for statement in _statements(document)
-            if _concerns(statement, "Action", request.action.lower(), None)
+            if is_about(statement, request.action)
             for keys in statement.get("Condition", {}).values()
             for key in keys
             if _values(key, request.context) is None
@@ -117,7 +122,7 @@ def _applies(statement: Mapping[str, Any], request: AccessRequest, principal: st
             return False
     elif not _covers(statement, request):
         return False
-    return _concerns(statement, "Action", request.action.lower(), None) and all(
+    return is_about(statement, request.action) and all(
         _condition(operator, key, _list(values), request.context)
         for operator, keys in statement.get("Condition", {}).items()
         for key, values in keys.items()

@@ -12,9 +12,8 @@ from moto.ec2.utils import is_valid_cidr, is_valid_ipv6_cidr
 from nomad_testkit.ec2.api.parts import Ec2Part
 from nomad_testkit.ec2.api.vpc_endpoints import GATEWAY_SERVICES
 from nomad_testkit.ec2.vpc.network import API_ADDRESS
-from nomad_testkit.ec2.vpc.security_groups import ALL, Rule, SecurityGroups
+from nomad_testkit.ec2.vpc.security_groups import ALL, Rule, SecurityGroups, protocol_name, rule_of
 
-_NAMES = {"all": ALL, "1": "icmp", "6": "tcp", "17": "udp", "58": "icmpv6"}
 _LAST_PORT, _LAST_CODE, _LAST_PROTOCOL = 65535, 255, 255
 
 
@@ -48,7 +47,7 @@ class CheckedSecurityGroups(Ec2Part):
         check_rule(**rule)
         for listed in rule.get("prefix_list_ids") or ():
             self.get_prefix_list(listed.get("PrefixListId"))
-        if _protocol(rule["ip_protocol"]) not in ("tcp", "udp", ALL):  # ports are optional for other protocols
+        if protocol_name(rule["ip_protocol"]) not in ("tcp", "udp", ALL):  # ports are optional for other protocols
             rule = {**rule, **{port: -1 for port in ("from_port", "to_port") if rule[port] is None}}
         return rule
 
@@ -116,7 +115,7 @@ def check_rule(
     **_: Any,
 ) -> None:
     """Raise EC2ClientError for a rule that AWS would refuse."""
-    protocol = _protocol(ip_protocol)
+    protocol = protocol_name(ip_protocol)
     if protocol == ALL:
         return
     if protocol not in ("tcp", "udp", "icmp", "icmpv6") and not (
@@ -138,11 +137,6 @@ def _invalid(parameter: str, found: object, why: str) -> EC2ClientError:
     return InvalidParameterValue(f"Invalid value '{found}' for {parameter}. {why}")
 
 
-def _protocol(name: object) -> str:
-    given = str(name).lower()
-    return _NAMES.get(given, given)
-
-
 def security_groups(ec2: Any) -> SecurityGroups:
     """Return the groups of moto's instances, with their rules."""
     interfaces = attached_interfaces(ec2)
@@ -161,7 +155,7 @@ def attached_interfaces(ec2: Any) -> list[Any]:
 
 def _rules(rules: Iterable[Any], ec2: Any) -> Iterable[Rule]:
     # Hosts have no IPv6, so rules for it have no effect.
-    for rule in (rule for rule in rules if _protocol(rule.ip_protocol) != "icmpv6"):
+    for rule in (rule for rule in rules if protocol_name(rule.ip_protocol) != "icmpv6"):
         ports = rule.ip_protocol, rule.from_port, rule.to_port
         if group := rule.source_group.get("GroupId"):
             yield rule_of(*ports, group=group)
@@ -185,11 +179,3 @@ def _admits_endpoint(ec2: Any, blocks: list[str], group: str | None, listed: Any
         for name in endpoint.network_interface_ids
         if name in ec2.enis
     )
-
-
-def rule_of(
-    protocol: object, first: int | str | None, last: int | str | None, cidr: str | None = None, group: str | None = None
-) -> Rule:
-    """Return a rule for a protocol in any of AWS's spellings; a port, type or code of None means all."""
-    one, other = (-1 if port is None else int(port) for port in (first, last))
-    return Rule(_protocol(protocol), one, other, cidr, group)

@@ -15,9 +15,9 @@ from moto.core.responses import ActionResult
 from moto.ec2.exceptions import DependencyViolationError, EC2ClientError, InvalidParameterValue
 
 from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
-from nomad_testkit.ec2.api.security_groups import attached_interfaces, check_rule, rule_of
+from nomad_testkit.ec2.api.security_groups import attached_interfaces, check_rule
 from nomad_testkit.ec2.vpc.network import VPC
-from nomad_testkit.ec2.vpc.security_groups import ALL, Rule
+from nomad_testkit.ec2.vpc.security_groups import ALL, Rule, rule_of
 from nomad_testkit.ec2.vpc.subnets import AclEntry, SubnetAcl, Subnets
 
 DEFAULT_VPC = "vpc-00000000000000001"

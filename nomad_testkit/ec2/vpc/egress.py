@@ -11,7 +11,7 @@ import re
 import subprocess
 from collections.abc import Iterable
 
-from nomad_testkit.ec2.vpc.network import INTERNET_LINK
+from nomad_testkit.ec2.vpc.network import INTERNET_LINK, MACHINE_LINK
 from nomad_testkit.errors import Ec2Error
 from nomad_testkit.programs import run
 
@@ -66,6 +66,26 @@ def egress_rules(machine: Iterable[str]) -> str:
             chain leaving {{
                 type nat hook postrouting priority srcnat;
                 oifname "{INTERNET_LINK}" masquerade
+            }}
+        }}
+    """
+
+
+def closing_rules(*, is_closed: bool) -> str:
+    """Return nftables rules that close the cloud's ways to the internet and to this machine, or open them again."""
+    removal = "table ip closed\ndelete table ip closed\n"
+    if not is_closed:
+        return removal
+    return f"""{removal}
+        table ip closed {{
+            chain hosts {{
+                type filter hook forward priority filter - 20;
+                oifname "{INTERNET_LINK}" reject with icmp net-unreachable
+                oifname "{MACHINE_LINK}" ct state new reject with icmp net-unreachable
+            }}
+            chain downloads {{
+                type filter hook output priority filter - 20;
+                oifname "{INTERNET_LINK}" reject with icmp net-unreachable
             }}
         }}
     """

@@ -20,6 +20,7 @@ from nomad_testkit.ec2.vpc.nftables import address_set, chain, identifier
 ALL = "-1"
 """All protocols, or for ICMP, all types or codes."""
 _LAST_PORT = 65535
+_NAMES = {"all": ALL, "1": "icmp", "6": "tcp", "17": "udp", "58": "icmpv6"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +130,20 @@ class SecurityGroups:
         else:
             return None
         return f"{where}{conditions(rule)} accept"
+
+
+def rule_of(
+    protocol: object, first: int | str | None, last: int | str | None, cidr: str | None = None, group: str | None = None
+) -> Rule:
+    """Return a rule for a protocol in any of AWS's spellings; a port, type or code of None means all."""
+    one, other = (-1 if port is None else int(port) for port in (first, last))
+    return Rule(protocol_name(protocol), one, other, cidr, group)
+
+
+def protocol_name(name: object) -> str:
+    """Return a protocol as `Rule` has it."""
+    given = str(name).lower()
+    return _NAMES.get(given, given)
 
 
 def conditions(rule: Rule) -> str:

@@ -52,11 +52,13 @@ from nomad_testkit.provision.terraform.stand_in import (
 )
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.state_bucket import delete_state, state_kept
+from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.provision.terraform.tool import Tool, checked, find_tool
 from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.provision.terraform.variables.choices import choices_of
 from nomad_testkit.provision.terraform.variables.values import Values, key_pair_name
 from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_images
+from nomad_testkit.provision.terraform.versions import pin_versions
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
@@ -411,6 +413,8 @@ def choose_versions(directory: Path, values: Values) -> None:
     if required:
         write_override(directory, "versions", {"terraform": {"required_providers": required}})
         (directory / ".terraform.lock.hcl").unlink(missing_ok=True)  # it would insist on other versions
+    if stored := Inputs.read(directory):
+        pin_versions(directory, stored.versions)
 
 
 def _replace_network(workspace: Workspace, values: Values, context: Context) -> None:

@@ -95,12 +95,13 @@ class Runner:
             )
         return status, said
 
-    def ask(self, *arguments: str, deadline: Deadline | None = None) -> str:
+    def ask(self, *arguments: str, deadline: Deadline | None = None, stdin: str = "") -> str:
         """Run a short command and return its output; the log gets none of it. Raise TerraformError if it fails."""
         return run(
             self.tool.path,
             *arguments,
             error=TerraformError,
+            stdin=stdin,
             seconds=max(_ANSWER_SECONDS, deadline.remaining() if deadline else 0),
             cwd=self.directory,
             env=self.environment,

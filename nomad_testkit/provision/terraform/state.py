@@ -22,6 +22,8 @@ class Resource:
     key: str | int | None
     """Its key of `for_each`, or its index of `count`."""
     values: Mapping[str, Any] = field(repr=False)
+    sensitive: frozenset[str] = frozenset()
+    """The attributes of which a part is marked as sensitive."""
 
     @property
     def address(self) -> str:
@@ -45,7 +47,14 @@ class State:
         """Parse a state file of version 4. Raise ValueError or KeyError if it is none, or is encrypted."""
         document = json.loads(text)
         resources = tuple(
-            Resource(block.get("module", ""), block["type"], block["name"], one.get("index_key"), one["attributes"])
+            Resource(
+                block.get("module", ""),
+                block["type"],
+                block["name"],
+                one.get("index_key"),
+                one["attributes"],
+                _marked(one),
+            )
             for block in document["resources"]
             if block["mode"] == "managed"
             for one in block["instances"]
@@ -66,6 +75,10 @@ class State:
     def public_outputs(self) -> dict[str, Any]:
         """The outputs that are not sensitive."""
         return {name: value for name, value in self.outputs.items() if name not in self.sensitive}
+
+
+def _marked(instance: Mapping[str, Any]) -> frozenset[str]:
+    return frozenset(str(path[0]["value"]) for path in instance.get("sensitive_attributes") or () if path)
 
 
 @dataclass(frozen=True)

@@ -125,8 +125,8 @@ def judge(driver: str, known: Secrets, environment: Mapping[str, str], readable:
     return Broken("; ".join(found), tuple(causes)) if found else None
 
 
-def _secrets_on(host: Host) -> tuple[Secrets, list[str]]:
-    """Return the secrets of a host's agents, and the files that have one. Raises HostError."""
+def secrets_of_agents(host: Host) -> tuple[Secrets, list[str], list[str]]:
+    """Return the secrets of a host's agents, their configuration's paths, and their key files. Raises HostError."""
     agents = [agent for agent in host.survey().values() if agent.pid]
     paths = [path for agent in agents for path in agent.config_paths]
     texts = read_files(host.ssh, paths)
@@ -136,6 +136,12 @@ def _secrets_on(host: Host) -> tuple[Secrets, list[str]]:
         settings = [*_environment(host, agent.pid).items(), *assignments(agent, texts), *_options(agent)]
         known = {value: f"{agent.name}'s {name}" for name, value in secrets_in(settings)} | known
         keys += [value for name, value in settings if re.search(r"(?i)(key|token)_file$", name) and value[:1] == "/"]
+    return known, paths, keys
+
+
+def _secrets_on(host: Host) -> tuple[Secrets, list[str]]:
+    """Return the secrets of a host's agents, and the files that have one. Raises HostError."""
+    known, paths, keys = secrets_of_agents(host)
     files = []
     if known:  # on standard input, since a command line is public
         search = f"grep -rlsIF -D skip -f - -- {shlex.join([*_SEARCHED, *paths])}"

@@ -43,3 +43,5 @@ class Outcome:
     """Whether it is not judged because this machine was too busy to start it."""
     failures: tuple[str, ...] = ()
     """How it has failed, without what differs between deployments."""
+    ports: frozenset[str] = frozenset()
+    """One name for each port that it listens on."""

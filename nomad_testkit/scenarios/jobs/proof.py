@@ -248,6 +248,7 @@ class Proof:
             self._summary(state, instances, calls, answers),
             responding=frozenset(calls.responding),
             allocations=frozenset(alloc.id for alloc in state.running),
+            ports=frozenset(listener.names[-1] for listener in calls.listeners),
             pages=answers,
             services=pages.pages_of_services(answers, calls.listeners),
             shortest_run=self._shortest_run if self._exits_as_intended else self._window,

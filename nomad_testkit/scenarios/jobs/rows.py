@@ -92,6 +92,11 @@ class Row:
             warnings=tuple(map(line, self.warnings if change else own.warnings or ())),
             runs_only_once=self.runs_only_once,
             failures=last.failures,
+            reached={}
+            if change
+            else {
+                f"access of other hosts to {port} in the job {own.name}": port in last.responding for port in last.ports
+            },
             statuses={name: max(answers.statuses) for name, answers in last.pages.items() if answers.statuses},
         )
 

@@ -1,0 +1,76 @@
+"""Compare the groups of one view in two records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from nomad_testkit.baseline.difference import Difference
+from nomad_testkit.baseline.record import CONFIGURATION, FILES, OBSERVATION, Group, kind_of
+from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS, ROLE
+from nomad_testkit.baseline.views.delta import Delta, unequal
+from nomad_testkit.baseline.views.equipment import compare_equipment
+from nomad_testkit.baseline.views.files import compare_files
+from nomad_testkit.baseline.views.network import HOSTS_OF, compare_ports
+from nomad_testkit.baseline.views.permissions import compare_roles
+from nomad_testkit.baseline.views.resources import compare_resources
+
+LEAKS = "leaks"
+"""The section of FILES with the secrets that a host's boot has logged."""
+
+
+def compare_view(
+    view: str, old: Mapping[str, Group], new: Mapping[str, Group], partners: Mapping[str, str]
+) -> Iterator[Difference]:
+    """Yield all differences; `partners` maps the new groups to the old ones."""
+    for name, group in sorted(new.items()):
+        if name in partners:
+            found = _of_group(view, _with_peers(old[partners[name]], partners), group)
+        else:
+            found = _of_new_group(view, old, group)
+        yield from (Difference(name, section, *delta) for section, delta in found)
+
+
+def _of_group(view: str, old: Group, new: Group) -> Iterator[tuple[str, Delta]]:
+    if view == CONFIGURATION:
+        yield from compare_resources(old.sections, new.sections)
+        return
+    for section in sorted(old.sections.keys() - old.unseen.keys()):
+        if why := new.unseen.get(section):
+            yield OBSERVATION, Delta(section, True, None, True, why)
+        elif section in new.sections:
+            yield from ((section, delta) for delta in _of_section(view, section, old, new))
+
+
+def _of_section(view: str, section: str, old: Group, new: Group) -> Iterable[Delta]:
+    before, now = old.sections[section], new.sections[section]
+    if section == LEAKS:
+        return [Delta(key, was, value, was is None) for key, was, value in unequal(before, now)]
+    if view == FILES:
+        return compare_files(section, old, new)
+    if kind_of(section) in (INGRESS, EGRESS):
+        return compare_ports(before, now, is_inbound=kind_of(section) == INGRESS)
+    return compare_roles(before, now) if section == ROLE else compare_equipment(before, now)
+
+
+def _of_new_group(view: str, old: Mapping[str, Group], new: Group) -> Iterator[tuple[str, Delta]]:
+    """A new group has nothing to lose, but it may expose what no earlier group did."""
+    for section in sorted(new.sections.keys() & {INGRESS, ROLE, LEAKS}):
+        exposed = [
+            {one.key: one for one in _of_section(view, section, other, new) if one.is_loss and one.old is None}
+            for other in old.values()
+            if section in other.sections
+        ]
+        for key, delta in exposed[0].items() if exposed else ():
+            if all(key in others for others in exposed):
+                yield section, delta
+
+
+def _with_peers(group: Group, partners: Mapping[str, str]) -> Group:
+    """Give the peers of an old group today's names."""
+    names = {HOSTS_OF + before: HOSTS_OF + now for now, before in partners.items()}
+    sections = {
+        section: {names.get(key, key): value for key, value in facts.items()}
+        for section, facts in group.sections.items()
+    }
+    return replace(group, sections=sections)

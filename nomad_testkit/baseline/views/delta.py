@@ -1,0 +1,33 @@
+"""What the comparison of one section finds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from nomad_testkit.baseline.record import Facts, Value
+from nomad_testkit.baseline.wording import in_words
+
+
+class Delta(NamedTuple):
+    """A `Difference` without its group and section."""
+
+    key: str
+    old: Value
+    new: Value
+    is_loss: bool = False
+    detail: str = ""
+
+
+def unequal(old: Facts, new: Facts) -> Iterator[tuple[str, Value, Value]]:
+    """Yield each key whose values differ, with both values."""
+    for key in sorted({*old, *new}):
+        if old.get(key) != new.get(key):
+            yield key, old.get(key), new.get(key)
+
+
+def items_of(value: Value) -> list[str]:
+    """Return a fact as a list of lines."""
+    if value is None:
+        return []
+    return value if isinstance(value, list) else [in_words(value)]

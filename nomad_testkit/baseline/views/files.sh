@@ -1,0 +1,34 @@
+# Prints the files that belong to no package, in sections as host.sh does. It only reads. $skipped is a regular expression.
+export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+exec 2>/dev/null
+section() { printf '\036%s\n' "$1"; }
+tab=$(printf '\t')
+format='%p\t%Y\t%s\t%U:%u:%G:%g:%m\t%y\n'
+
+own=$({
+  cat /var/lib/dpkg/info/*.list
+  rpm -qal
+  echo ---
+  find /etc /usr/local /opt /srv /usr/bin /usr/sbin /usr/libexec /usr/lib/sysctl.d /var/lib/cloud/scripts /var/spool/cron \
+    -maxdepth 4 -regextype posix-extended -regex "$skipped" -prune -o ! -lname '/etc/alternatives/*' -printf "$format"
+} | awk -F '\t' '
+  $0 == "---" { listing = 1; next }
+  !listing { packaged[$0]; packaged["/usr" $0]; next }
+  NF == 5 && (!($1 in packaged) || $2 == "d")')
+section own; printf '%s\n' "$own"
+
+section programs; echo "$PATH" | tr : '\n' | while read -r folder; do find -H "$folder" -maxdepth 1 -executable -xtype f; done
+
+# Also packages' files that teams edit, or that can override a team's.
+section texts
+{
+  printf '%s\n' "$own" | awk -F '\t' '$2 == "f" && $3 <= 65536 && ($1 ~ /^\/(etc|var)\// || $1 ~ /bin\/[^\/]*$|\.(sh|conf|env)$/) { print $1 }'
+  ls -d /etc/sysctl.conf /etc/sysctl.d/*.conf /usr/lib/sysctl.d/*.conf /etc/ssh/sshd_config /etc/ssh/sshd_config.d/*.conf \
+    /etc/security/limits.conf /etc/security/limits.d/*.conf /etc/systemd/*.conf /usr/lib/systemd/*.conf.d/*.conf \
+    /etc/environment /etc/crontab
+} | sort -u | while IFS= read -r file; do printf '%s' "$file$tab"; base64 -w0 "$file"; echo; done
+
+section kernel
+cat /etc/sysctl.conf /etc/sysctl.d/*.conf | sed -nE 's/^\s*-?([a-z][A-Za-z0-9_./-]+)\s*=.*/\1/p' | tr / . | sort -u |
+  while read -r name; do value=$(cat "/proc/sys/$(echo "$name" | tr . /)") && echo "$name=$value"; done
+section end

@@ -1,0 +1,106 @@
+"""The settings in a team's files, and whether each is in effect. Their values are never recorded."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from itertools import takewhile
+from typing import NamedTuple
+
+from nomad_testkit.baseline.wording import safe_key
+
+IN_EFFECT = "in effect"
+_ASSIGNMENT = r"(?:export +|-)?([A-Za-z][\w./-]*) *= *([^=].*)"
+
+
+class _Family(NamedTuple):
+    """Files that one program merges: its main file, and then its drop-ins in the order of their names."""
+
+    paths: str
+    """Its group is the family's name."""
+    line: str = _ASSIGNMENT
+    first_wins: bool = False
+
+
+_FAMILIES = (
+    _Family(r"/(?:etc|usr/lib)/(sysctl)(?:\.conf|\.d/[^/]+\.conf)"),
+    _Family(r"/(?:etc|usr/lib)/systemd/(\w+)\.conf(?:\.d/[^/]+\.conf)?"),
+    _Family(r"/etc/security/(limits)(?:\.conf|\.d/[^/]+\.conf)", r"(\S+ \S+ \w+) (\S+)"),
+    _Family(r"/etc/ssh/(sshd)_config(?:\.d/[^/]+\.conf)?", r"(\w+)[ =]+(.*)", first_wins=True),
+)
+
+
+def lines_of(text: str) -> list[str]:
+    """Return the lines of a file without comments, and with single spaces."""
+    lines = (" ".join(line.split()) for line in text.splitlines())
+    return [line for line in lines if line and not line.startswith(("#", ";"))]
+
+
+def is_merged(path: str) -> bool:
+    """Return whether a file's settings say all about it."""
+    return any(re.fullmatch(family.paths, path) for family in _FAMILIES)
+
+
+def merged_settings(texts: Mapping[str, str], kernel: Mapping[str, str]) -> dict[str, str]:
+    """Return the state of each setting that a file of a family in /etc has; `kernel` has the values in force."""
+    found = {}
+    for family in _FAMILIES:
+        for (program, name), values in _assignments(family, texts).items():
+            own = {value for path, value in values.items() if path.startswith("/etc/")}
+            winner, key = list(values)[-1], f"{safe_key(name)} of {program}"
+            if not own:
+                continue
+            # To override a main file is what drop-ins are for.
+            meant = {value for path, value in values.items() if path.startswith("/etc/") and ".d/" in path}
+            if meant - {values[winner]}:
+                found[key] = f"overridden by {winner}"
+            elif program == "sysctl" and not _is_same(kernel.get(name, values[winner]), values[winner]):
+                found[key] = "overridden at run time"
+            else:
+                found[key] = IN_EFFECT
+    return found
+
+
+def _is_same(one: str, other: str) -> bool:
+    return set(re.findall(r"\w+", one)) == set(re.findall(r"\w+", other))
+
+
+def _assignments(family: _Family, texts: Mapping[str, str]) -> dict[tuple[str, str], dict[str, str]]:
+    """Return the value of each setting by file; the last one wins."""
+    programs = {path: match[1] for path in texts if (match := re.fullmatch(family.paths, path))}
+    # A file in /etc hides a package's file of the same name.
+    paths = [path for path in programs if path.startswith("/etc/") or path.replace("/usr/lib", "/etc") not in texts]
+    paths.sort(key=posixpath.basename, reverse=family.first_wins)
+    paths.sort(key=lambda path: ".d/" in path)
+    found: dict[tuple[str, str], dict[str, str]] = {}
+    for path in paths:
+        for line in takewhile(lambda line: not line.startswith("Match "), lines_of(texts[path])):
+            if match := re.fullmatch(family.line, line):
+                name = match[1].replace("/", ".")
+                for one in {name.replace(" - ", " soft "), name.replace(" - ", " hard ")}:  # a limit of both kinds
+                    found.setdefault((programs[path], one), {})[path] = match[2]
+    return found
+
+
+def setting_names(text: str) -> set[str]:
+    """Return the names in any other file of JSON or assignments.
+
+    >>> sorted(setting_names('{"log-opts": {"max-size": "1m"}}') | setting_names("export HTTP_PROXY=x"))
+    ['HTTP_PROXY', 'log-opts.max-size']
+    """
+    try:
+        names = set(_keys(json.loads(text)))
+    except (ValueError, RecursionError):
+        names = {match[1] for line in lines_of(text) if (match := re.fullmatch(_ASSIGNMENT, line))}
+    # A secret may stand in the place of a name.
+    return {name for name in names if re.fullmatch(r"([A-Za-z]{1,24}\d{0,2}([._-]+|$))+", name)}
+
+
+def _keys(value: object, above: str = "") -> Iterator[str]:
+    if not isinstance(value, dict):
+        yield above.removeprefix(".")
+        return
+    for key, inner in value.items():
+        yield from _keys(inner, f"{above}.{key}")

@@ -1,0 +1,134 @@
+"""Turn the attributes of a resource, and its rendered user data, into facts that may be shown."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import zlib
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from nomad_testkit.baseline.record import Facts, Value
+from nomad_testkit.baseline.wording import checksum
+from nomad_testkit.provision.terraform.rendered.generated import Generated
+from nomad_testkit.provision.terraform.state import Resource
+from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
+from nomad_testkit.redaction.safe_code import masked_code, words_in
+
+_CONTENT = re.compile(r"user_data.*|.*content.*|value|.*_value|.*body|data.*|input|triggers.*|keepers|environment")
+"""Attributes that take any text, and so any secret."""
+_DEFAULT = re.compile(r"[A-Za-z_-]{1,24}\d?")
+"""What a provider's default looks like; other texts that the configuration does not set are computed."""
+_PLACEHOLDERS = "id run host zone address time random this true false null"
+_ENCODED = re.compile(r"[A-Za-z0-9+/]{40,}={0,2}")
+_MOST_BYTES = 1 << 20
+
+
+class Attributes:
+    """Makes the facts of one deployment."""
+
+    def __init__(self, generated: Generated, source: str) -> None:
+        """`source` is the text of the configuration and its templates, without files of values."""
+        self._generated = generated
+        self._public = words_in(f"{source} {_PLACEHOLDERS}")
+
+    def of(self, resource: Resource) -> Facts:
+        """Return what the configuration sets of a resource, and the provider's defaults."""
+        facts = {}
+        for name, value in resource.values.items():
+            if name == "tags_all":
+                own = resource.values.get("tags") or {}
+                value = {key: one for key, one in (value or {}).items() if key not in own}
+            elif not (self._generated.is_written(resource, name) or _is_default(resource, name)):
+                continue
+            fact = self.fact(name, value, is_sensitive=name in resource.sensitive)
+            if fact not in (None, "", []):
+                facts[name] = fact
+        return facts
+
+    def fact(self, name: str, value: Any, *, is_sensitive: bool) -> Value:
+        """Return a value; a collection or a longer text becomes a list of lines."""
+        if value is None or isinstance(value, bool) or (isinstance(value, int | float) and not is_sensitive):
+            return value
+        is_private = is_sensitive or bool(_CONTENT.fullmatch(name))
+        value = _parsed(value)
+        if isinstance(value, str) and not is_secret_name(name) and (name.startswith("user_data") or "\n" in value):
+            # Twice: a generated key may be encoded within it.
+            text = _unpacked(self._generated.with_addresses(_decoded(value) or value))
+            return [self._private(line) for line in _without_keys(self._generated.with_addresses(text)).splitlines()]
+        if isinstance(value, dict):
+            return sorted(self._pairs(value, is_private))
+        if isinstance(value, list):
+            return sorted(self._line(name, one, is_private) for one in value)
+        return self._line(name, value, is_private)
+
+    def _pairs(self, values: Mapping[str, Any], is_private: bool) -> Iterator[str]:
+        for key, value in values.items():
+            if value not in (None, "", [], {}) and not key.startswith("nomad-testkit-"):
+                yield f"{self._line('', key, is_private)}={self._line(key, value, is_private)}"
+
+    def _line(self, name: str, value: Any, is_private: bool) -> str:
+        value = _parsed(value)
+        is_private |= is_secret_name(name)
+        if isinstance(value, dict):
+            is_private |= any(is_secret_name(str(value.get(key))) for key in ("key", "name"))
+            return f"{{{' '.join(sorted(self._pairs(value, is_private)))}}}"
+        if isinstance(value, list):
+            items = sorted(self._line(name, one, is_private) for one in value)
+            return items[0] if len(items) == 1 else f"[{', '.join(items)}]"
+        text = self._generated.with_addresses(value) if isinstance(value, str) else json.dumps(value)
+        if is_secret_name(name) and text and not isinstance(value, bool):
+            return HIDDEN
+        if is_private or "\n" in text:
+            return self._private(" ".join(_without_keys(text).split()))
+        return self._with_checksum(text, masked_code(text))
+
+    def _private(self, line: str) -> str:
+        """Show only the words that the configuration has too: all others come from variables or data sources."""
+        shown = masked_code(line, lambda word: word in self._public or (word.isdigit() and len(word) < 6))
+        return self._with_checksum(line, shown)
+
+    def _with_checksum(self, line: str, shown: str) -> str:
+        """Add a byte that changes with the hidden words, but for random ones that the configuration does not have."""
+        lasting = [word for word in words_in(line) - words_in(shown) if word in self._public]
+        lasting += words_in(masked_code(line)) - words_in(shown)
+        return f"{shown} (checksum {checksum(' '.join(sorted(lasting)), 2)})" if lasting else shown
+
+
+def _is_default(resource: Resource, name: str) -> bool:
+    value = resource.values[name]
+    if not resource.type.startswith("aws_") or name.endswith(("id", "state", "status", "count", "name")):
+        return False
+    return isinstance(value, int) or (isinstance(value, str) and bool(_DEFAULT.fullmatch(value)))
+
+
+def _parsed(value: Any) -> Any:
+    """Parse a document in JSON, such as a policy, whose layout does not matter."""
+    if isinstance(value, str) and value.lstrip().startswith(("{", "[")):
+        with suppress(ValueError, RecursionError):
+            return json.loads(value)
+    return value
+
+
+def _decoded(text: str) -> str:
+    """Decode base64 and gzip; empty unless that gives several lines of text."""
+    try:
+        content = base64.b64decode(text, validate=True)
+        if content.startswith(b"\x1f\x8b"):
+            content = zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(content, _MOST_BYTES)
+        return content.decode() if b"\n" in content.strip() else ""
+    except (ValueError, zlib.error):
+        return ""
+
+
+def _unpacked(text: str) -> str:
+    """Decode the files that user data carries."""
+    return _ENCODED.sub(lambda part: f"\n{inner}\n" if (inner := _decoded(part[0])) else part[0], text)
+
+
+def _without_keys(text: str) -> str:
+    """Hide certificates and keys, which span lines, and in which short parts look like words."""
+    text = re.sub(r"(?s)-----BEGIN [A-Z0-9 ]+-----.*?-----END [A-Z0-9 ]+-----", HIDDEN, text)
+    return re.sub(r"\bAAAA[A-Za-z0-9+/]{40,}=*", HIDDEN, hide_known(text))
