@@ -2,7 +2,7 @@
 
     pytest --pyargs nomad_testkit.suite -m rollout --nomad-from-ami OLD --nomad-ami NEW --nomad-jobs jobs/
 
-The test has a cluster to itself. Without --nomad-ami the new AMI is the example's, or else the target's own.
+The tests have their own cluster. Without --nomad-ami the new AMI is the example's, or else the target's own.
 --nomad-from-amis and --nomad-amis roll an AMI for each role.
 --nomad-from-infrastructure starts from an earlier configuration.
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -24,9 +24,11 @@ from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.judging import Excused, tolerates
-from nomad_testkit.scenarios.rollout.change import Change, Impossible, starting_settings
+from nomad_testkit.plugin.session import is_night, note_results
+from nomad_testkit.scenarios.rollout.change import Change, Impossible, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
-from nomad_testkit.suite.own_clusters import hasten_votes, need_spare_server, own_cluster
+from nomad_testkit.scenarios.rollout.upgrade import Upgrade, require_none
+from nomad_testkit.suite.own_clusters import hasten_votes, own_cluster
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 from nomad_testkit.targets import Target, as_target, open_target
 
@@ -53,6 +55,12 @@ def before(nomad_settings: Settings, pytestconfig: pytest.Config) -> Settings:
 
 
 @pytest.fixture(scope="session")
+def _earlier_configuration(before: Settings) -> None:
+    if not before.from_example:
+        raise Excused("needs a configuration to start from; see --nomad-from-infrastructure")
+
+
+@pytest.fixture(scope="session")
 def nomad_target(before: Settings, request: Any) -> Iterator[Target]:
     """A target that deploys the old AMI.
 
@@ -73,7 +81,7 @@ def change(nomad_settings: Settings, nomad_example: Example, nomad_target: Targe
         pytest.skip(str(error))
     except UsageError as error:
         raise pytest.fail.Exception(str(error), pytrace=False) from None
-    if nomad_settings.servers is not None and nomad_settings.servers < 3:  # this spares a deployment
+    if (nomad_settings.servers or 3) < 3 and not nomad_settings.from_example:  # this spares a deployment
         pytest.skip(f"needs three servers, found {nomad_settings.servers}; see --nomad-servers")
     return found
 
@@ -81,8 +89,27 @@ def change(nomad_settings: Settings, nomad_example: Example, nomad_target: Targe
 @pytest.fixture(scope="module")
 def nomad_cluster(change: Change, nomad_target: Target) -> Iterator[Cluster]:
     """A cluster of the old AMIs, or of the earlier configuration."""
-    with own_cluster(change.before, change.earlier, nomad_target, clients=CLIENTS) as cluster:
+    with ExitStack() as stack:
+        try:
+            cluster = stack.enter_context(own_cluster(change.before, change.earlier, nomad_target, clients=CLIENTS))
+        except TestkitError as error:
+            if change.after.from_example:
+                raise undeployable(error, change.earlier.folder) from None
+            raise
         yield cluster
+
+
+@pytest.fixture(scope="module")
+def upgrade(change: Change, nomad_cluster: Cluster) -> Upgrade:
+    """Terraform's part of the change."""
+    return change.upgrade(nomad_cluster)
+
+
+@pytest.fixture(scope="module")
+def _large_enough(upgrade: Upgrade) -> None:
+    """Skip the rollout before its jobs are set up."""
+    if upgrade.why_too_small:
+        pytest.skip(upgrade.why_too_small)
 
 
 @pytest.fixture
@@ -103,6 +130,20 @@ def accepted(request: pytest.FixtureRequest) -> Acceptance:
     return Acceptance(baseline=baseline_of(request.config), tolerates=partial(tolerates, request.node))
 
 
+@pytest.mark.usefixtures("_earlier_configuration")
+def test_the_upgrade_destroys_nothing(upgrade: Upgrade, request: pytest.FixtureRequest) -> None:
+    """If there is a rollout, that applies the plan."""
+    try:
+        if upgrade.why_too_small:
+            upgrade.apply_at_once()
+        else:
+            upgrade.plan()
+    finally:
+        note_results(request.node, [*upgrade.warnings, *upgrade.failures])
+    require_none(upgrade.failures)
+
+
+@pytest.mark.usefixtures("_large_enough")
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,
@@ -111,8 +152,11 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     options: JobOptions,
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
     accepted: Acceptance,
+    upgrade: Upgrade,
+    request: pytest.FixtureRequest,
 ) -> None:
-    need_spare_server(nomad_cluster)
+    require_none(upgrade.quorum_losses)
+    reported = {one.id for one in upgrade.failures}
     try:
         hosts = change.outdated(nomad_cluster)
         assert hosts, f"no host runs {change.old_amis()}; expected an example that takes its AMI from a variable"
@@ -134,20 +178,23 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 begin_rehearsal()
                 used.take_snapshots()  # now with the jobs
 
-            change.apply(nomad_cluster, begin)  # it plans while the jobs settle
+            if nomad_cluster.has("reapply"):
+                upgrade.roll_out(begin)  # it plans while the jobs settle
+                note_results(request.node, upgrade.warnings)
+            else:
+                begin()
             # Nomad's snapshots lack this setting, so `aged` has undone it. Not earlier: unlike `roll`, an instance
             # refresh does not wait for votes, and has to work with the cluster's own time.
             if not nomad_settings.attach:
                 with suppress(AgentApiError):  # it only saves time; `roll` reports unhealthy servers
                     hasten_votes(nomad_cluster)
             change.replace_hosts(nomad_cluster, hosts)
-    except Impossible as error:
-        pytest.skip(str(error))
     except TestkitError as error:
-        if not isinstance(error, UsageError):
+        if not (isinstance(error, UsageError) or is_night(request.config)):  # a night shows it anyway
             for old, new in change.pairs:
                 error.add_note(_difference(nomad_cluster, nomad_settings, old, new))
         raise
+    require_none([one for one in upgrade.failures if one.id not in reported])
 
 
 def _difference(cluster: Cluster, settings: Settings, old: str, new: str) -> str:

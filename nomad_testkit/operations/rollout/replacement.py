@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -118,6 +118,20 @@ class Replacer:
         for host in old:
             self.between(host)
         return old
+
+    @contextmanager
+    def in_place(self, host: Host) -> Iterator[None]:
+        """Drain a host that the block terminates before it launches a successor, and then wait for its jobs."""
+        self._await_gossip([host])
+        nodes = self._nodes([host])
+        leaving = [alloc for node in nodes.values() for alloc in running_on(self.cluster, node)]
+        self._await_deployments(leaving)
+        jobs = running_jobs(
+            self.cluster, [one["Job"] for one in leaving if one["Job"]["Type"] in ("service", "system")]
+        )
+        self._drain(nodes, self.within)
+        yield
+        self._require(f"wait for the jobs of {host}", jobs)
 
     def _await_new_hosts(
         self, group: str, known: Sequence[str], count: int, allocations: Sequence[Mapping[str, Any]]

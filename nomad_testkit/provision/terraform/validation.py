@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from nomad_testkit.downloads.cache import Cache
@@ -25,6 +26,7 @@ from nomad_testkit.provision.terraform.overrides import original_names
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.tool import Tool, find_tool
 from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.provision.terraform.versions import versions_in
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import Settings
 from nomad_testkit.wait import Deadline
@@ -56,6 +58,8 @@ class Validation:
     hint: str = ""
     skipped: str = ""
     """Why there is no verdict."""
+    versions: Mapping[str, str] = field(default_factory=dict, compare=False)
+    """Those of the providers and modules that `init` has chosen."""
 
     def listed(self) -> str:
         """Return the errors and the hint as one text."""
@@ -65,14 +69,14 @@ class Validation:
         return "\n".join(filter(None, [*lines, self.hint]))
 
 
-def validate_example(example: Example, settings: Settings, progress: Progress) -> None:
-    """Raise ExampleError, with the program's own words, if an example of ``*.tf`` is invalid.
+def validate_example(example: Example, settings: Settings, progress: Progress) -> Mapping[str, str]:
+    """Return the versions of an example of ``*.tf``. Raise ExampleError, in the program's words, if it is invalid.
 
     A validation that cannot run is only a warning: the deployment may have what it is missing, such as credentials for
     a module's source. Raise SettingsError for the version of an unknown provider.
     """
     if not isinstance(example, TerraformExample):
-        return
+        return {}
     try:
         outcome = validate(example, settings, find_tool(settings.terraform, example.folder, progress), progress)
     except PreflightError as error:
@@ -81,6 +85,7 @@ def validate_example(example: Example, settings: Settings, progress: Progress) -
         progress(f"warning: {example.folder} was not validated: {outcome.skipped}")
     if outcome.errors:
         raise ExampleError(f"{example.folder}: `{outcome.command}` refuses it; its output:\n{outcome.listed()}")
+    return outcome.versions
 
 
 def validate(example: TerraformExample, settings: Settings, tool: Tool, progress: Progress) -> Validation:
@@ -101,7 +106,8 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
         )
         choose_versions(workspace.directory, values)
         try:
-            return _validate_copy(workspace, values, _runner(workspace, tool, settings))
+            outcome = _validate_copy(workspace, values, _runner(workspace, tool, settings))
+            return replace(outcome, versions=versions_in(workspace.directory))
         except (TerraformError, WaitTimeout) as error:
             return Validation(skipped=_in_users_files(str(error), workspace))
 

@@ -455,13 +455,18 @@ def _refuse_large(folder: Path, top: Path) -> None:
 
 
 def saved_plan(
-    workspace: Workspace, runner: Runner, file: Path, deadline: Deadline, targets: Sequence[str] = ()
+    workspace: Workspace,
+    runner: Runner,
+    file: Path,
+    deadline: Deadline,
+    targets: Sequence[str] = (),
+    options: Sequence[str] = (),
 ) -> dict[str, Any] | None:
     """Write a plan, of `targets` or of everything, to a file; return it as JSON, with secrets, or None if it is empty.
 
     Raise ExampleError if a configuration that was never applied is invalid, and TerraformError for other failures.
     """
-    arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options()]
+    arguments = ["plan", "-detailed-exitcode", "-lock=false", f"-out={file}", *workspace.options(), *options]
     # Terraform ignores a target that selects nothing, so a job is named both as it is written and as its stand-in.
     arguments += [f"-target={address}" for address in dict.fromkeys([*targets, *map(stand_in_address, targets)])]
     status, said = runner.work(arguments, deadline=deadline, progress=lambda line: None)

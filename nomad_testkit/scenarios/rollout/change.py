@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import CheckFailed, QuorumAtRisk, UsageError
+from nomad_testkit.errors import CheckFailed, TestkitError, UsageError, full_message, headline
 from nomad_testkit.examples.example import Example
+from nomad_testkit.hcl.syntax import read_text
 from nomad_testkit.operations.rollout.rolling import renew, require_image, roll, ungrouped
-from nomad_testkit.provision.terraform.changes.reapply import reapply
+from nomad_testkit.provision.terraform.changes.next_apply import NextInputs
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import preflight
+from nomad_testkit.provision.terraform.stored import as_stored
+from nomad_testkit.results.of_errors import with_results
+from nomad_testkit.results.result import FAILED, STEP, Result
+from nomad_testkit.results.values import digest
+from nomad_testkit.scenarios.rollout.upgrade import Upgrade
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target, own_image_for
 
@@ -50,7 +58,7 @@ class Change:
 
     @classmethod
     def of(cls, before: Settings, after: Settings, example: Example, target: Target) -> Change:
-        """Check a change before anything is deployed. Raise Impossible, or UsageError for a wrong option."""
+        """Check a change before anything is deployed. Raise Impossible, CheckFailed, or UsageError."""
         if not (after.ami or after.amis or after.from_example):
             after = replace(after, ami=example.ami_id or own_image_for(target, example))
         if not (after.from_example or after.ami or after.amis):
@@ -80,13 +88,17 @@ class Change:
             if not isinstance(example, TerraformExample):
                 raise UsageError(f"{option}: found {example.file}; a rollout of a configuration needs *.tf in both")
         variables = {name: text for name, text in self.before.var.items() if name in earlier.declarations}
-        return replace(self, before=replace(self.before, example=str(folder), var=variables), earlier=earlier)
+        return replace(
+            self, before=as_stored(replace(self.before, example=str(folder), var=variables), folder), earlier=earlier
+        )
 
     def _require_deployable(self) -> None:
         """The settings are written for the new version, and need not fit the earlier one."""
         try:
             preflight(self.earlier.with_settings(self.before), self.before)
         except UsageError as error:
+            if self.after.from_example:
+                raise undeployable(error, self.earlier.folder) from None
             raise Impossible(f"the cluster to start from cannot be deployed with these settings: {error}") from None
 
     @property
@@ -107,53 +119,63 @@ class Change:
         return ", ".join(dict.fromkeys(self.before.amis.values())) or str(self.before.ami)
 
     def outdated(self, cluster: Cluster) -> list[Host]:
-        """List the hosts to replace. Raise Impossible if a new configuration cannot replace its servers one by one."""
-        if not self.after.from_example:
-            # An example may give a group an AMI of its own, such as one for GPUs.
-            return [host for host in cluster.hosts if host.instance.image_id in dict(self.pairs)]
-        servers = dict.fromkeys([*cluster.consul_servers, *cluster.nomad_servers])
-        if alone := ungrouped(cluster, servers):
-            raise Impossible(_in_no_group(alone, "Terraform would replace all servers at once, or none"))
-        return list(cluster.hosts)
-
-    def apply(self, cluster: Cluster, begin: Callable[[], object]) -> None:
-        """Let Terraform apply the change in its own way, if it has deployed the cluster; call `begin` just before.
-
-        Raise Impossible, and the errors of `reapply`.
-        """
+        """List the hosts to replace."""
         if self.after.from_example:
-            self._apply_folder(cluster, begin)
-        elif cluster.has("reapply"):
-            reapply(cluster, ami=self.after.ami, amis=self.after.amis, before_apply=begin)
-        else:
-            begin()
+            return list(cluster.hosts)
+        # An example may give a group an AMI of its own, such as one for GPUs.
+        return [host for host in cluster.hosts if host.instance.image_id in dict(self.pairs)]
+
+    @property
+    def _retired_amis(self) -> set[str]:
+        return dict(self.pairs).keys() - {self.after.ami, *self.after.amis.values()}
+
+    def upgrade(self, cluster: Cluster) -> Upgrade:
+        """Return the change for a cluster that Terraform has deployed."""
+        after = self.after
+        inputs = NextInputs({}, after.ami, after.amis, None)
+        if after.from_example:
+            given = self.example.with_settings(replace(after, ami=None)).given
+            inputs = replace(
+                inputs,
+                variables=given,
+                directory=self.example.folder,
+                var_files=after.var_file,
+                provider_version=after.provider_version,
+                is_whole=True,
+            )
+        return Upgrade(cluster, inputs, self._retired_amis, _why_too_small(cluster))
 
     def replace_hosts(self, cluster: Cluster, hosts: Sequence[Host]) -> None:
-        """Replace those of the hosts that `apply` has left.
+        """Replace those of the hosts that Terraform has left.
 
-        Raise Impossible, CheckFailed for a host without its new AMI, and the errors of `roll`.
+        Raise CheckFailed for a host without its new AMI, and the errors of `roll`.
         """
         if self.only_ami:
             roll(cluster, ami=self.only_ami, groups=sorted({host.instance.group for host in hosts}))
             return
-        ids = {host.instance_id for host in hosts}
-        left = [host for host in cluster.hosts if host.instance_id in ids]
-        if self.after.from_example and (alone := ungrouped(cluster, left)):
-            raise Impossible(_in_no_group(alone, "the new configuration does not replace them"))
-        renew(cluster, hosts)
-        gone = dict(self.pairs).keys() - {self.after.ami, *self.after.amis.values()}
-        if stale := [host for host in cluster.hosts if host.instance.image_id in gone]:
+        alone = ungrouped(cluster, hosts)  # Terraform has replaced those that needed it
+        renew(cluster, [host for host in hosts if host not in alone])
+        if stale := [host for host in cluster.hosts if host.instance.image_id in self._retired_amis]:
             found = ", ".join(f"{host} runs {host.instance.image_id}" for host in stale)
             raise CheckFailed(f"expected every host to run its new AMI, but {found}")
 
-    def _apply_folder(self, cluster: Cluster, begin: Callable[[], object]) -> None:
-        after, folder = self.after, self.example.folder
-        given = self.example.with_settings(replace(after, ami=None)).given
-        try:
-            reapply(cluster, given, ami=after.ami, amis=after.amis, directory=folder, before_apply=begin)
-        except QuorumAtRisk as error:
-            raise Impossible(f"the change of the configuration cannot be rolled out: {error}") from None
+
+def _why_too_small(cluster: Cluster) -> str:
+    """Return why a cluster's hosts cannot be replaced without an outage; empty if they can."""
+    for agent in cluster.agents:
+        if (count := len(servers_of(cluster, agent))) < 3:
+            return f"needs three {agent.title()} servers, found {count}; see --nomad-servers"
+    if len(cluster.nomad_clients) == 1 and ungrouped(cluster, cluster.nomad_clients):
+        return "needs two clients or an auto scaling group, found a single instance; see --nomad-clients"
+    return ""
 
 
-def _in_no_group(hosts: Sequence[Host], why: str) -> str:
-    return f"needs hosts in auto scaling groups, found {', '.join(map(str, hosts))} in none; {why}"
+def undeployable(error: TestkitError, folder: Path) -> CheckFailed:
+    """Return the failure for an earlier configuration that no longer gives a cluster. A team may accept it."""
+    cause = f"the upgrade is not tested, since the earlier configuration can no longer be applied: {headline(error)}"
+    remedy = "Accept this if tonight's configuration is meant to repair it."
+    # An acceptance is for this one version.
+    code = [read_text(file) for module in Module.read(folder).walk() for file in source_files(module.folder)]
+    values = (f"the version {digest(''.join(code))} cannot be applied",)
+    result = Result(STEP, "the earlier configuration", FAILED, cause, remedy, values, full_message(error))
+    return with_results(CheckFailed(f"{cause}\n{full_message(error)}"), [result])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -33,9 +33,9 @@ def quorum_risks(plan: Mapping[str, Any], servers: Mapping[str, Mapping[str, int
     """Describe each quorum that a plan would lose; `servers` are the numbers of servers, by product and resource."""
     products: dict[str, list[str]] = {}
     for product, counts in servers.items():
-        total, losses = sum(counts.values()), list(_losses(plan, counts))
+        total, losses = sum(counts.values()), list(host_losses(plan, counts))
         lost, voters = sum(loss.count for loss in losses), total + sum(loss.added for loss in losses)
-        if losses and voters - lost <= voters // 2:
+        if breaks_quorum(losses, total):
             lines = [f"  - {loss.address} {loss.how}" for loss in losses]
             remedies = [loss.remedy for loss in losses] if total > 2 else ["Only three or more servers can spare one."]
             text = "\n".join(
@@ -45,7 +45,14 @@ def quorum_risks(plan: Mapping[str, Any], servers: Mapping[str, Mapping[str, int
     return [f"{' and '.join(names)}: {text}" for text, names in products.items()]
 
 
-def _losses(plan: Mapping[str, Any], counts: Mapping[str, int]) -> Iterator[Loss]:
+def breaks_quorum(losses: Sequence[Loss], total: int) -> bool:
+    """Return whether so many servers have no quorum after some losses."""
+    voters = total + sum(loss.added for loss in losses)
+    return bool(losses) and voters - sum(loss.count for loss in losses) <= voters // 2
+
+
+def host_losses(plan: Mapping[str, Any], counts: Mapping[str, int]) -> Iterator[Loss]:
+    """Yield what a plan takes down of the resources with these numbers of hosts."""
     # A deposed object is left from a failed replacement; its successor has the address.
     planned = [one for one in plan.get("resource_changes", ()) if not one.get("deposed")]
     hooks = [one["change"]["after"] or {} for one in planned if one["type"] == "aws_autoscaling_lifecycle_hook"]

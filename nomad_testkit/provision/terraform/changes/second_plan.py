@@ -26,6 +26,8 @@ from nomad_testkit.wait import Deadline
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
 
+OF_A_SECOND_PLAN = "second plan"
+"""Begins the subject of a failure."""
 _LONGEST_VALUE = 60
 _UNKNOWN = "(known after apply)"
 
@@ -52,7 +54,9 @@ def as_failure(change: Change) -> Result:
     what, _, details = str(change).partition("\n")
     values = tuple(f"{change.action} {name}" for name in change.attributes) or (change.action,)
     cause = f"expected an empty plan; another apply would {what}"
-    return Result(DEFECT, f"second plan: {change.address}", FAILED, cause, values=values, details=details)
+    if attributes := dict.fromkeys(name.partition(".")[0] for name in change.attributes):
+        cause += f" ({', '.join(attributes)})"
+    return Result(DEFECT, f"{OF_A_SECOND_PLAN}: {change.address}", FAILED, cause, values=values, details=details)
 
 
 def pending_changes(cluster: Cluster, *, within: float = 600) -> list[Change]:

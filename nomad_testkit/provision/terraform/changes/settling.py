@@ -18,7 +18,7 @@ from nomad_testkit.errors import (
     WaitTimeout,
 )
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.operations.health import WITHIN, require_healthy
+from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.changes.regrouping import (
     UNGROUPED,
@@ -79,7 +79,6 @@ def settle(
     divisible = [group.name for group in groups if group.instance_ids and group.name in new_names]
     _assign_roles(cluster, example, state, groups, divisible, context, deadline.child(WITHIN))
     cluster.disturbances.touch(cluster.hosts)  # Terraform stops and starts an instance to change it in place
-    require_healthy(cluster, within=deadline.child(WITHIN).remaining())
 
 
 def _await_groups(watch: RolloutWatch, context: Context, deadline: Deadline, *, allow_quorum_loss: bool) -> None:

@@ -81,12 +81,18 @@ def next_settings(
 
 
 def next_example(
-    earlier: Workspace, folder: Path, variables: Mapping[str, Any], var_files: Sequence[Path], scratch: Path
+    earlier: Workspace,
+    folder: Path,
+    variables: Mapping[str, Any],
+    var_files: Sequence[Path],
+    scratch: Path,
+    *,
+    only_these_files: bool = False,
 ) -> TerraformExample:
     """Read a configuration, with the values of the earlier apply and then these. Raise UsageError."""
     if not (folder.is_dir() and source_files(folder)):
         raise UsageError(f"{folder}: found no *.tf there; expected the folder of a Terraform configuration")
-    kept = [*earlier.users_var_files(), *var_files]
+    kept = list(var_files) if only_these_files else [*earlier.users_var_files(), *var_files]
     configuration = Configuration.read(folder).with_var_files(kept)
     # This process may lack the TF_VAR_… of the one that deployed.
     lost = set(earlier.choices["environment"]) - configuration.mentioned() - set(in_environment(os.environ))
@@ -96,6 +102,8 @@ def next_example(
         write_private(kept[0], json.dumps(values))
     example = TerraformExample.of(folder, kept)
     renewed = {one.name for file in var_files for one in in_file(file, configuration.variables)}
+    if only_these_files:  # as in a first apply, a given value beats them
+        renewed.clear()
     given = earlier.choices["given"]
     still = {name: given[name] for name in given if name in example.declarations and name not in renewed}
     return example.replace(**{**still, **variables})
