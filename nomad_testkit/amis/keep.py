@@ -41,6 +41,8 @@ ROLE_TAG, SET_TAG = "nomad-testkit-nightly-role", "nomad-testkit-nightly-set"
 """Of an AMI that was built with others: its name among them, and the id that they share."""
 SIZE_TAG = "nomad-testkit-nightly-size"
 """How many AMIs have passed together, so that a part of a set is never taken for all of it."""
+COMMIT_TAG = "nomad-testkit-nightly-commit"
+"""The git commit of the Terraform configuration with which an AMI has passed."""
 _MOST_TAGS = 40
 """AWS allows 50, and `promote` adds the team's."""
 
@@ -61,6 +63,7 @@ class NightlyAmi:
     set_size: str = ""
     results: str = field(default="", repr=False)
     """What `attach` has stored of its night."""
+    commit: str = ""
 
 
 def last_good(amis: Sequence[NightlyAmi]) -> list[NightlyAmi]:
@@ -94,6 +97,7 @@ class NightlyAmis:
                 set_id=tag_value(tags, SET_TAG),
                 set_size=tag_value(tags, SIZE_TAG),
                 results=unpacked(tags),
+                commit=tag_value(tags, COMMIT_TAG),
             )
             for ami, tags in self._tags().items()
             if tag_value(tags, NAME_TAG) == self.name
@@ -124,6 +128,10 @@ class NightlyAmis:
         if has_room:
             self._set_tags(ami, tags)
         return has_room
+
+    def note_commit(self, ami: NightlyAmi, commit: str) -> None:
+        """Store the commit of an AMI's configuration."""
+        self._set_tags(ami, {COMMIT_TAG: commit})
 
     def mark_good(self, *amis: NightlyAmi) -> None:
         """Make the AMIs of one night the last good ones; the last AMI's tag does that for all at once."""

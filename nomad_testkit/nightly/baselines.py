@@ -87,7 +87,7 @@ def find_baseline(request: Request, project: Project, plan: Plan, built: Built, 
     subject = start_subject(start) if start else subject_of(built.amis, None)
     stored = Stored.of(project).find(subject)
     if stored:
-        built = replace(built, commit=str(read_file(stored).get("commit", "")))
+        built = replace(built, commit=built.commit or str(read_file(stored).get("commit", "")))
     in_state = suites_in(read_record(stored)) if stored else None
     built = replace(built, remembered=in_state or _in_tags(built))
 
@@ -110,7 +110,7 @@ def find_baseline(request: Request, project: Project, plan: Plan, built: Built, 
 
 def start_subject(start: Start) -> str:
     """Return the subject of the record that a night is compared with."""
-    return subject_of(start.amis, start.stored or start.example)
+    return start.subject or subject_of(start.amis, start.stored or start.example)
 
 
 def _in_tags(built: Built) -> Record | None:

@@ -15,6 +15,8 @@ from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.configurations import Configurations
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.untracked import changed_untracked
+from nomad_testkit.results.result import Result
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.substitutions import collected
 
@@ -30,6 +32,9 @@ class Start:
     """Whether the user has named it, and so expects a rollout."""
     stored: Path | None = None
     """The last good configuration, which `example` completes with today's untracked files."""
+    subject: str = ""
+    """The AMIs that `example` belongs to, if it was kept with some."""
+    is_example_given: bool = False
 
     def __bool__(self) -> bool:
         return bool(self.amis or self.example)
@@ -56,6 +61,11 @@ class Built:
     """Why there is no record."""
     remembered: Record | None = None
     """What the suites have shown on the last good night."""
+    copy: Path | None = None
+    """The copy of tonight's configuration, with or without AMIs."""
+    results: Sequence[Result] = ()
+    """What was judged outside of the suites."""
+    not_compared: Sequence[str] = ()
     notes: Sequence[str] = ()
     """How what tonight is compared with differs from what a reader would expect."""
 
@@ -71,9 +81,9 @@ def build(project: Project, plan: Plan, progress: Progress) -> Built:
         if not start and (stored := configurations.last_good()):
             folder, changed = configurations.deployable(stored, plan.example.folder, night)
             start = Start({}, folder, stored=stored)
-            notes = [f"the untracked {name} has changed; the rollout has today's on both sides" for name in changed]
-        copy = configurations.store(plan.example.folder, night)
-        return Built({}, start or Start({}), configuration=copy, notes=notes)
+            notes = changed_untracked(changed)
+        copy = configurations.store(plan.example.folder, night, settings)
+        return Built({}, start or Start({}), configuration=copy, copy=copy, notes=notes)
 
     store = NightlyAmis.of(settings, project.name, progress)
     earlier = store.every()
@@ -106,12 +116,12 @@ def discarded_on_error(project: Project, built: Built, progress: Progress) -> It
         with deferred(progress):
             for ami in built.new:
                 NightlyAmis.of(project.settings, project.name, progress).delete(ami)
-            if built.configuration:
-                Configurations.of(project.name, project.settings.target).prune(project.settings.from_example)
+            if built.copy:
+                Configurations.of(project.name, project.settings.target).discard(built.copy)
         raise
 
 
 def _given_start(project: Project) -> Start:
     settings = project.settings
     amis = {"": settings.from_ami} if settings.from_ami else dict(settings.from_amis)
-    return Start(amis, settings.from_example, is_given=True)
+    return Start(amis, settings.from_example, is_given=True, is_example_given=bool(settings.from_example))

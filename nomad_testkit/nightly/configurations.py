@@ -1,24 +1,31 @@
-"""The Terraform configuration of the last good night, for a project that builds no AMI.
+"""The stored Terraform configurations of nights, with their var files and jobs.
 
-There, user data installs the agents, so the configuration is all that a rollout can start from.
+Without AMIs, a file points to the last good one. With AMIs, each copy has the name of its night's AMIs.
 """
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import json
+import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.git import check_out
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly.untracked import borrow, copy_tracked
 from nomad_testkit.provision.terraform.config.configuration import root
+from nomad_testkit.provision.terraform.config.interface import published_modules
+from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, source_files
+from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.runs.run import state_path
+from nomad_testkit.settings import Settings
 
 _FACTS = "last-good.json"
 _UNTRACKED = ".untracked.json"
@@ -27,6 +34,29 @@ _UNTRACKED = ".untracked.json"
 def stored_name(name: str, target: str) -> str:
     """Return the file name under which the state directory has something of a night's name on a target."""
     return f"{target}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+
+
+def copy_name(amis: Iterable[str]) -> str:
+    """Return the name of the copy that belongs to the AMIs of one night."""
+    return min(amis)
+
+
+def parts_of(top: Path, inputs: Inputs) -> list[Path]:
+    """List the directories and files of a project that a copy has. Raise ExampleError."""
+    directory = top / inputs.directory
+    parts = [root(directory), *(top / name for name in (*inputs.var_files, *inputs.job_var_files))]
+    for name in inputs.jobs:
+        for path in (top / found for found in glob.glob(name, root_dir=top, recursive=True)):  # noqa: PTH207
+            parts += [path, *_named_in(path)]
+    for module in published_modules(directory, top):
+        parts += [*source_files(module), *module.glob("README*")]
+    return [part for part in dict.fromkeys(parts) if part.is_relative_to(top)]
+
+
+def _named_in(job: Path) -> list[Path]:
+    """List the files that a job's file reads."""
+    names = re.findall(r'\bfile\w*\(\s*"([^"$]+)"', job.read_text(errors="replace")) if job.is_file() else ()
+    return [(job.parent / name).resolve() for name in names]
 
 
 @dataclass(frozen=True)
@@ -53,15 +83,41 @@ class Configurations:
             raise TestkitError(f"{file} cannot be read: {error}; remove {self.folder} to start anew") from error
         return directory if directory.is_dir() else None
 
-    def store(self, directory: Path, night: str) -> Path:
-        """Copy a configuration with its local modules, and return its directory in the copy."""
-        top = root(directory)
+    def of_amis(self, amis: Iterable[str]) -> Path | None:
+        """Return the directory of the configuration that was tested with some AMIs, or None."""
+        return next((note.parent for note in (self.folder / copy_name(amis)).rglob(NOTE)), None)
+
+    def store(self, directory: Path, night: str, settings: Settings) -> Path:
+        """Copy a configuration with all that belongs to it, and return its directory in the copy."""
+        top, inputs = project_top(directory), Inputs.of(directory, settings)
         copy = self.folder / night / top.name
         with self._writing():
             private_folder(copy.parent)
-            withheld = copy_tracked(top, copy)
+            withheld = copy_tracked(top, parts_of(top, inputs), copy)
             replace_private(copy.parent / _UNTRACKED, json.dumps(numbered({"files": withheld})))
-        return copy / directory.resolve().relative_to(top)
+            inputs.write(copy / inputs.directory)
+        return copy / inputs.directory
+
+    def add_versions(self, stored: Path, versions: Mapping[str, str]) -> None:
+        """Note the versions of providers and modules with which a copy was deployed."""
+        if inputs := Inputs.read(stored):
+            with self._writing():
+                replace(inputs, versions=versions).write(stored)
+
+    def from_git(self, commit: str, inputs: Inputs, today: Path, tonight: Path) -> Path:
+        """Return a commit's configuration, with the untracked files that the copy `tonight` has left out."""
+        top, night = project_top(today), tonight.relative_to(self.folder).parts[0]
+        copy = self.folder / f"{night}-start" / top.name
+        with self._writing():
+            private_folder(copy.parent)
+            check_out(top, commit, copy)
+            if not ((copy / inputs.directory).is_dir() and source_files(copy / inputs.directory)):
+                raise TestkitError(f"it has no configuration in {inputs.directory}")
+            withheld = self._withheld(self.folder / night / _UNTRACKED)
+            # Code that is not committed yet is tonight's change.
+            borrow({name: "" for name in withheld if not name.endswith(SUFFIXES)}, top, copy)
+            inputs.write(copy / inputs.directory)
+        return copy / inputs.directory
 
     def deployable(self, stored: Path, today: Path, night: str) -> tuple[Path, list[str]]:
         """Return a stored configuration with today's untracked files, until the next `prune`, and the changed ones."""
@@ -70,6 +126,8 @@ class Configurations:
             return stored, []
         copy = self.folder / f"{night}-start" / top
         todays_top = today.resolve().joinpath(*(".." for _ in below)).resolve()
+        if Inputs.read(stored):  # a copy of release 0.6 begins above the modules, and not at the project's top
+            todays_top = project_top(today)
         with self._writing():
             private_folder(copy.parent)
             shutil.copytree(self.folder / earlier / top, copy)
@@ -91,17 +149,22 @@ class Configurations:
         with self._writing():
             replace_private(self.folder / _FACTS, json.dumps(facts))
 
-    def prune(self, spared: Path | None = None) -> None:
-        """Delete all copies but the last good one, and the one with a directory that the user has named."""
-        needed = [path.resolve() for path in (self.last_good(), spared) if path]
+    def prune(self, *spared: Path | None) -> None:
+        """Delete all copies but the one that the file points to, and those with some directories."""
+        needed = [path.resolve() for path in (self.last_good(), *spared) if path]
         with self._writing():
             for copy in self.folder.glob("*/"):
                 if copy.is_dir() and not any(path.is_relative_to(copy.resolve()) for path in needed):
                     shutil.rmtree(copy)
 
     def forget(self) -> None:
-        """Delete all copies."""
-        shutil.rmtree(self.folder, ignore_errors=True)
+        """Delete the file that points to the last good one."""
+        (self.folder / _FACTS).unlink(missing_ok=True)
+
+    def discard(self, stored: Path) -> None:
+        """Delete the copies that one night has made."""
+        for copy in self.folder.glob(f"{stored.relative_to(self.folder).parts[0]}*"):
+            shutil.rmtree(copy, ignore_errors=True)
 
     @contextmanager
     def _writing(self) -> Iterator[None]:

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
-from nomad_testkit.baseline.record import Record, read_record, write_record
+from nomad_testkit.baseline.record import THE_AMI, Record, read_record, write_record
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.locks import FileLock
@@ -20,8 +21,10 @@ from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.baselines import Stored, own_file, subject_of
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.configurations import Configurations, stored_name
+from nomad_testkit.nightly.last_configuration import commit_of
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.suite_record import as_text, with_suites
+from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.results.verdict import Verdict
 
 
@@ -71,7 +74,10 @@ def commit_night(project: Project, built: Built, suites: Record, git_commit: str
         Configurations.of(project.name, project.settings.target).mark_good(built.configuration)
     elif built.new:
         store = NightlyAmis.of(project.settings, project.name, progress)
-        if not store.attach(built.new[0], as_text(suites)):
+        inputs = Inputs.read(built.copy) if built.copy else None
+        if inputs:
+            store.note_commit(built.new[0], commit_of(Path(str(project.settings.example)), inputs))
+        if not store.attach(built.new[0], as_text(suites, inputs)):
             progress("the results do not fit into the AMI's tags, so a runner without state will test it again")
         # The lock does not reach other machines that use the account.
         if newer := _ids(last_good(store.every())) - _ids(last_good(built.earlier)):
@@ -88,8 +94,9 @@ def update_own_baseline(project: Project, verdict: Verdict, progress: Progress) 
         return
     record = read_record(project.places.baseline)
     # Only for a difference: facts that are seen at times would change the file every night.
-    differs = any(one.differences for one in verdict.results)
-    if differs or not file.exists() or read_record(file).results != record.results:
+    differs = any(not fields["group"].startswith(THE_AMI) for one in verdict.results for fields in one.differences)
+    earlier = read_record(file) if file.exists() else None
+    if differs or earlier is None or (earlier.results, earlier.views.keys()) != (record.results, record.views.keys()):
         write_record(record, file)
         progress(f"wrote the baseline {file}; review and commit it")
 
@@ -97,11 +104,13 @@ def update_own_baseline(project: Project, verdict: Verdict, progress: Progress) 
 def delete_earlier(project: Project, built: Built, verdict: Verdict, progress: Progress) -> None:
     """Delete all but the last good night, tonight's AMIs, and tonight's inputs. Raise TestkitError and OSError."""
     settings = project.settings
+    configurations = Configurations.of(project.name, settings.target)
     if not (built.new or built.configuration):
+        if built.copy:
+            configurations.discard(built.copy)
         return
     if verdict.is_releasable:
         Stored.of(project).prune(subject_of(built.amis, built.configuration), project.places.inputs)
-    configurations = Configurations.of(project.name, settings.target)
     if built.configuration:
         configurations.prune(settings.from_example)
         return
@@ -111,6 +120,8 @@ def delete_earlier(project: Project, built: Built, verdict: Verdict, progress: P
         needed |= _ids(last_good(built.earlier)) | _ids(last_good(store.every()))
     elif not settings.from_example:
         configurations.forget()  # from before the project had a template
+    kept = [configurations.of_amis([ami.ami_id]) for ami in built.earlier if ami.ami_id in needed]
+    configurations.prune(settings.from_example, built.copy if verdict.is_releasable else None, *kept)
     for ami in built.earlier:
         if ami.ami_id not in needed:
             store.delete(ami)

@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import groupby
 from typing import Any
 
 from nomad_testkit.baseline.difference import Difference, by_line, lines
-from nomad_testkit.baseline.record import SUITES
+from nomad_testkit.baseline.record import CONFIGURATION, SUITES, THE_AMI
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.plugin.baseline_hooks import KNOWN, NOT_COMPARED, known_line
 from nomad_testkit.report.causes import Failure, causes, shortened, where_and_remedy
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.acceptances import EVERY_LOSS, accept_command
 from nomad_testkit.results.accepted_file import NAME
-from nomad_testkit.results.result import CHECK, FACT, JOB, NOT_JUDGED, PASSED, TEST, Result
+from nomad_testkit.results.result import CHECK, FACT, JOB, NOT_JUDGED, PASSED, TEST, WARNED, Result
 from nomad_testkit.results.verdict import GONE, Verdict
 
-_MOST_CHANGES, _MOST_MISSING = 20, 3
+_MOST_CHANGES, _MOST_MISSING = 4, 3
 """The JSON has all."""
 
 
@@ -33,14 +34,46 @@ def news_lines(verdict: Verdict, report: RunReport, built: Built) -> list[str]:
         f"expired on {one.until}: {one.id}, {one.subject}; extend or remove it in {NAME}" for one in verdict.expired
     ]
     found += [f"spent: {one.id}, {one.subject}, matches no failure; remove it from {NAME}" for one in verdict.spent]
-    changed = lines(changes(verdict))
-    found += [f"changed: {line}" for line in changed[:_MOST_CHANGES]]
-    if len(changed) > _MOST_CHANGES:
-        found.append(f"changed: {len(changed) - _MOST_CHANGES} more, see night.json")
+    found += _change_lines(changes(verdict))
+    said = {one.id for one in built.remembered.results} if built.remembered else set()
+    warned = [one for one in verdict.results if (one.kind, one.outcome) == (CHECK, WARNED)]
+    found += [f"warning: {one.cause}" for one in warned if one.id not in said]
     found += [f"not compared: {line}" for line in not_compared(report, built)]
     if known := [rule for test in report.tests for name, rule in test.properties if name == KNOWN]:
         found.append(known_line(known))
     return ["".join(char if char.isprintable() else " " for char in line) for line in found]
+
+
+def _change_lines(differences: Sequence[Difference]) -> Iterator[str]:
+    """Yield a few lines for each view, so that none crowds out the others."""
+    for title, some in _by_view(differences).items():
+        changed = lines(some)
+        yield from (f"changed: {shortened(line)}" for line in changed[:_MOST_CHANGES])
+        if len(changed) > _MOST_CHANGES:
+            yield f"changed: {len(changed) - _MOST_CHANGES} more in {title}, see the report"
+
+
+def all_change_lines(verdict: Verdict) -> list[str]:
+    """List every difference that is no loss, by view and section."""
+    found = []
+    for title, some in _by_view(changes(verdict)).items():
+        found.append(f"{len(some)} in {title}")
+        for (group, section), alike in groupby(sorted(some, key=_heading), _heading):
+            found.append(f"  {section}" if group == title else f"  {section} on {group}")
+            found += [f"    {str(one).removeprefix(f'{section}: ')}" for one in alike]
+    return found
+
+
+def _heading(difference: Difference) -> tuple[str, str]:
+    return difference.group, difference.section
+
+
+def _by_view(differences: Iterable[Difference]) -> dict[str, list[Difference]]:
+    views: dict[str, list[Difference]] = {}
+    for one in differences:
+        is_view = one.group == CONFIGURATION or one.group.startswith(THE_AMI)
+        views.setdefault(one.group if is_view else "the cluster", []).append(one)
+    return dict(sorted(views.items()))
 
 
 def _failure_lines(verdict: Verdict, report: RunReport) -> Iterator[str]:
@@ -78,7 +111,8 @@ def not_compared(report: RunReport, built: Built) -> list[str]:
     """List the parts of the cluster that had no baseline, or could not be observed."""
     if built.no_baseline and any(test.bundled_module == "test_compare" and not test.bad for test in report.tests):
         return [f"everything: {built.no_baseline}"]
-    return [text for test in report.tests for name, text in test.properties if name == NOT_COMPARED]
+    of_tests = [text for test in report.tests for name, text in test.properties if name == NOT_COMPARED]
+    return [*of_tests, *built.not_compared]
 
 
 def _differences(results: Iterable[Result]) -> list[Difference]:

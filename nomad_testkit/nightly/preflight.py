@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import check_ami_set
@@ -38,6 +38,8 @@ class Plan:
     """The AMIs that the user has named instead."""
     whole: Sequence[str] = ()
     """The suites of a whole night, whichever the user has chosen."""
+    versions: Mapping[str, str] = field(default_factory=dict)
+    """Those of the providers and modules, as far as the validation has shown them."""
 
     @property
     def boots_vendor_images(self) -> bool:
@@ -75,7 +77,7 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     # The variables that will get tonight's AMIs are not missing.
     refuse_undeployable(example, replace(settings, ami=_NOT_BUILT_YET) if recipes else settings)
     if list(plan.suites) != ["ami"]:
-        validate_example(example, settings, progress)
+        return replace(plan, versions=validate_example(example, settings, progress))
     return plan
 
 

@@ -10,7 +10,9 @@ from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.baselines import find_baseline
 from nomad_testkit.nightly.build import build, discarded_on_error
 from nomad_testkit.nightly.culprit import investigate
+from nomad_testkit.nightly.differences import with_differences
 from nomad_testkit.nightly.keep import commit_night, delete_earlier, locked_name, update_own_baseline, what_is_kept
+from nomad_testkit.nightly.last_configuration import note_versions, with_copy, with_last_configuration
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.outputs import clear_records, clear_verdict, write_files, write_outputs
 from nomad_testkit.nightly.preflight import preflight
@@ -58,12 +60,17 @@ def _run_steps(night: Night, request: Request, lock: ExitStack, progress: Progre
         plan = night.plan = preflight(project, request.suites, progress)
     with night.step("build"):
         built = night.built = build(project, plan, progress)
+        with discarded_on_error(project, built, progress):
+            built = night.built = with_copy(project, plan, built)
     with night.step("baseline"), discarded_on_error(project, built, progress):
+        built = night.built = with_last_configuration(project, plan, built)
         built = night.built = find_baseline(request, project, plan, built, progress)
     with night.step("suites"), discarded_on_error(project, built, progress):
         tested = night.tested = run_suites(request, project, plan, built, progress)
         report = tested.require_verdict()
     with night.step("verdict"):
+        note_versions(project, plan, built)
+        built = night.built = with_differences(project, plan, built, progress)
         verdict = night.verdict = judge_night(project, plan, built, report)
         night.no_rollout = why_no_rollout(request, project, plan, built, report)
         night.is_history_lost = bool(night.no_rollout) and request.expect_last_good and not built.start

@@ -1,15 +1,16 @@
-"""What a night remembers of its suites: their results, the statuses of the jobs' pages, and the tests' warnings."""
+"""What a night remembers of its suites: their results, the jobs' pages and ports, the timers, and the warnings."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 
-from nomad_testkit.baseline.record import FINDINGS, JOBS, SUITES, Group, Record, Value
+from nomad_testkit.baseline.record import FINDINGS, JOBS, REACH, SUITES, TIMERS, Group, Record, Value
 from nomad_testkit.baseline.sources.findings import facts_of
 from nomad_testkit.baseline.wording import safe_key
 from nomad_testkit.files.formats import FORMAT, numbered
+from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.result import JOB, PASSED, Result
 
@@ -21,7 +22,10 @@ def suite_record(report: RunReport, results: Sequence[Result] = ()) -> Record:
         pages |= {safe_key(f"{event.job}: {page}"): status for page, status in event.statuses.items() if status}
     entries = [entry for test in report.tests if test.bundled_module != "test_audit" for entry in test.findings]
     warnings = [(entry["rule"], entry["found"]) for entry in entries if entry["status"] == "warning"]
-    return Record({SUITES: Group({JOBS: pages, FINDINGS: facts_of(warnings)})}, results=results)
+    sections = {JOBS: pages, FINDINGS: facts_of(warnings)}
+    sections[REACH] = {port: is_reached for event in report.jobs for port, is_reached in event.reached.items()}
+    sections |= {name: json.loads(text) for test in report.tests for name, text in test.properties if name == TIMERS}
+    return Record({SUITES: Group(sections)}, results=results)
 
 
 def with_suites(cluster: Record, suites: Record) -> Record:
@@ -40,9 +44,17 @@ def suites_in(record: Record) -> Record | None:
     return Record({SUITES: Group({**sections, JOBS: pages})}, results=(*record.results, *jobs))
 
 
-def as_text(suites: Record) -> str:
-    """Return it for the tags of an AMI."""
-    return json.dumps(numbered(suites.describe()), separators=(",", ":"))
+def as_text(suites: Record, inputs: Inputs | None = None) -> str:
+    """Return it for the tags of an AMI, with what git does not know of its configuration."""
+    return json.dumps(numbered({**suites.describe(), "inputs": inputs and asdict(inputs)}), separators=(",", ":"))
+
+
+def inputs_in(text: str) -> Inputs | None:
+    """Read the inputs in the result of `as_text`."""
+    try:
+        return Inputs(**json.loads(text)["inputs"])
+    except (KeyError, TypeError, ValueError):
+        return None
 
 
 def from_text(text: str) -> Record | None:

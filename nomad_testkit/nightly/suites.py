@@ -43,8 +43,8 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
         options += ami_options("ami", built.amis)
     if not (start.is_given or request.suites):  # nobody asked for it, and a single server cannot be rolled
         options.append("--nomad-may-skip=rollout")
-    # With one server the rollout is skipped, and a worker for it would only cost its start.
-    if start and "rollout" in plan.suites and len(plan.suites) > 1 and project.settings.servers != 1:
+    # With one server only a configuration is upgraded, and otherwise a worker would only cost its start.
+    if start and "rollout" in plan.suites and len(plan.suites) > 1 and (start.example or project.settings.servers != 1):
         if reason := _why_in_turn(project, plan):
             progress(f"the rollout runs before the other suites: {reason}")
         else:
@@ -70,10 +70,8 @@ def plan_options(plan: Plan) -> list[str]:
 
 def start_options(start: Start) -> list[str]:
     """Return what a rollout starts from, unless the settings say it."""
-    if start.is_given:
-        return []
-    options = ami_options("from-ami", start.amis)
-    if start.example:
+    options = [] if start.is_given else ami_options("from-ami", start.amis)
+    if start.example and not start.is_example_given:
         options.append(f"--nomad-from-infrastructure={start.example}")
     return options
 

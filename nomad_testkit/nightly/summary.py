@@ -63,6 +63,7 @@ def report_of(night: Night) -> RunReport:
         tests=(*report.tests, *steps),
         notes=tuple(notes(night)),
         culprit=tuple(night.investigation.lines()) if night.investigation else (),
+        differences=tuple(news.all_change_lines(night.verdict)) if night.verdict else (),
         news=tuple(news.news_lines(night.verdict, report, night.built)) if night.verdict and night.built else (),
     )
 

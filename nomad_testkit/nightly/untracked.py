@@ -5,36 +5,39 @@ A copy lists them instead. A later night borrows them from its own checkout, and
 
 from __future__ import annotations
 
+import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from nomad_testkit import programs
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.files.git import git, is_likely_secret, repository_of
+from nomad_testkit.files.state import state_path
 from nomad_testkit.provision.terraform.workspace import _left_out
 from nomad_testkit.results.values import digest
 
-_LIKELY_SECRET = ("*.tfvars", "*.tfvars.json", "*.env", ".env*", "*.pem", "*.key", "id_*", "*credentials")
-"""What counts as untracked outside of a git repository."""
 _READ_UNASKED = (".tf", ".tofu", ".tfvars", ".tf.json", ".tofu.json", ".tfvars.json")
 
 
-def copy_tracked(top: Path, copy: Path) -> dict[str, str]:
-    """Copy a directory, and return the files left out; those that Terraform may read have a checksum. Raise OSError."""
+def copy_tracked(top: Path, parts: Iterable[Path], copy: Path) -> dict[str, str]:
+    """Copy some files and directories of `top`, and return the files left out. Raise OSError.
+
+    Those that Terraform may read have a checksum.
+    """
     tracked, withheld = _tracked_files(top), []
 
     def is_tracked(file: Path) -> bool:
         if tracked is None:
-            return not any(file.match(pattern) for pattern in _LIKELY_SECRET)
+            return not is_likely_secret(file)
         return file.resolve() in tracked
 
-    def copy_file(source: str, destination: str) -> None:
-        if is_tracked(Path(source)):
-            shutil.copy2(source, destination)
+    for file in {file for part in parts for file in files_in(part)}:
+        place = copy / file.relative_to(top)
+        place.parent.mkdir(parents=True, exist_ok=True)
+        if is_tracked(file):
+            shutil.copy2(file, place)
         else:
-            withheld.append(Path(source).relative_to(top))
-
-    shutil.copytree(top, copy, ignore=_left_out, copy_function=copy_file)
+            withheld.append(file.relative_to(top))
     sources = [
         file for file in (*copy.rglob("*"), *(top / name for name in withheld)) if file.name.endswith(_READ_UNASKED)
     ]
@@ -46,10 +49,20 @@ def copy_tracked(top: Path, copy: Path) -> dict[str, str]:
     return checksums
 
 
+def files_in(path: Path) -> Iterator[Path]:
+    """Yield a file, or the files of a directory that a run would copy."""
+    if path.is_file():
+        yield path
+    elif path.is_dir() and path != state_path().resolve():  # CI may keep the state directory in its checkout
+        names = sorted(entry.name for entry in path.iterdir())
+        left_out = _left_out(str(path), names)
+        yield from (file for name in names if name not in left_out for file in files_in(path / name))
+
+
 def borrow(withheld: Mapping[str, str], top: Path, copy: Path) -> list[str]:
     """Link the files that a copy is missing to today's in `top`, and list those that have changed. Raise OSError."""
     for name in withheld:
-        if (top / name).exists():
+        if (top / name).exists() and not os.path.lexists(copy / name):
             (copy / name).parent.mkdir(parents=True, exist_ok=True)
             (copy / name).symlink_to(top / name)
     return sorted(name for name, checksum in withheld.items() if checksum and checksum != _checksum(top / name))
@@ -61,12 +74,14 @@ def _checksum(file: Path) -> str:
 
 def _tracked_files(folder: Path) -> set[Path] | None:
     """Return the files of the repository that has a directory; None outside of one."""
-    # As root in CI, git would refuse a checkout that another user owns.
-    git = ["git", "-c", "safe.directory=*", "-c", "core.fsmonitor=false", "-C"]
+    if (top := repository_of(folder)) is None:
+        return None
     try:
-        top = programs.run(*git, str(folder), "rev-parse", "--show-toplevel").removesuffix("\n")
-        listed = programs.run(*git, top, "ls-files", "-z", "--recurse-submodules")
+        return {top / name for name in git(top, "ls-files", "-z", "--recurse-submodules").split("\0") if name}
     except TestkitError:
-        is_repository = any((place / ".git").exists() for place in (folder, *folder.parents))
-        return set() if is_repository else None
-    return {Path(top, name) for name in listed.split("\0") if name}
+        return set()
+
+
+def changed_untracked(names: Iterable[str]) -> list[str]:
+    """Return a note for each file that `borrow` has listed."""
+    return [f"the untracked {name} has changed; the rollout has today's on both sides" for name in names]

@@ -26,7 +26,7 @@ from nomad_testkit.substitutions import unused_image
 def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -> Verdict:
     """Judge a night by the report of its suites."""
     earlier = built.remembered.results if built.remembered else ()
-    results = [*results_of(report.tests), *of_problems(report)]
+    results = [*results_of(report.tests), *of_problems(report), *built.results]
     results += _of_the_session(built, report, results)
     results += _of_the_baseline(project, built, report)
     if "boot" not in plan.whole and plan.example is not None:
@@ -73,5 +73,5 @@ def why_no_rollout(request: Request, project: Project, plan: Plan, built: Built,
             f"no earlier night of {project.name!r} has passed here, or the cache that kept it is lost; "
             "--from-ami names an AMI to start from"
         )
-    rollouts = [test for test in report.tests if test.bundled_module == "test_rollout"]
+    rollouts = [test for test in report.tests if test.bundled_module == "test_rollout"][-1:]
     return "; ".join(dict.fromkeys(test.headline for test in rollouts if test.outcome in ("skipped", "xfailed")))

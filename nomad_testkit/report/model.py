@@ -203,6 +203,8 @@ class RunReport:
     """The subjects of the tests that a whole night has."""
     failures: tuple[Result, ...] | None = None
     """Those of a night's verdict; None outside a night."""
+    differences: tuple[str, ...] = ()
+    """All that has changed since the last good night, and does not fail."""
 
     def count(self, *outcomes: Outcome) -> int:
         """Return the number of tests with these outcomes."""

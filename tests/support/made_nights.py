@@ -13,11 +13,12 @@ from moto_account import launch, moto_account
 
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.build import BuiltAmi, keep_image
+from nomad_testkit.amis.inspection.difference import AmiDiff, FileChange
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import Group, Record, read_record, write_record
 from nomad_testkit.events import JobEvent
-from nomad_testkit.nightly import preflight, session, suites
+from nomad_testkit.nightly import differences, preflight, session, suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.results.of_events import of_job
@@ -51,6 +52,8 @@ class Nights:
         self.old_jobs = {"api": "works"}
         self.tests: list[TestRecord] = []
         """Further tests of the next nights."""
+        self.files: tuple[FileChange, ...] = ()
+        """How the AMIs differ."""
         self.example = "nomad-consul-colocated-cluster"
 
     def amis(self) -> set[str]:
@@ -137,6 +140,8 @@ def made_nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nig
         monkeypatch.setattr(Recipe, "validate", lambda *_, **__: None)
         monkeypatch.setattr(suites, "run_session", made.run_session)
         # Unit tests have no Terraform, and download none.
-        monkeypatch.setattr(preflight, "validate_example", lambda *_: None)
+        monkeypatch.setattr(preflight, "validate_example", lambda *_: {})
+        monkeypatch.setattr(differences, "open_target", lambda *_, **__: nullcontext())
+        monkeypatch.setattr(differences, "diff_amis", lambda _, old, new, **__: AmiDiff(old, new, files=made.files))
         monkeypatch.setattr(TerraformExample, "preflight", lambda *_: None)
         yield made

@@ -29,21 +29,28 @@ def shown_name(change: Change) -> str:
     return f"{name} in the AMI {change.role}" if change.role else name
 
 
-def change_lines(change: Change, difference: Difference) -> list[str]:
-    """Return a line for a change, then its changed lines. They contain no secret. Raise OSError."""
+def described_change(change: Change, difference: Difference) -> list[described.Change | described.FileChange]:
+    """Describe a change; a package is followed by its changed settings. They contain no secret. Raise OSError."""
     if change.versions is not None:
-        lines = [str(described.Change(f"package {change.name}", *change.versions))]
-        for path in sorted(change.paths):
-            found = _file_change(path, difference) if path.startswith("/etc/") or "/systemd/" in path else None
-            if found and found.lines:
-                lines += [f"    {found}", *(f"        {line}" for line in found.lines)]
-    elif change.name == STORAGE:
-        lines = [f"~ {STORAGE} (container images)"]
-    else:
-        found = _file_change(change.name, difference) or described.FileChange(redact(change.name), "changed")
-        if others := len(change.paths - {change.name}):
-            found = replace(found, details=(*found.details, f"with {others} more files"))
-        lines = [str(found), *(f"    {line}" for line in found.lines)]
+        paths = [path for path in sorted(change.paths) if path.startswith("/etc/") or "/systemd/" in path]
+        files = [found for path in paths if (found := _file_change(path, difference)) and found.lines]
+        return [described.Change(change.name, *change.versions), *files]
+    if change.name == STORAGE:
+        return [described.FileChange(STORAGE, "changed", ("container images",))]
+    found = _file_change(change.name, difference) or described.FileChange(redact(change.name), "changed")
+    if others := len(change.paths - {change.name}):
+        found = replace(found, details=(*found.details, f"with {others} more files"))
+    return [found]
+
+
+def change_lines(change: Change, difference: Difference) -> list[str]:
+    """Return a line for a change, then its changed lines. Raise OSError."""
+    lines, indent = [], "    " if change.is_package else ""
+    for one in described_change(change, difference):
+        if isinstance(one, described.Change):
+            lines.append(str(replace(one, name=f"package {one.name}")))
+        else:
+            lines += [f"{indent}{one}", *(f"{indent}    {line}" for line in one.lines)]
     if change.role:
         lines[0] += f" in the AMI {change.role}"
     return [described.printable(line) for line in lines]

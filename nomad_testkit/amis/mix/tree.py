@@ -133,7 +133,7 @@ def same_content(old: Tree, new: Tree, path: str) -> bool:
     """Compare a path that both trees have. Times prove nothing: a reproducible build gives all files the same."""
     if old.entries[path].size != new.entries[path].size:
         return False
-    if not old.entries[path].size:
+    if not old.entries[path].size or old.place(path).samefile(new.place(path)):  # stored AMIs share files
         return True
     with old.place(path).open("rb") as first, new.place(path).open("rb") as second:
         while block := first.read(_BLOCK):

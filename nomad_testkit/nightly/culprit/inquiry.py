@@ -9,8 +9,9 @@ from dataclasses import dataclass, replace
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.nightly.culprit.bisection import bisect
 from nomad_testkit.nightly.culprit.investigation import Investigation
+from nomad_testkit.nightly.culprit.of_hunks import HunkSearch
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
-from nomad_testkit.nightly.culprit.symptom import Symptom, symptoms
+from nomad_testkit.nightly.culprit.symptom import Key, Symptom, symptoms
 from nomad_testkit.nightly.culprit.trials import Bench, Trials
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
@@ -28,6 +29,8 @@ class Inquiry:
     why_no_mixes: str = ""
     repository: Callable[[], Sequence[str]] = tuple
     """Returns what has changed besides the AMIs."""
+    of_hunks: HunkSearch | None = None
+    """None unless the configuration has changed, and can be mixed."""
 
     def run(self) -> Investigation:
         """Investigate the failures until one has an explanation. Trouble with that is a result, too."""
@@ -69,7 +72,7 @@ class Inquiry:
         known = old.keys or frozenset()
         # A deployment ends at its first failure, whereas a test may report several.
         if old.is_same and (symptom.in_setup or symptom.keys <= known):
-            return self._outside()
+            return self._outside(bench, known)
         if old.keys is None or (known and symptom.in_setup):
             sentence = f"No culprit is proven: the test does not run with {old_name} either: {old.why}"
             return Investigation("inconclusive", sentence, tuple(self.repository()))
@@ -79,10 +82,12 @@ class Inquiry:
             return Investigation("inconclusive", f"No culprit is proven: {new_name} cannot be tried again: {new.why}")
         keys = (new.keys & symptom.keys) - known
         if not keys and old.is_same:
-            return self._outside()
+            return self._outside(bench, known)
         if not keys:
             second = f"fails otherwise on a second try: {new.why}" if new.keys - known else "passes on a second try."
             return Investigation("not-reproducible", f"The failure is not reproducible: {new_name} {second}")
+        if self.of_hunks and not versions.new:
+            return self.of_hunks.run(self.of_hunks.validated(bench.configured), keys, symptom.text)
         if self.why_no_mixes:
             sentence = f"The cause is in {new_name}: it fails again, and {old_name} does not; {self.why_no_mixes}."
             return Investigation("reproducible", sentence, tuple(self.repository()))
@@ -93,8 +98,17 @@ class Inquiry:
             result = replace(result, details=(*result.details, *more))
         return result
 
-    def _outside(self) -> Investigation:
+    def _outside(self, bench: Bench, known: frozenset[Key]) -> Investigation:
+        """Go on with the configuration, since the old version has the `known` failures too."""
         versions = self.trials.versions
+        if self.of_hunks and versions.new:
+            old = self.of_hunks.old(bench.configured)
+            if old.keys is not None and (keys := (known & bench.symptom.keys) - old.keys):
+                return self.of_hunks.run(self.of_hunks.validated(bench.configured), keys, bench.symptom.text)
+            if old.is_same:
+                both = f"{versions.old_name} with its own configuration"
+                sentence = f"The cause is in the settings or outside: {both} fails in the same way now."
+                return Investigation("outside", sentence, tuple(self.repository()))
         place = "in Terraform, user data, jobs or outside" if versions.new else "in vendors' images, jobs or outside"
         sentence = f"The cause is {place}: {versions.old_name} fails in the same way now."
         return Investigation("outside", sentence, tuple(self.repository()))

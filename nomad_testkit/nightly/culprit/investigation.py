@@ -21,12 +21,12 @@ class Investigation:
     details: tuple[str, ...] = ()
     """The changed lines of the culprits, the suspects, or what has changed in the repository."""
     culprits: tuple[str, ...] = ()
-    """Paths and package names that are proven in both directions."""
+    """Paths, package names and ``PATH:LINE`` of hunks that are proven in both directions."""
     suspects: tuple[str, ...] = ()
     test: str = ""
     """The node id of the test that the trials ran."""
     changes: int | None = None
-    """How many there are between the AMIs; None if they were not compared."""
+    """How many there are between the AMIs or configurations; None if they were not compared."""
     trials: tuple[Tried, ...] = ()
     seconds: float = 0.0
 
@@ -36,7 +36,8 @@ class Investigation:
             return [self.sentence, *self.details]
         trials = f"{len(self.trials)} trial{'' if len(self.trials) == 1 else 's'}"
         among = "" if self.changes is None else f" among {self.changes} changes"
-        effort = f"{trials}{among} took {format_duration(self.seconds)}; the test is {short(self.test)}."
+        test = f"; the test is {short(self.test)}" if self.test else ""
+        effort = f"{trials}{among} took {format_duration(self.seconds)}{test}."
         return [self.sentence, *self.details, effort]
 
     def describe(self) -> dict[str, Any]:

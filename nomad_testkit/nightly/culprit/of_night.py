@@ -5,11 +5,15 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
+from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.events import Progress
 from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.culprit.hunks import Hunks
 from nomad_testkit.nightly.culprit.inquiry import Inquiry
 from nomad_testkit.nightly.culprit.investigation import Investigation
+from nomad_testkit.nightly.culprit.of_hunks import HunkSearch
+from nomad_testkit.nightly.culprit.quick_trials import QuickTrials
 from nomad_testkit.nightly.culprit.repository import changes_since
 from nomad_testkit.nightly.culprit.session import workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
@@ -30,7 +34,12 @@ DEFAULT_SECONDS = 600.0
 
 
 def investigate(
-    request: Request, project: Project, plan: Plan, built: Built, report: RunReport, progress: Progress
+    request: Request,
+    project: Project,
+    plan: Plan,
+    built: Built,
+    report: RunReport,
+    progress: Progress,
 ) -> Investigation | None:
     """Search for the cause of a red night. Return None if that is turned off, or if there is nothing to compare with.
 
@@ -41,7 +50,8 @@ def investigate(
     if seconds is None:
         seconds = DEFAULT_SECONDS if is_embedded else 0.0
     gate = Gate(built.remembered.results if built.remembered else (), project.acceptances)
-    if not (seconds and built.start and symptoms(report, gate)):
+    failures = [*gate.failures(*report.tests), *gate.unaccepted(built.results)]
+    if not (seconds and built.start and failures):
         return None
     repository = partial(changes_since, built.commit, Path.cwd(), artifacts=project.places.artifacts)
     versions = _versions(project, built)
@@ -65,9 +75,25 @@ def investigate(
             if built.baseline:
                 options.append(f"--nomad-baseline={built.baseline}")
             trials = Trials(space, versions, options, project.settings.timeout, Deadline.after(seconds), gate)
-            return Inquiry(trials, report, smallest(plan.example, project.settings), why_no_mixes, repository).run()
-    except TestkitError as error:
+            of_hunks = _hunk_search(project, plan, built, trials) if is_embedded else None
+            tonight = read_record(project.places.baseline) if project.places.baseline.exists() else None
+            if of_hunks and (found := QuickTrials(of_hunks, built, tonight, project.recipes).investigate(failures)):
+                return found
+            if not symptoms(report, gate):
+                return None
+            size = smallest(plan.example, project.settings)
+            return Inquiry(trials, report, size, why_no_mixes, repository, of_hunks).run()
+    except (TestkitError, OSError) as error:
         return Investigation("inconclusive", redact(f"No culprit is proven: the search failed: {headline(error)}"))
+
+
+def _hunk_search(project: Project, plan: Plan, built: Built, trials: Trials) -> HunkSearch | None:
+    if not (built.start.example and built.copy and plan.example):
+        return None
+    hunks = Hunks.between(built.start.example, plan.example.folder, built.copy)
+    if hunks is None or not hunks.every:
+        return None
+    return HunkSearch(hunks, trials, project.settings, built.commit)
 
 
 def _versions(project: Project, built: Built) -> Versions | None:
@@ -78,7 +104,8 @@ def _versions(project: Project, built: Built) -> Versions | None:
             return None
         return Versions({}, {}, f"{earlier} configuration", "tonight's configuration", start.example)
     # One AMI for all hosts may have become a set.
-    old = {role: start.amis.get(role) or start.amis.get("", "") for role in built.amis}
+    amis = start.amis or built.amis  # only the configuration may have changed
+    old = {role: amis.get(role) or amis.get("", "") for role in built.amis}
     if not all(old.values()):
         return None
     noun = "AMI" if len(old) == 1 else "set of AMIs"

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.programs import run
+from nomad_testkit.files.git import git
+from nomad_testkit.nightly.culprit.hunks import Edit
 from nomad_testkit.redaction import redact
 
-_GIT_SECONDS = 20.0
 _MOST = 30
 _BY_PRODUCTS = {"__pycache__", ".terraform", "nomad-testkit.tar.zst", "nomad-testkit.unpacked"}
 """What Python, Terraform and the bundled workflows leave in a checkout."""
@@ -25,14 +25,11 @@ def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
         return ["The commit of the last good night is unknown."]
     since = found[0]
 
-    def git(*arguments: str) -> str:
-        return run("git", "--no-optional-locks", *arguments, cwd=folder, seconds=_GIT_SECONDS)
-
     def entries(command: str, *arguments: str) -> list[str]:
-        return [entry for entry in git(command, "-z", *arguments).split("\0") if entry]
+        return [entry for entry in git(folder, command, "-z", *arguments).split("\0") if entry]
 
     try:
-        top = git("rev-parse", "--show-toplevel").removesuffix("\n")
+        top = git(folder, "rev-parse", "--show-toplevel").removesuffix("\n")
         commits = entries("log", "--format=%h %s", f"{since}..HEAD", "--")
         committed = entries("diff", "--name-only", "--no-relative", since, "HEAD", "--")
         # Not `git diff`, which would rewrite the index, under sudo as root's.
@@ -54,6 +51,28 @@ def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
         *_listed(f"Commits since the last good night ({since[:12]}):", commits),
         *_listed("Files changed since the last good night:", files),
     ]
+
+
+def commit_of_edit(edit: Edit, top: Path, since: str) -> str:
+    """Return the last commit since another that has added or removed a line of an edit; empty if git cannot tell."""
+    found = re.match(r"[0-9a-f]{7,64}", since)
+    signed = {f"+{line.rstrip()}" for line in edit.added if line not in edit.removed}
+    signed |= {f"-{line.rstrip()}" for line in edit.removed if line not in edit.added}
+    wanted = max(
+        sorted(signed), key=lambda line: (line.startswith("+") and len(line.split()) > 2, len(line)), default=""
+    )
+    options = ["--patch", "--unified=0", "--no-color", "--no-ext-diff", "--format=%x00%h %s"]
+    try:
+        log = git(top, "log", *options, f"{found[0]}..HEAD", "--", f":(literal){edit.path}") if found else None
+    except TestkitError:
+        log = None
+    if log is None or not wanted:
+        return ""
+    for entry in log.split("\0")[1:]:
+        title, *patch = map(str.rstrip, entry.split("\n"))
+        if wanted in patch:
+            return redact(f"commit {title}")
+    return "uncommitted"
 
 
 def _is_by_product(top: Path, file: str) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
-from nomad_testkit.results.result import ERROR, FINDING, JOB, Result
+from nomad_testkit.results.result import ERROR, FINDING, JOB, STEP, Result
 from nomad_testkit.results.verdict import judge
 
 Key = tuple[str, str]
@@ -30,6 +30,10 @@ class Gate:
         """Return the failures and losses of some tests."""
         verdict = judge((), results_of(tests), self.earlier, self.acceptances, utc_today())
         return [one for one in verdict.failures if one.tests]  # all other tests and jobs only seem to be gone
+
+    def unaccepted(self, results: Sequence[Result]) -> Sequence[Result]:
+        """Return the failures among results that no test has."""
+        return judge((), results, (), self.acceptances, utc_today()).failures
 
 
 @dataclass(frozen=True)
@@ -95,7 +99,7 @@ def symptoms(report: RunReport, gate: Gate) -> list[Symptom]:
     of_the_night = {one.id for one in gate.failures(*report.tests)}
     failed = []
     for test in report.tests:
-        failures = [one for one in gate.failures(test) if one.id in of_the_night]
+        failures = [one for one in gate.failures(test) if one.id in of_the_night and one.kind != STEP]
         if failures and test.reporter in ("", test.nodeid):
             failed.append(Symptom(test, failures, failed_in_setup(test)))
     for symptom in sorted(failed, key=cost):

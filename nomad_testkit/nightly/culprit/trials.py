@@ -85,6 +85,15 @@ class Trials:
     gate: Gate
     log: list[Tried] = field(default_factory=list)
 
+    def note(self, tried: Tried) -> Tried:
+        """Log a trial, and return it."""
+        self.log.append(tried)
+        why = f": {tried.why}" if tried.why and not tried.is_same else ""
+        self.workspace.progress(
+            f"trial {len(self.log)}, {format_duration(tried.seconds)}: {tried.what}: {tried.result}{why}"
+        )
+        return tried
+
     def of(self, symptom: Symptom, size: Sequence[str], ready_seconds: float | None) -> Bench:
         """Return the trials of one test on one size of cluster; the night's cluster was ready in `ready_seconds`."""
         return Bench(self, symptom, size, ready_seconds)
@@ -117,11 +126,14 @@ class Bench:
             tried = self._run(versions.old_name, infrastructure_options(versions.old_example))
         else:
             tried = self._run(versions.old_name, ami_options("ami", versions.old))
+        self._set_limits(tried)
+        return tried
+
+    def _set_limits(self, tried: Tried) -> None:
         if tried.keys is not None:
             self._sound_seconds, self.ready_seconds = tried.seconds, tried.ready_seconds or tried.seconds
         if tried.result == "passes" and not self.symptom.in_setup:
             self._longest_wait = max(_LEAST_TIMEOUT, _PATIENCE * tried.call_seconds)
-        return tried
 
     def new(self) -> Tried:
         """Try the new version again."""
@@ -145,7 +157,18 @@ class Bench:
         """Try the new AMIs without some changes."""
         return self._mixed(f"{self.trials.versions.new_name} without {_named(changes)}", changes, is_added=False)
 
-    def _mixed(self, what: str, changes: Collection[Change], *, is_added: bool) -> Tried:
+    def configured(self, what: str, directory: Path) -> Tried:
+        """Try another configuration with the old AMIs."""
+        options = infrastructure_options(directory)
+        if self.old_needs_mix:
+            tried = self._mixed(what, (), *options, is_added=True)
+        else:
+            tried = self._run(what, [*ami_options("ami", self.trials.versions.old), *options])
+        if tried.result == "passes" and self._longest_wait is None:
+            self._set_limits(tried)
+        return tried
+
+    def _mixed(self, what: str, changes: Collection[Change], *options: str, is_added: bool) -> Tried:
         versions, mixes = self.trials.versions, {}
         with self.trials.workspace.trial_folder() as folder:
             for number, (role, difference) in enumerate(versions.differences.items()):
@@ -154,7 +177,7 @@ class Bench:
                 write_layer(layer, below, source, [change for change in changes if change.role == role])
                 mixes[role] = Mix(imported.new_ami_id(), layer, (versions.old if is_added else versions.new)[role])
             amis = {role: mix.ami_id for role, mix in mixes.items()}
-            return self._run(what, ami_options("ami", amis), list(mixes.values()))
+            return self._run(what, [*ami_options("ami", amis), *options], list(mixes.values()))
 
     def _run(self, what: str, subject: Sequence[str], mixes: Sequence[Mix] = ()) -> Tried:
         trials, symptom, began = self.trials, self.symptom, time.monotonic()
@@ -175,13 +198,7 @@ class Bench:
         if ended.report is None and trials.deadline.passed:
             raise OutOfTimeError
         what += " on the smallest cluster" if self.size else ""
-        tried = replace(_judged(what, ended, symptom, trials.gate), seconds=time.monotonic() - began)
-        trials.log.append(tried)
-        why = f": {tried.why}" if tried.why and not tried.is_same else ""
-        trials.workspace.progress(
-            f"trial {len(trials.log)}, {format_duration(tried.seconds)}: {what}: {tried.result}{why}"
-        )
-        return tried
+        return trials.note(replace(_judged(what, ended, symptom, trials.gate), seconds=time.monotonic() - began))
 
     def _limits(self) -> tuple[float, float]:
         """Return the time for a deployment and for a whole trial: one that hangs must leave time for the others."""

@@ -1,0 +1,105 @@
+"""Say what a search has proven."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from nomad_testkit.nightly.culprit.investigation import Investigation
+from nomad_testkit.nightly.culprit.search import End, Found
+from nomad_testkit.nightly.culprit.symptom import Key
+from nomad_testkit.nightly.culprit.trials import Tried
+
+T = TypeVar("T", bound=Hashable)
+
+_MOST_SUSPECTS = 20
+
+
+@dataclass(frozen=True)
+class Wording(Generic[T]):
+    """How to speak of two versions, and of the changes between them."""
+
+    old_name: str
+    new_name: str
+    name: Callable[[T], str]
+    """For scripts."""
+    shown: Callable[[T], str]
+    """For a sentence."""
+    lines: Callable[[T], list[str]]
+    """A title, and then the changed lines."""
+    elsewhere: str
+    """What else a failure may depend on."""
+
+
+def conclusion(
+    found: Found[T], wording: Wording[T], last: Tried, known: frozenset[Key] | None, changes: int
+) -> Investigation:
+    """Describe a search among so many changes; `known` are the old version's failures, if others are worth a word."""
+    proven, sufficient = _joined(found.proven), _joined(found.sufficient)
+    details = [line for one in (*proven, *sufficient) for line in wording.lines(one)]
+    sentences = [_proof(found.proven, wording)] if proven else []
+    if sufficient:
+        sentences.append(f"{_sets(found.sufficient, wording)} makes {wording.old_name} fail in the same way.")
+    if found.end is not End.SOLVED:
+        sentences.append(_why_open(found, wording, last.why))
+    elif known is not None and (last.keys or frozenset()) - known:
+        sentences.append(f"Without that, {wording.new_name} fails otherwise: {last.why}")
+    if found.suspects:
+        details.append("Suspects, the likely ones first:")
+        details += [f"  {wording.lines(one)[0]}" for one in found.suspects[:_MOST_SUSPECTS]]
+        if len(found.suspects) > _MOST_SUSPECTS:
+            details.append(f"  and {len(found.suspects) - _MOST_SUSPECTS} more")
+
+    suspects = _names(wording, [*sufficient, *found.suspects])
+    if proven:
+        sentence, details = sentences[0], [*details, *sentences[1:]]
+    else:
+        sentence = f"No culprit is proven: {' '.join(sentences)}"
+    return Investigation(
+        "culprit" if proven else "suspects" if suspects else "inconclusive",
+        sentence,
+        tuple(details),
+        culprits=_names(wording, proven),
+        suspects=suspects,
+        changes=changes,
+    )
+
+
+def _proof(sets: Sequence[Sequence[T]], wording: Wording[T]) -> str:
+    if len(sets) > 1:
+        subject, each, every = f"The culprits are {_sets(sets, wording, 'and')}", "each", "them"
+    elif len(sets[0]) > 1:
+        subject, each, every = f"The culprits are {_sets(sets, wording)}", "them", "them"
+    else:
+        subject, each, every = f"The culprit is {_sets(sets, wording)}", "it", "it"
+    return (
+        f"{subject}: {wording.old_name} with {each} fails in the same way, "
+        f"and {wording.new_name} without {every} does not."
+    )
+
+
+def _why_open(found: Found[T], wording: Wording[T], last_why: str) -> str:
+    subject = "Another failure of the test remains, and the" if found.proven else "The" if found.sufficient else "the"
+    if found.end is End.UNRESOLVED:
+        return f"{subject} trial of {wording.new_name} without that is unresolved: {last_why}"
+    if found.end is End.UNEXPLAINED:
+        return (
+            f"{subject} other changed files together do not cause it; "
+            f"it may come and go, or depend {wording.elsewhere}."
+        )
+    if not found.suspects:
+        return f"{subject} time limit ended before the trial of {wording.new_name} without that."
+    return f"{subject} time limit ended with {len(found.suspects)} suspect{'' if len(found.suspects) == 1 else 's'}."
+
+
+def _sets(sets: Iterable[Sequence[T]], wording: Wording[T], conjunction: str = "or") -> str:
+    return f" {conjunction} ".join(" together with ".join(map(wording.shown, changes)) for changes in sets)
+
+
+def _joined(sets: Iterable[Sequence[T]]) -> list[T]:
+    return [change for changes in sets for change in changes]
+
+
+def _names(wording: Wording[T], changes: Iterable[T]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(wording.name(change) for change in changes))

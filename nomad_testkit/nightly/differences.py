@@ -1,0 +1,72 @@
+"""The differences that need no cluster: those of the AMIs' files, and of the modules' variables and outputs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from nomad_testkit.amis.diff import diff_amis
+from nomad_testkit.amis.inspection.difference import Change, FileChange, printable
+from nomad_testkit.amis.mix import changes
+from nomad_testkit.amis.mix.listing import lasting_changes
+from nomad_testkit.amis.mix.shown import described_change
+from nomad_testkit.baseline.difference import Difference
+from nomad_testkit.baseline.record import THE_AMI, Value
+from nomad_testkit.errors import TestkitError, headline
+from nomad_testkit.events import Progress
+from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.preflight import Plan
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.provision.terraform.config.interface import compare_interfaces
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.stored import Inputs, project_top
+from nomad_testkit.redaction import redact
+from nomad_testkit.targets import open_target
+from nomad_testkit.targets.embedded.imported import ROOT, imported_image
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+
+def with_differences(project: Project, plan: Plan, built: Built, progress: Progress) -> Built:
+    """Return `built` with these differences among its results. Raise TestkitError."""
+    found, not_compared = [], []
+    if (old := built.start.example) and isinstance(plan.example, TerraformExample) and not project.overrides_example:
+        found += interface_differences(old, plan.example.folder)
+    for role, new in built.amis.items():
+        group = f"{THE_AMI} {role}".strip()
+        earlier = built.start.amis.get(role) or built.start.amis.get("")
+        try:
+            if earlier and earlier != new:
+                found += [_as_difference(group, one) for one in _of_amis(project, plan, earlier, new, progress)]
+        except (TestkitError, OSError) as error:
+            not_compared.append(redact(f"the files of {earlier} and {new}: {headline(error)}"))
+    return replace(built, results=[*built.results, *(one.result() for one in found)], not_compared=not_compared)
+
+
+def interface_differences(old: Path, new: Path) -> list[Difference]:
+    """Compare what two versions of a project offer their callers. Raise UsageError."""
+    if Inputs.read(old):
+        return list(compare_interfaces(old, project_top(old), new, project_top(new)))
+    # Of any other copy, only the root module is known to have the same place in its repository.
+    return list(compare_interfaces(old, old.resolve(), new, new.resolve()))
+
+
+def _of_amis(project: Project, plan: Plan, old: str, new: str, progress: Progress) -> Sequence[Change | FileChange]:
+    settings = project.settings
+    if settings.target == EmbeddedTarget.name and (before := imported_image(old)) and (now := imported_image(new)):
+        trees = changes.Difference.between(before.folder.resolve() / ROOT, now.folder.resolve() / ROOT)
+        return [one for change in lasting_changes(trees) for one in described_change(change, trees)]
+    user = plan.example.ssh_user if plan.example else settings.var.get("ssh_user", "admin")
+    with open_target(settings, progress=progress) as target:
+        found = diff_amis(settings, old, new, target=target, progress=progress, ssh_user=user)
+    return [*found.packages, *found.files]
+
+
+def _as_difference(group: str, change: Change | FileChange) -> Difference:
+    if isinstance(change, Change):
+        return Difference(group, "packages", printable(change.name), change.old, change.new, is_loss=False)
+    states: dict[str, tuple[Value, Value]] = {"added": (None, True), "removed": (True, None), "changed": (True, True)}
+    detail = printable("; ".join([*change.details, *change.lines]))
+    return Difference(
+        group, "image files", printable(change.path), *states[change.change], is_loss=False, detail=detail
+    )
