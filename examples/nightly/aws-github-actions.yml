@@ -47,7 +47,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # a red night lists the commits since the last good one
+          fetch-depth: 0 # a night needs the commits since the last good one
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:

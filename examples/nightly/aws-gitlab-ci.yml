@@ -15,7 +15,7 @@
   variables:
     # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
     TOOLS: ""
-    GIT_DEPTH: "0" # a red night lists the commits since the last good one
+    GIT_DEPTH: "0" # a night needs the commits since the last good one
     # boto3 takes the role AWS_ROLE_ARN, a variable of the project, with the token in this file.
     AWS_WEB_IDENTITY_TOKEN_FILE: /run/aws-id-token
     AWS_ROLE_SESSION_NAME: nomad-nightly-$CI_PIPELINE_ID

@@ -13,7 +13,7 @@ nomad-embedded:
   variables:
     # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
     TOOLS: ""
-    GIT_DEPTH: "0" # a red night lists the commits since the last good one
+    GIT_DEPTH: "0" # a night needs the commits since the last good one
     # Agents, images, the history and the kept AMIs. Only root can keep their files' owners, hence one archive.
     # Beside the checkout, which is on a volume: a host's overlay cannot be stacked on the container's.
     KEPT: ${CI_PROJECT_DIR}.nomad-testkit

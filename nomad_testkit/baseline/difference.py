@@ -12,9 +12,8 @@ from nomad_testkit.baseline.sources.host import INHERITED
 from nomad_testkit.baseline.wording import in_words
 from nomad_testkit.errors import Cause, CheckFailed
 from nomad_testkit.results.of_errors import with_results
-from nomad_testkit.results.result import FACT, FAILED, FINDING, PASSED, Result
+from nomad_testkit.results.result import FACT, FAILED, FINDING, LOSS_REMEDY, PASSED, Result
 
-REMEDY = "Restore it, or accept the loss if it is intended."
 PROBLEMS = (ERRORS, WARNINGS, FINDINGS)
 _MOST_ALIKE = 3
 """So many facts of one section that are gone or new get a line each; more share one."""
@@ -60,7 +59,7 @@ class Difference:
 
     def cause(self) -> Cause:
         """Return it as the cause of a failure."""
-        return Cause("loss", f"{self.section}: {self.key}", self.group, REMEDY)
+        return Cause("loss", f"{self.section}: {self.key}", self.group, LOSS_REMEDY)
 
     def result(self) -> Result:
         """Return it as a result, which has failed if it is a loss."""
@@ -79,7 +78,7 @@ class Difference:
             subject,
             FAILED if self.is_loss else PASSED,
             cause=f"{_at(self.place)}, {self}",
-            remedy=REMEDY if self.is_loss else "",
+            remedy=LOSS_REMEDY if self.is_loss else "",
             values=(f"{value}, on some hosts" if self.hosts else value,),
             hosts=tuple(self.hosts) or (self.group,),
             is_loss=self.is_loss,
@@ -132,6 +131,6 @@ def require_no_loss(losses: Sequence[Difference], since: str) -> None:
         return
     first, *others = lines(losses)
     more = f" (and {len(others)} more)" if others else ""
-    message = [f"lost since {since}: {first}{more}", *(f"- {line}" for line in others), f"remedy: {REMEDY}"]
+    message = [f"lost since {since}: {first}{more}", *(f"- {line}" for line in others), f"remedy: {LOSS_REMEDY}"]
     error = CheckFailed("\n".join(message)).with_causes([loss.cause() for loss in losses])
     raise with_results(error, [loss.result() for loss in losses])

@@ -22,7 +22,7 @@ from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly.untracked import borrow, copy_tracked
 from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.config.interface import published_modules
-from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, source_files
+from nomad_testkit.provision.terraform.config.module_tree import source_files
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import Settings
@@ -113,9 +113,7 @@ class Configurations:
             check_out(top, commit, copy)
             if not ((copy / inputs.directory).is_dir() and source_files(copy / inputs.directory)):
                 raise TestkitError(f"it has no configuration in {inputs.directory}")
-            withheld = self._withheld(self.folder / night / _UNTRACKED)
-            # Code that is not committed yet is tonight's change.
-            borrow({name: "" for name in withheld if not name.endswith(SUFFIXES)}, top, copy)
+            borrow(self._withheld(self.folder / night / _UNTRACKED), top, copy)
             inputs.write(copy / inputs.directory)
         return copy / inputs.directory
 

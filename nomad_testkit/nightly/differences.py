@@ -32,6 +32,8 @@ def with_differences(project: Project, plan: Plan, built: Built, progress: Progr
     found, not_compared = [], []
     if (old := built.start.example) and isinstance(plan.example, TerraformExample) and not project.overrides_example:
         found += interface_differences(old, plan.example.folder)
+    if built.baseline and not project.places.baseline.exists():
+        not_compared.append("the cluster and its resources: tonight has no record of them")
     for role, new in built.amis.items():
         group = f"{THE_AMI} {role}".strip()
         earlier = built.start.amis.get(role) or built.start.amis.get("")

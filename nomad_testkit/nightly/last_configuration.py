@@ -18,7 +18,6 @@ from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.suite_record import inputs_in
 from nomad_testkit.nightly.untracked import changed_untracked
-from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs, project_top
 from nomad_testkit.redaction import redact
@@ -74,8 +73,10 @@ def _without(built: Built, commit: str, error: TestkitError, *, is_expected: boo
     cause = f"the upgrade is not tested, since the last good configuration is neither stored here nor in git: {why}"
     if not is_expected:  # the night of an earlier release
         return replace(built, notes=[*built.notes, cause])
-    remedy = "Fetch the whole history, as with fetch-depth: 0, or accept this."
-    failure = Result(STEP, "the earlier configuration", FAILED, cause, remedy, (f"the commit {commit} is missing",))
+    remedy, value = "Fetch the whole history, as with fetch-depth: 0.", f"the commit {commit} is missing"
+    if commit.endswith((_NO_COMMIT, _DIRTY)):
+        remedy, value = "Run nights on a commit, or keep the state directory.", "it is in no commit"
+    failure = Result(STEP, "the earlier configuration", FAILED, cause, remedy, (value,))
     return replace(built, results=[*built.results, failure])
 
 
@@ -84,10 +85,7 @@ def commit_of(directory: Path, inputs: Inputs) -> str:
     top = project_top(directory)
     try:
         paths = [f":(literal){part}" for part in parts_of(top, inputs)]
-        status = git(top, "status", "--porcelain", "-z", "--untracked-files=all", "--", *paths).split("\0")
-        is_dirty = any(
-            line.endswith(SUFFIXES) or line[:2] not in ("", "??") for line in status if "/.terraform/" not in line
-        )
+        is_dirty = git(top, "status", "--porcelain", "--untracked-files=no", "--", *paths)
         return git(top, "rev-parse", "HEAD").strip() + (_DIRTY if is_dirty else "")
     except TestkitError:
         return _NO_COMMIT

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from nomad_testkit.audit.result import Entry
     from nomad_testkit.baseline.difference import Difference
     from nomad_testkit.baseline.record import Facts, Record
+    from nomad_testkit.results.acceptances import Accepted
 
 KNOWN = "known warning"
 """The name of a test's property with the rule of a warning that the baseline has too."""
@@ -25,6 +26,7 @@ _LOSS_SECONDS_IN_A_TRIAL = 15.0
 """The night has already shown that the loss lasts."""
 NOT_COMPARED = "not compared"
 _TOLD = ("accepted loss", "changed", NOT_COMPARED)
+_ACCEPTANCES: pytest.StashKey[list[Accepted]] = pytest.StashKey()
 _baseline: pytest.StashKey[Record | None] = pytest.StashKey()
 
 
@@ -38,14 +40,23 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """Refuse unreadable acceptances or baselines, and an unwritable new one, before anything is deployed."""
     if not any(topologies.bundled_module(item.path) for item in session.items):
         return
-    from nomad_testkit.plugin.judging import acceptances_of
-
     try:
         acceptances_of(session.config)
         baseline_of(session.config)
         new_baseline_of(session.config)
     except UsageError as error:
         raise pytest.UsageError(str(error)) from error
+
+
+def acceptances_of(config: pytest.Config) -> list[Accepted]:
+    """Return what the project accepts. Raise UsageError."""
+    from nomad_testkit.results.accepted_file import acceptances_in
+
+    if _ACCEPTANCES not in config.stash:
+        settings = config.stash[SETTINGS]
+        folder = config.invocation_params.dir
+        config.stash[_ACCEPTANCES] = acceptances_in(folder, settings) if isinstance(settings, Settings) else []
+    return config.stash[_ACCEPTANCES]
 
 
 def baseline_of(config: pytest.Config) -> Record | None:

@@ -11,36 +11,24 @@ from nomad_testkit.baseline.record import REACH
 from nomad_testkit.errors import causes_of
 from nomad_testkit.events import CheckEvent, Event, JobEvent
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.baseline_hooks import suite_losses
+from nomad_testkit.plugin.baseline_hooks import acceptances_of, suite_losses
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import shared_failure
 from nomad_testkit.plugin.planning import subject_of
-from nomad_testkit.plugin.session import RESULTS, SETTINGS, is_night, note_results
+from nomad_testkit.plugin.session import RESULTS, is_night, note_results
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.acceptances import Accepted, accepting, utc_today
-from nomad_testkit.results.accepted_file import acceptances_in
 from nomad_testkit.results.of_errors import failures_of
 from nomad_testkit.results.of_events import of_check, of_job
 from nomad_testkit.results.result import DEFECT, ERROR, FAILED, Result
 from nomad_testkit.results.values import located, places_of
-from nomad_testkit.settings import Settings
 
-_ACCEPTANCES = pytest.StashKey[list[Accepted]]()
 _NO_CLUSTER = ("test_it_forms", "test_it_boots_and_joins")
 """The bundled tests whose failure means that there is no cluster, or no host."""
 
 
 class Excused(pytest.skip.Exception):  # type: ignore[misc,name-defined]
     """Skips a test for a reason that says nothing about what is tested, so that a night counts no loss."""
-
-
-def acceptances_of(config: pytest.Config) -> list[Accepted]:
-    """Return what the project accepts. Raise UsageError."""
-    if _ACCEPTANCES not in config.stash:
-        settings = config.stash[SETTINGS]
-        folder = config.invocation_params.dir
-        config.stash[_ACCEPTANCES] = acceptances_in(folder, settings) if isinstance(settings, Settings) else []
-    return config.stash[_ACCEPTANCES]
 
 
 def is_accepted(item: pytest.Item, result: Result) -> bool:

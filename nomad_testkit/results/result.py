@@ -25,6 +25,8 @@ DEFECT = "defect"
 ERROR = "error"
 """A failure of which only the message is known, such as an assertion."""
 
+LOSS_REMEDY = "Restore it, or accept the loss if it is intended."
+
 T = TypeVar("T")
 
 

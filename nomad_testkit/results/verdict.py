@@ -11,6 +11,7 @@ from nomad_testkit.results.result import (
     CHECK,
     FAILED,
     JOB,
+    LOSS_REMEDY,
     NOT_JUDGED,
     TEST,
     WARNED,
@@ -27,7 +28,6 @@ _IN_PART: Outcome = WARNED
 """How a check is remembered that was made on some hosts, and left out on others."""
 _EXPECTED_AGAIN = (TEST, JOB)
 """A test chooses its checks by what the cluster has, so a check is lost only if the test says that it left it out."""
-_REMEDY = "Restore it, or accept the loss if it is intended."
 
 
 @dataclass(frozen=True)
@@ -122,12 +122,12 @@ def _is_expected_again(earlier: Result) -> bool:
 
 def _no_longer_judged(result: Result) -> Result:
     cause = f"{result.kind}s: {result.subject} was judged on the last good night, and is not tonight: {result.cause}"
-    return replace(result, cause=cause, remedy=_REMEDY, values=(NOT_JUDGED,), is_loss=True)
+    return replace(result, cause=cause, remedy=LOSS_REMEDY, values=(NOT_JUDGED,), is_loss=True)
 
 
 def _gone(earlier: Result) -> Result:
     cause = f"{earlier.kind}s: {earlier.subject} passed on the last good night, and is gone"
-    return Result(earlier.kind, earlier.subject, NOT_JUDGED, cause, _REMEDY, (GONE,), is_loss=True)
+    return Result(earlier.kind, earlier.subject, NOT_JUDGED, cause, LOSS_REMEDY, (GONE,), is_loss=True)
 
 
 def _as_failure(objection: Result) -> Result:

@@ -55,7 +55,8 @@ def before(nomad_settings: Settings, pytestconfig: pytest.Config) -> Settings:
 
 
 @pytest.fixture(scope="session")
-def _earlier_configuration(before: Settings) -> None:
+def earlier_configuration(before: Settings) -> None:
+    """Skip the upgrade before anything is deployed."""
     if not before.from_example:
         raise Excused("needs a configuration to start from; see --nomad-from-infrastructure")
 
@@ -106,7 +107,7 @@ def upgrade(change: Change, nomad_cluster: Cluster) -> Upgrade:
 
 
 @pytest.fixture(scope="module")
-def _large_enough(upgrade: Upgrade) -> None:
+def large_enough(upgrade: Upgrade) -> None:
     """Skip the rollout before its jobs are set up."""
     if upgrade.why_too_small:
         pytest.skip(upgrade.why_too_small)
@@ -130,7 +131,7 @@ def accepted(request: pytest.FixtureRequest) -> Acceptance:
     return Acceptance(baseline=baseline_of(request.config), tolerates=partial(tolerates, request.node))
 
 
-@pytest.mark.usefixtures("_earlier_configuration")
+@pytest.mark.usefixtures("earlier_configuration")
 def test_the_upgrade_destroys_nothing(upgrade: Upgrade, request: pytest.FixtureRequest) -> None:
     """If there is a rollout, that applies the plan."""
     try:
@@ -143,7 +144,7 @@ def test_the_upgrade_destroys_nothing(upgrade: Upgrade, request: pytest.FixtureR
     require_none(upgrade.failures)
 
 
-@pytest.mark.usefixtures("_large_enough")
+@pytest.mark.usefixtures("large_enough")
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,

@@ -23,6 +23,10 @@ def test_user_data_installs_a_package(debian: LocalImage, tmp_path: Path) -> Non
     ):
         box.await_user_data()
         assert box.run("hello || tail -n 30 /var/log/cloud-init-output.log") == "Hello, world!\n"
+        download = "cd $(mktemp -d) && apt-get -o Acquire::Retries=0 download hello >/dev/null 2>&1; ls"
+        with cloud.closed():
+            assert box.run(download) == ""
+        assert "hello" in box.run(download)
         # Names of AWS still lead to the cloud.
         assert box.run("getent hosts checkip.amazonaws.com").split()[0] == "172.31.255.1"
         with socket.create_server(("", 0)) as listener:

@@ -363,6 +363,30 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("baseline/renaming.py", "baseline_comparison"): [
         ("renamed_units", "new.definitions[other] == definition", "True")
     ],
+    ("baseline/views/network.py", "cloud_grants"): [
+        ("compare_ports", " or (is_inbound and _is_world(peer))", ""),
+        ("_open_for", "max(wider)", "min(wider)"),
+        ("_denied", "reversed(entries)", "entries"),
+    ],
+    ("baseline/views/permissions.py", "cloud_grants"): [
+        ("compare_roles", "bool(lost) or is_wide", "bool(lost)"),
+        ("_requests", "in _contexts(statement)", "in ()"),
+    ],
+    ("baseline/views/comparison.py", "cloud_grants"): [("_of_group", "None, True, why", "None, False, why")],
+    ("baseline/views/files.py", "own_files"): [("_successor", "not _IN_PATH.fullmatch(path)", "True")],
+    ("baseline/views/settings.py", "own_files"): [("merged_settings", "value != in_force", "False")],
+    ("provision/terraform/changes/plan_verdict.py", "plan_verdict"): [
+        ("_fatal_losses", "< _USUAL_SERVERS", "< 0"),
+        ("renewals", "issuperset", "intersection"),
+    ],
+    ("provision/terraform/rendered/attributes.py", "rendered"): [
+        ("Attributes._private", "word in self._public", "True")
+    ],
+    ("nightly/last_configuration.py", "cli_upgrade"): [
+        ("_without", "not is_expected", "True"),
+        ("with_last_configuration", "tagged and inputs_in(tagged.results)", "None"),
+    ],
+    ("nightly/culprit/of_hunks.py", "culprit_hunks"): [("HunkSearch.run", "needs.with_needed(some)", "some")],
     ("nightly/baselines.py", "cli_gate"): [("find_baseline", " or _in_tags(built)", "")],
     ("nightly/keep.py", "cli_gate"): [("locked_name", "bool(settings.ami or settings.amis)", "True")],
     ("nightly/culprit/symptom.py", "culprit_inquiry"): [("keys_of", "one.kind in _BY_VALUE", "False")],

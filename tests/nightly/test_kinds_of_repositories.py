@@ -50,3 +50,4 @@ def test_the_second_night_rolls_out_from_the_first(
     assert second["from_amis"] == first["amis"]
     assert not set(second["amis"].values()) & set(first["amis"].values())
     assert {"test_rollout", "test_cluster", "test_basics", "test_reboot"} <= passed
+    assert "no rollout" not in str(second["notes"])

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import xml.etree.ElementTree as ET
 from collections.abc import Iterator
@@ -28,6 +29,16 @@ UNITS = r"""for unit in old-name:1d retired:2d; do
       systemctl enable --now "$${unit%:*}"
     done
     """
+CHORE = r"""printf '#!/bin/sh\ntrue\n' | tee /usr/local/bin/chore /usr/local/bin/tool
+    chmod +x /usr/local/bin/*
+    printf '[Service]\nExecStart=/usr/local/bin/chore\n' > /etc/systemd/system/chore.service
+    printf '[Timer]\nOnActiveSec=1d\n[Install]\nWantedBy=timers.target\n' > /etc/systemd/system/chore.timer
+    systemctl enable --now chore.timer
+    : ${var.password}
+    """
+PASSWORD = "made-up-0f-the-test"
+SERVERS = 'resource "aws_autoscaling_group" "servers" {'
+UPGRADE = "test_rollout::test_the_upgrade_destroys_nothing"
 OWN_TEST = "def test_one_client(nomad_cluster): assert len(nomad_cluster.nomad_clients) == 1"
 
 
@@ -75,7 +86,9 @@ def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
     assert call("init", str(runner.repository)).exit_code == 0
     (runner.repository / "test_ours.py").write_text(OWN_TEST)
     edit(runner, "pytest.ini", "nomad_servers", "nomad_tests = test_ours.py\nnomad_servers")
-    edit(runner, CONFIGURATION, START, UNITS + START)
+    edit(runner, CONFIGURATION, START, UNITS + CHORE + START)
+    variable = f'variable "password" {{\n  default = "{PASSWORD}"\n  sensitive = true\n}}\n'
+    (runner.repository / "terraform/password.tf").write_text(variable)
     good = night(runner, is_green=True)
     assert {one["subject"]: one["outcome"] for one in good["results"]}["test_ours.py::test_one_client"] == "passed"
     assert warnings(runner) == WARNINGS
@@ -99,6 +112,36 @@ def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
     assert (again["from_ami"], again["losses"], again["not_compared"]) == (good["ami"], [], [])
     assert "Client.Reserved.MemoryMB" in str(again["changes"])
     assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})
+    assert {one["subject"]: one["outcome"] for one in again["results"]}[UPGRADE] == "passed"
+    of_views = [one for one in again["changes"] if one["group"] in ("the AMI", "the configuration")]
+    assert {one["key"] for one in of_views} == {"a part of user_data"}
+    assert harmless in of_views[0]["new"]
+
+    _a_change_of_the_module_is_red(runner)
+
+
+def _a_change_of_the_module_is_red(runner: Runner) -> None:
+    only = "addopts = -k 'test_rollout or test_compare or test_timers'"
+    edit(runner, "pytest.ini", "nomad_servers", f"{only}\nnomad_servers")
+    edit(runner, CONFIGURATION, SERVERS, f'{SERVERS}\n  name = "servers"')
+    edit(runner, CONFIGURATION, r"#!/bin/sh\ntrue", "true")
+    edit(runner, CONFIGURATION, " /usr/local/bin/tool", "")
+    edit(runner, CONFIGURATION, ": ${var.password}", "echo ${var.password}")
+    edit(runner, CONFIGURATION, "  ingress {", '  ingress {\n    cidr_blocks = ["0.0.0.0/0"]')
+    red = night(runner, is_green=False)
+    for cause in (
+        "aws_autoscaling_group.servers is replaced because of name, which loses Nomad's quorum",
+        "chore.service on nomad_clients was succeeding, is unable to run",
+        "/usr/local/bin/tool is gone",
+        "a sensitive variable in /var/log/cloud-init-output.log",
+        "access from 0.0.0.0/0 is new",
+    ):
+        assert any(cause in one["cause"] for one in red["failures"]), cause
+    line = (runner.repository / CONFIGURATION).read_text().splitlines().index(SERVERS) + 2
+    assert red["culprits"] == [f"{CONFIGURATION}:{line}"]
+    assert PASSWORD not in runner.output
+    for file in (runner.checkout / "nomad-artifacts").rglob("*.*"):
+        assert file.is_dir() or PASSWORD.encode() not in file.read_bytes(), file
 
 
 @pytest.mark.extensive
@@ -118,5 +161,24 @@ def test_terraform_itself_rolls_out(
     first, second = (night(runner, is_green=True) for _ in range(2))
     assert second["from_ami"] == first["ami"]
     assert f"with Terraform {version}" in runner.output
-    (rollout,) = [case for case in junit(runner, ".//testcase") if "test_rollout" in case.attrib["classname"]]
+    (rollout,) = [case for case in junit(runner, ".//testcase") if "replaces_the_old_one" in case.attrib["name"]]
     assert rollout.find("skipped") is None
+
+
+@pytest.mark.extensive
+def test_servers_that_are_instances_are_replaced_one_at_a_time(runner: Runner) -> None:
+    file = runner.repository / CONFIGURATION
+    instances = """resource "aws_instance" "servers" {
+      count = 3
+      ami   = var.ami_id
+      launch_template { id = aws_launch_template.nomad["server"].id }
+      tags = { Role = "server" }
+    }"""
+    file.write_text(re.sub(rf"(?ms){SERVERS}.*?^}}", instances, file.read_text()))
+    edit(runner, "pytest.ini", "nomad_servers = 1", "nomad_servers = 3")
+    assert call("init", str(runner.repository)).exit_code == 0
+    night(runner, is_green=True)
+    moved = "moved {\n from = aws_instance.servers\n to = aws_instance.voters\n}\n"
+    edit(runner, CONFIGURATION, 'resource "aws_instance" "servers"', f'{moved}resource "aws_instance" "voters"')
+    assert "no rollout" not in str(night(runner, is_green=True)["notes"])
+    assert "warning: a plain apply would take the servers down at once" in runner.output

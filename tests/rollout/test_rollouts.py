@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from rollout_images import changed, image_with
@@ -129,7 +130,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
     assert nomad_cluster.example is not None
     change = Change(Settings(ami=old), nomad_cluster.example, Settings(ami=new), nomad_cluster.example)
     bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
-        nomad_cluster, nomad_settings, change, [], JobOptions(), (), Acceptance()
+        nomad_cluster, nomad_settings, change, [], JobOptions(), (), Acceptance(), change.upgrade(nomad_cluster), Mock()
     )
     assert seen == [("servers", 4, 2)] * 3 + [("clients", 3, 3)] * 2, "each successor was there first"
     nomad_cluster.require(RunsVersion("nomad", NEW))

@@ -199,7 +199,7 @@ def test_night_is_green(
         with capsys.disabled():
             print(f" {'all suites' if whole else 'rollout alone'}: {time.monotonic() - began:.0f} s ", end="")
     cases = ET.parse(folder / "nomad-artifacts/junit.xml").iter("testcase")
-    rollouts = [case for case in cases if "test_rollout" in case.attrib["classname"]]
+    rollouts = [case for case in cases if "replaces_the_old_one" in case.attrib["name"]]
     assert any(case.find("skipped") is None for case in rollouts), "the rollout was skipped"
     assert repository.ami != old
     table = repository.output.partition("jobs before and after the rollout")[2]

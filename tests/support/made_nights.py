@@ -20,6 +20,7 @@ from nomad_testkit.baseline.record import Group, Record, read_record, write_reco
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import differences, preflight, session, suites
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.runs.run import Run
@@ -96,9 +97,9 @@ class Nights:
                 "test_compare::a", "passed", results=tuple(of_job(job)[0] for job in job_events(self.old_jobs))
             )
             return session.Tested(0, RunReport("passed", 0, 1, (test,)))
-        self.old_user_data = [
-            Path(folder, "boot.sh").read_text() for folder in self.given("--nomad-from-infrastructure")
-        ]
+        folders = list(map(Path, self.given("--nomad-from-infrastructure")))
+        self.old_user_data = [file.read_text() for folder in folders for file in folder.glob("boot.sh")]
+        self.old_inputs = [Inputs.read(folder) for folder in folders]
         if isinstance(self.verdict, BaseException):
             raise self.verdict
         outcome: Any = "passed" if self.verdict else "failed"

@@ -10,7 +10,9 @@ from configurations import write
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.examples.example import Example
+from nomad_testkit.files.git import git
 from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.provision.terraform.validation import validate_example
 from nomad_testkit.settings import Settings
 
@@ -113,3 +115,20 @@ def test_an_interruption_leaves_no_copy(settings: Settings, tmp_path: Path, monk
     monkeypatch.setattr(Runner, "work", interrupted)
     with pytest.raises(KeyboardInterrupt):
         warnings_of(write(tmp_path / "mine", main=UNDECLARED), settings)
+
+
+def test_a_stored_copy_gets_the_commit_that_its_module_had(tmp_path: Path, settings: Settings) -> None:
+    def release(output: str) -> None:
+        git(write(tmp_path / "module", main=f'output "{output}" {{ value = 1 }}\n'), "init", "-q")
+        git(tmp_path / "module", "add", ".")
+        git(tmp_path / "module", "-c", "user.name=a", "-c", "user.email=a@example.com", "commit", "-qm", output)
+
+    release("old")
+    main = f'module "a" {{ source = "git::file://{tmp_path}/module" }}\noutput "a" {{ value = module.a.old }}\n'
+    folder = write(tmp_path / "mine", main=main)
+    versions = validate_example(Example.load(folder), settings, print)
+    release("new")
+    with pytest.raises(ExampleError, match="Unsupported attribute"):
+        validate_example(Example.load(folder), settings, print)
+    Inputs(".", versions=versions).write(folder)
+    assert validate_example(Example.load(folder), settings, print) == versions

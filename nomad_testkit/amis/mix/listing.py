@@ -20,7 +20,9 @@ _IDENTITY = re.compile(
     r"/etc/(machine-id|adjtime|ld\.so\.cache|(passwd|group|g?shadow|sub[ug]id)-|ssh/ssh_host_.*)|/usr/lib/sysimage/.*"
 )
 """Files whose content always differs; it still matters whether they have any."""
-_OF_THE_BUILDER = re.compile(r"(?m)([0-9a-f]{2}:){5}[0-9a-f]{2}|^.* packer_\S+$|(?<=:)\d{5}(?=:)|^# .*\d\d:\d\d:\d\d.*")
+_OF_THE_BUILDER = re.compile(
+    r"(?m)([0-9a-f]{2}:){5}[0-9a-f]{2}|^.* packer_\S+$|(?<=[!*]:)\d{5}(?=:)|^# .*\d\d:\d\d:\d\d.*"
+)
 """A MAC address, Packer's temporary key, the day in /etc/shadow, and a comment with a time."""
 
 

@@ -29,10 +29,10 @@ _SKIPPED = (
     r"/etc/(g?shadow|passwd|group|mtab|profile|motd)",
     r"/usr/local/(share|include|man|src|lib/python.*)",
     r".*/(alloc|alloc_mounts|data|node_modules|site-packages|__pycache__|\.[^/]*)",
-    r".*(-|~|\.(bak|old|orig|tmp|lock|pid|log|cache|dpkg-[a-z]+|ucf-[a-z]+|rpm[a-z]+))",
+    r".*(-|~|\.(bak|old|orig|tmp|lock|pid|log|cache|dpkg-[a-z]+|ucf-[a-z]+|rpm[a-z]+|so[.0-9]*))",
 )
 """What the system generates, what only a build needs, and state."""
-_BY_EFFECT = re.compile(r"/etc/systemd/(system|user)/.*|.*/(nomad|consul)[^/]*(/.*)?|/etc/resolv\.conf")
+_BY_EFFECT = re.compile(r"/(etc|usr/lib)/systemd/(system|user)/.*|.*/(nomad|consul)[^/]*(/.*)?|/etc/resolv\.conf")
 """Units and the agents' files, whose effect the record has."""
 _OF_THE_KIT = re.compile(r"(?i)embedded.ec2|nomad.testkit")
 """In the name or the first lines of what the embedded EC2 adds, which the next release may change."""
@@ -84,7 +84,7 @@ def files_of(output: Mapping[str, str], general: General) -> Group:
         if entry.own_kind in "fd" and not entry.mode & stat.S_ISVTX and writers(entry.status) != ["root"]:
             found[WRITERS][name] = writers(entry.status)
         is_executable = path in in_path or (entry.own_kind == "f" and entry.mode & 0o111)
-        is_text = path in texts and not text.startswith(("#!", "\x7fELF"))
+        is_text = (path in texts or "/systemd/" in path) and not text.startswith(("#!", "\x7fELF"))
         if is_executable and (path in in_path or _RUN_BY_PLACE.fullmatch(path) or not is_text):
             found[PROGRAMS][name] = _sketch(general(text))
         elif path in texts and not (is_merged(path) or _BY_EFFECT.fullmatch(path)):

@@ -9,8 +9,10 @@ own=$({
   cat /var/lib/dpkg/info/*.list
   rpm -qal
   echo ---
-  find /etc /usr/local /opt /srv /usr/bin /usr/sbin /usr/libexec /usr/lib/sysctl.d /var/lib/cloud/scripts /var/spool/cron \
+  find /etc /usr/local /opt /srv /usr/bin /usr/sbin /usr/libexec /usr/lib/sysctl.d /usr/lib/systemd/system \
+    /var/lib/cloud/scripts /var/spool/cron \
     -maxdepth 4 -regextype posix-extended -regex "$skipped" -prune -o ! -lname '/etc/alternatives/*' -printf "$format"
+  find / /var /var/lib /var/log /home -mindepth 1 -maxdepth 1 -type d -printf "$format"
 } | awk -F '\t' '
   $0 == "---" { listing = 1; next }
   !listing { packaged[$0]; packaged["/usr" $0]; next }

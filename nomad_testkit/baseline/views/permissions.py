@@ -21,7 +21,7 @@ from nomad_testkit.redaction import HIDDEN, hide_known
 Json = Mapping[str, Any]
 
 _POLICIES, _BOUNDARY = "statements", "boundary"
-_ALL_RESOURCES = re.compile(r"\*|arn:[^:]*:[^:]*:[^:]*:[^:]*:([a-z-]+[/:])?\*(/\*)?")
+_ALL_RESOURCES = re.compile(r"\*|arn:[^:]*:(s3:::|(?!s3:)[^:]*:[^:]*:[^:]*:([a-z-]+[/:])?)\*(/\*)?")
 _ON_DATA = re.compile(r"(?i)(s3|kms|secretsmanager|dynamodb|iam):(?!List|Describe)|sts:AssumeRole")
 """Actions that reach others' data or rights on every resource. Many other actions take no resource at all."""
 

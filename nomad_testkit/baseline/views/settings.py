@@ -30,6 +30,8 @@ _FAMILIES = (
     _Family(r"/etc/security/(limits)(?:\.conf|\.d/[^/]+\.conf)", r"(\S+ \S+ \w+) (\S+)"),
     _Family(r"/etc/ssh/(sshd)_config(?:\.d/[^/]+\.conf)?", r"(\w+)[ =]+(.*)", first_wins=True),
 )
+_LISTS = ("AcceptEnv", "AllowGroups", "AllowUsers", "HostKey", "Port", "DNS", "Domains", "NTP", "DefaultEnvironment")
+"""Settings to which each assignment adds."""
 
 
 def lines_of(text: str) -> list[str]:
@@ -48,15 +50,14 @@ def merged_settings(texts: Mapping[str, str], kernel: Mapping[str, str]) -> dict
     found = {}
     for family in _FAMILIES:
         for (program, name), values in _assignments(family, texts).items():
-            own = {value for path, value in values.items() if path.startswith("/etc/")}
-            winner, key = list(values)[-1], f"{safe_key(name)} of {program}"
+            own = [(path, value) for path, value in values if path.startswith("/etc/")]
+            (winner, in_force), key = values[-1], f"{safe_key(name)} of {program}"
             if not own:
                 continue
             # To override a main file is what drop-ins are for.
-            meant = {value for path, value in values.items() if path.startswith("/etc/") and ".d/" in path}
-            if meant - {values[winner]}:
+            if name not in _LISTS and any(".d/" in path and value != in_force for path, value in own):
                 found[key] = f"overridden by {winner}"
-            elif program == "sysctl" and not _is_same(kernel.get(name, values[winner]), values[winner]):
+            elif program == "sysctl" and not _is_same(kernel.get(name, in_force), in_force):
                 found[key] = "overridden at run time"
             else:
                 found[key] = IN_EFFECT
@@ -67,20 +68,20 @@ def _is_same(one: str, other: str) -> bool:
     return set(re.findall(r"\w+", one)) == set(re.findall(r"\w+", other))
 
 
-def _assignments(family: _Family, texts: Mapping[str, str]) -> dict[tuple[str, str], dict[str, str]]:
-    """Return the value of each setting by file; the last one wins."""
+def _assignments(family: _Family, texts: Mapping[str, str]) -> dict[tuple[str, str], list[tuple[str, str]]]:
+    """Return the files and values of each setting; the last one wins."""
     programs = {path: match[1] for path in texts if (match := re.fullmatch(family.paths, path))}
     # A file in /etc hides a package's file of the same name.
     paths = [path for path in programs if path.startswith("/etc/") or path.replace("/usr/lib", "/etc") not in texts]
     paths.sort(key=posixpath.basename, reverse=family.first_wins)
     paths.sort(key=lambda path: ".d/" in path)
-    found: dict[tuple[str, str], dict[str, str]] = {}
+    found: dict[tuple[str, str], list[tuple[str, str]]] = {}
     for path in paths:
         for line in takewhile(lambda line: not line.startswith("Match "), lines_of(texts[path])):
             if match := re.fullmatch(family.line, line):
                 name = match[1].replace("/", ".")
                 for one in {name.replace(" - ", " soft "), name.replace(" - ", " hard ")}:  # a limit of both kinds
-                    found.setdefault((programs[path], one), {})[path] = match[2]
+                    found.setdefault((programs[path], one), []).append((path, match[2]))
     return found
 
 

@@ -120,7 +120,7 @@ class Change:
 
     def outdated(self, cluster: Cluster) -> list[Host]:
         """List the hosts to replace."""
-        if self.after.from_example:
+        if not self.pairs:
             return list(cluster.hosts)
         # An example may give a group an AMI of its own, such as one for GPUs.
         return [host for host in cluster.hosts if host.instance.image_id in dict(self.pairs)]
@@ -155,7 +155,10 @@ class Change:
             return
         alone = ungrouped(cluster, hosts)  # Terraform has replaced those that needed it
         renew(cluster, [host for host in hosts if host not in alone])
-        if stale := [host for host in cluster.hosts if host.instance.image_id in self._retired_amis]:
+        stale = [host for host in cluster.hosts if host.instance.image_id in self._retired_amis]
+        if stale and self.after.ami:  # the configuration leaves the AMI of a running group to another tool
+            roll(cluster, ami=self.after.ami, groups=sorted({host.instance.group for host in stale}))
+        elif stale:
             found = ", ".join(f"{host} runs {host.instance.image_id}" for host in stale)
             raise CheckFailed(f"expected every host to run its new AMI, but {found}")
 

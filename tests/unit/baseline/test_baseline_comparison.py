@@ -291,3 +291,10 @@ def test_a_message_that_was_stored_as_text_equals_its_checksum() -> None:
 def test_two_lost_groups_need_two_acceptances() -> None:
     old = Record({name: Group({}) for name in ("web", "gpu")})
     assert len({loss.result().values for loss in compare(old, Record({})).losses}) == 2
+
+
+def test_a_finding_that_names_a_renamed_group_is_not_new() -> None:
+    old, new = (
+        Record({name: Group({"findings": {f"closed: {name} cannot reach db": True}})}) for name in ("web", "app")
+    )
+    assert compare(old, new).differences == []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -15,6 +15,7 @@ from nomad_testkit.errors import DeployError, HostError
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.rollout import change as rollout_change
 from nomad_testkit.scenarios.rollout.change import Change
+from nomad_testkit.scenarios.rollout.upgrade import Upgrade
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -22,7 +23,7 @@ CHANGE = Change(Settings(ami="ami-1"), Mock(), Settings(ami="ami-2"), Mock())
 
 
 @pytest.mark.parametrize(
-    ("selection", "outcome"), [("", {"skipped": 1}), ("rollout or audit", {"skipped": 1}), ("rollout", {"errors": 1})]
+    ("selection", "outcome"), [("", {"skipped": 2}), ("rollout or audit", {"skipped": 2}), ("rollout", {"errors": 2})]
 )
 def test_without_an_old_ami_nothing_is_deployed(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, selection: str, outcome: dict[str, int]
@@ -57,7 +58,7 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
         return diff
 
     monkeypatch.setattr(rollout_change, "roll", roll)
-    fakes: dict[str, Any] = {"diff_amis": diff_amis}
+    fakes: dict[str, Any] = {"diff_amis": diff_amis, "is_night": lambda _: False}
     fakes["prepared_rehearsal"] = lambda *_, **__: nullcontext(Mock())
     fakes["aged"] = lambda _: nullcontext(Mock())
     for name, fake in fakes.items():
@@ -68,7 +69,7 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
     )
     with pytest.raises(DeployError, match="stopped") as caught:
         bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
-            cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance()
+            cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance(), Upgrade(cluster, Mock()), MagicMock()
         )
     (added,) = caught.value.__notes__
     assert ("nomad-testkit ami diff ami-1 ami-2" in added, added.endswith(note)) == (True, True)
@@ -86,12 +87,12 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
 ) -> None:
     done: list[str] = []
 
-    def reapply(*_: object, before_apply: Any, **__: object) -> None:
+    def roll_out(_: Upgrade, before_apply: Any) -> None:
         done.append("plan")
         before_apply()
         done.append("apply")
 
-    monkeypatch.setattr(rollout_change, "reapply", reapply)
+    monkeypatch.setattr(Upgrade, "roll_out", roll_out)
     monkeypatch.setattr(rollout_change, "roll", lambda *_, **__: done.append("roll"))
     monkeypatch.setattr(bundled, "hasten_votes", lambda _: done.append("hasten"))
     monkeypatch.setattr(bundled, "prepared_rehearsal", lambda *_, **__: nullcontext(lambda: done.append("begin")))
@@ -99,6 +100,6 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
     host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
     cluster: Any = SimpleNamespace(hosts=[host], example=None, agents=(), has=lambda _: has_terraform)
     bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
-        cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance()
+        cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance(), Upgrade(cluster, Mock()), MagicMock()
     )
     assert done == steps

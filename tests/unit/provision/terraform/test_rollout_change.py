@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 from configurations import write
 
-from nomad_testkit.errors import CheckFailed, QuorumAtRisk, UsageError
+from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.examples.example import Example
+from nomad_testkit.results.acceptances import accept_command
+from nomad_testkit.results.of_errors import failures_of
 from nomad_testkit.scenarios.rollout import change as rollout_change
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, starting_settings
 from nomad_testkit.settings import Settings
@@ -26,7 +28,7 @@ def change_of(folder: Path, main: str = MAIN, **given: Any) -> Change:
 
 def cluster_of(*images: str) -> Any:
     hosts = [SimpleNamespace(instance_id=one, instance=SimpleNamespace(image_id=one, group=one)) for one in images]
-    return SimpleNamespace(hosts=hosts, consul_servers=[], nomad_servers=[])
+    return SimpleNamespace(hosts=hosts, agents=[], nomad_clients=[])
 
 
 @pytest.mark.parametrize(
@@ -53,32 +55,22 @@ def test_the_same_set_is_an_error_and_another_is_skipped(tmp_path: Path) -> None
 
 def test_a_host_that_keeps_its_old_ami_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rollout_change, "renew", lambda *_: None)
+    monkeypatch.setattr(rollout_change, "ungrouped", lambda *_: [])
     change, cluster = change_of(tmp_path, amis=NEW, from_amis={"server": "ami-1"}), cluster_of("ami-1", "ami-4")
     assert change.outdated(cluster) == cluster.hosts[:1]
     with pytest.raises(CheckFailed, match="runs ami-1"):
         change.replace_hosts(cluster, cluster.hosts[:1])
 
 
-def test_a_new_variable_reaches_only_the_new_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(cluster: object, variables: object, **how: Any) -> None:
-        assert (variables, how["directory"]) == ({"size": "big"}, tmp_path / "new")
-        raise QuorumAtRisk("3 of 3 servers")
-
-    monkeypatch.setattr(rollout_change, "reapply", refuse)
+def test_a_new_variable_reaches_only_the_new_configuration(tmp_path: Path) -> None:
     old = write(tmp_path / "old", main=MAIN)
     change = change_of(tmp_path, MAIN + 'variable "size" {}\n', from_example=old, var={"size": "big"})
     assert (change.earlier.folder, change.before.var) == (old, {})
-    with pytest.raises(Impossible, match="3 of 3 servers"):
-        change.apply(cluster_of(), print)
+    inputs = change.upgrade(cluster_of()).inputs
+    assert (inputs.variables, inputs.directory) == ({"size": "big"}, tmp_path / "new")
 
 
-def test_a_host_that_nothing_replaces_is_skipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rollout_change, "ungrouped", lambda _, hosts: list(hosts))
-    change, cluster = change_of(tmp_path, from_example=write(tmp_path / "old", main=MAIN)), cluster_of("ami-1")
-    with pytest.raises(Impossible, match="does not replace them"):
-        change.replace_hosts(cluster, change.outdated(cluster))
-
-
-def test_an_earlier_configuration_that_needs_other_settings_is_skipped(tmp_path: Path) -> None:
-    with pytest.raises(Impossible, match="no value for 1 required variable"):
+def test_an_earlier_configuration_that_cannot_be_applied_is_an_acceptable_failure(tmp_path: Path) -> None:
+    with pytest.raises(CheckFailed, match=r"can no longer be applied: .* no value for 1 required variable") as raised:
         change_of(tmp_path, from_example=write(tmp_path / "old", main=MAIN + 'variable "gone" {}\n'))
+    assert accept_command(failures_of(raised.value, "the rollout"))

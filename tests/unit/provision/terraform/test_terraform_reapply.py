@@ -28,7 +28,7 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.changes import rollout_watch, settling
+from nomad_testkit.provision.terraform.changes import next_apply, rollout_watch, settling
 from nomad_testkit.provision.terraform.changes.regrouping import apply_lock, regroup_after_kill, unfinished
 from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -172,7 +172,7 @@ def deployed(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     monkeypatch.setattr(Host, "nomad", property(silent))
     monkeypatch.setattr(settling, "INTERVAL", 0.0)
     monkeypatch.setattr(settling, "RoleDiscovery", lambda hosts, sizes, hints, *_: lambda: Ok(Layout(hints)))
-    monkeypatch.setattr(settling, "require_healthy", lambda cluster, within: None)
+    monkeypatch.setattr(next_apply, "require_healthy", lambda cluster, within: None)
     monkeypatch.setattr(settling, "diagnosis", lambda cluster: "")
     yield Deployed(lab, tmp_path, monkeypatch)
     lab.autoscaling.delete_auto_scaling_group(AutoScalingGroupName="group", ForceDelete=True)

@@ -1,0 +1,163 @@
+"""What the cloud grants is compared by its effect."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import cache
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from botocore.exceptions import ClientError
+from moto_account import launch, moto_account
+
+from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.record import CANNOT_RUN, CLOUD, SUITES, TIMERS, Group, Record
+from nomad_testkit.baseline.views.cloud import cloud_view
+from nomad_testkit.baseline.views.equipment import PUBLIC, compare_equipment
+from nomad_testkit.baseline.views.network import Firewalls, compare_ports
+from nomad_testkit.baseline.views.permissions import compare_roles, statement_lines
+from nomad_testkit.cluster.missing_rules import Party
+from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
+
+WORLD, OFFICE = "0.0.0.0/0", "10.200.0.0/16"
+
+
+def rule(first: int, last: int, peer: str, protocol: str = "tcp") -> Any:
+    peers = {"UserIdGroupPairs": [{"GroupId": peer}]} if "sg-" in peer else {"IpRanges": [{"CidrIp": peer}]}
+    return {"IpProtocol": protocol, "FromPort": first, "ToPort": last, **peers}
+
+
+def ingress(rules: Any, entries: Any = ()) -> Any:
+    host = Party("web", "172.31.0.5", ("sg-1",), "subnet-1")
+    walls = Firewalls({"sg-1": {"IpPermissions": rules}}, {"subnet-1": {"Entries": entries}}, {}, {"web": host}, ())
+    return walls.facts(host, is_inbound=True)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "found"),
+    [
+        ([rule(0, 99, OFFICE)], [rule(1, 60, OFFICE, "6"), rule(40, 99, OFFICE)], []),
+        ([rule(1, 1, OFFICE)], [rule(1, 1, "10.200.0.0/17"), rule(1, 1, "10.200.128.0/17")], []),
+        ([rule(1, 1, WORLD), rule(1, 1, OFFICE), rule(1, 1, "sg-2")], [rule(1, 1, WORLD)], []),
+        ([rule(1, 1, "sg-2")], [rule(1, 1, "sg-3")], []),
+        ([rule(1, 1, "sg-2")], [], [("other security groups", "tcp 1", None, True)]),
+        ([rule(1, 99, "sg-1")], [rule(50, 99, "sg-1")], [("the cluster's hosts", "tcp 1-49 (web)", None, True)]),
+        ([rule(1, 1, OFFICE)], [rule(1, 1, "10.200.0.0/17")], [(OFFICE, "tcp 1", None, True)]),
+        ([rule(22, 22, OFFICE)], [rule(22, 22, WORLD)], [(WORLD, None, "tcp 22", True)]),
+        ([], [rule(22, 22, "0.0.0.0/1")], [("0.0.0.0/1", None, "tcp 22", True)]),
+        ([], [rule(0, 0, "::/0", "-1")], [("::/0", None, "all traffic", True)]),
+        ([], [rule(22, 22, "10.0.0.0/8")], [("10.0.0.0/8", None, "tcp 22", False)]),
+    ],
+)
+def test_ports(old: Any, new: Any, found: Any) -> None:
+    deltas = compare_ports(ingress(old), ingress(new), is_inbound=True)
+    assert [(one.key.removeprefix("access from "), *one[1:4]) for one in deltas] == found
+
+
+@pytest.mark.parametrize(("number", "lost"), [(50, ["tcp 22"]), (200, [])])
+def test_the_first_entry_of_a_network_acl_decides(number: int, lost: Any) -> None:
+    allow = {"RuleNumber": 100, "Egress": False, "Protocol": "-1", "CidrBlock": WORLD, "RuleAction": "allow"}
+    deny, rules = {**allow, "RuleNumber": number, "RuleAction": "deny"}, [rule(22, 22, OFFICE)]
+    deltas = compare_ports(ingress(rules, [allow]), ingress(rules, [allow, deny]), is_inbound=True)
+    assert [one.old for one in deltas] == lost
+
+
+def grant(action: Any, resource: str = "arn:aws:s3:::a/*", **more: Any) -> Any:
+    return {"Effect": "Allow", "Action": action, "Resource": resource, **more}
+
+
+GET, PUT = "s3:GetObject", "s3:PutObject"
+OURS = {"StringEquals": {"aws:SourceVpc": "ours"}}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "found"),
+    [
+        ([grant([GET, PUT])], [grant(PUT, Sid="A"), grant(GET.lower())], {}),
+        ([grant("s3:*"), grant(GET)], [grant("s3:*")], {}),
+        ([grant([GET, PUT])], [grant(GET)], {PUT: True}),
+        ([grant("s3:*")], [grant("s3:*"), grant(PUT, "arn:aws:s3:::a/b", Effect="Deny")], {PUT: True}),
+        ([grant(GET)], [grant(GET, Condition=OURS)], {GET: True}),
+        ([grant(GET, Condition=OURS)], [], {GET: True}),
+        ([grant(GET, "arn:aws:s3:::${aws:userid}")], [], {GET: True}),
+        ([grant(GET)], [grant("s3:*")], {"s3:*": True}),
+        ([grant("sqs:SendMessage")], [grant("sqs:SendMessage", "*")], {"sqs:SendMessage": True}),
+        ([], [{"Effect": "Allow", "NotAction": "iam:*", "Resource": "*"}], {"*": True}),
+        ([], [grant("iam:PassRole", "*")], {"iam:PassRole": True}),
+        ([], [grant(GET), grant("ec2:DescribeTags", "*")], {GET: False, "ec2:DescribeTags": False}),
+    ],
+)
+def test_roles(old: Any, new: Any, found: Any) -> None:
+    before, now = ({"statements": statement_lines([{"Statement": one}], str)} for one in (old, new))
+    assert {one.key: one.is_loss for one in compare_roles(before, now)} == found
+
+
+@pytest.mark.parametrize(
+    ("key", "old", "new", "is_loss"),
+    [
+        ("a", 2, 1, True),
+        ("a", 1, 2, False),
+        ("a", True, None, True),
+        ("a", "gp2", "gp3", False),
+        (PUBLIC, False, True, True),
+    ],
+)
+def test_less_equipment_is_a_loss(key: str, old: Any, new: Any, is_loss: bool) -> None:
+    assert [one.is_loss for one in compare_equipment({key: old}, {key: new})] == [is_loss]
+
+
+def cloud(**groups: Any) -> Record:
+    return Record({}, views={CLOUD: {name: Group({"ingress": facts}) for name, facts in groups.items()}})
+
+
+def test_a_renamed_group_keeps_its_peers_and_a_new_one_may_expose() -> None:
+    old = cloud(web={"the group web": ["tcp 80"]})
+    assert compare(old, cloud(app={"the group app": ["tcp 80"]})).differences == []
+    assert len(compare(old, cloud(app={"the group app": []})).losses) == 1
+    (loss,) = compare(old, cloud(web={"the group web": ["tcp 80"]}, bastion={WORLD: ["tcp 22"]})).losses
+    assert (loss.group, loss.new) == ("bastion", "tcp 22")
+
+
+def test_what_release_0_6_did_not_record_is_no_loss() -> None:
+    timers = Group({TIMERS: {"a.service": CANNOT_RUN}})
+    found = compare(Record({SUITES: Group({})}), replace(cloud(web={WORLD: ["tcp"]}), groups={SUITES: timers}))
+    assert (found.differences, len(found.not_compared)) == ([], 1)
+
+
+def test_an_account_is_read_through_the_api_and_a_denial_is_a_loss(monkeypatch: pytest.MonkeyPatch) -> None:
+    with moto_account(monkeypatch) as make:
+        client = cache(make)
+        (instance,) = launch(client, {RUN_TAG: "nt-1", GROUP_TAG: "web"})
+        target: Any = SimpleNamespace(client=client, inbound_cidrs=())
+
+        def record() -> Record:
+            return Record({}, views={CLOUD: cloud_view(target, "nt-1", {}, str)})
+
+        api, subnets = client("elbv2"), client("ec2").describe_subnets()["Subnets"][:2]
+        made = api.create_load_balancer(Name="a", Subnets=[one["SubnetId"] for one in subnets], Scheme="internal")
+        (group,) = api.create_target_group(Name="a", Protocol="HTTP", Port=81, VpcId=subnets[0]["VpcId"])[
+            "TargetGroups"
+        ]
+        targets = {"TargetGroupArn": group["TargetGroupArn"]}
+        api.create_listener(
+            LoadBalancerArn=made["LoadBalancers"][0]["LoadBalancerArn"],
+            Protocol="HTTP",
+            Port=80,
+            DefaultActions=[{"Type": "forward", **targets}],
+        )
+        api.register_targets(**targets, Targets=[{"Id": instance}])
+        old = record()
+        assert compare(old, record()).differences == []
+        api.delete_load_balancer(LoadBalancerArn=made["LoadBalancers"][0]["LoadBalancerArn"])
+        api.delete_target_group(**targets)
+        denial = ClientError({"Error": {"Code": "UnauthorizedOperation"}}, "DescribeVolumes")
+        monkeypatch.setattr(client("ec2"), "describe_volumes", Mock(side_effect=denial))
+        assert {one.key for one in compare(old, record()).losses} >= {"listener HTTP 80 -> HTTP 81", "volumes"}
+
+
+def test_the_narrowest_block_applies() -> None:
+    web = rule(80, 80, WORLD)
+    (delta,) = compare_ports(ingress([web, rule(22, 22, OFFICE)]), ingress([web]), is_inbound=True)
+    assert delta.old == "tcp 22"

@@ -1,0 +1,82 @@
+"""The team's programs, settings and timers."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from typing import Any
+
+import pytest
+
+from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.losses import is_loss
+from nomad_testkit.baseline.record import FILES, REACH, TIMERS, Record
+from nomad_testkit.baseline.views.files import files_of
+from nomad_testkit.scenarios.timers import how_it_ended
+
+TOOL, SCRIPT = "/usr/local/bin/tool", "#!/bin/sh\necho a\necho b\n"
+SYSCTL, UNIT, DOCKER = "/etc/sysctl.d/90-a.conf", "/etc/systemd/system/a.service", "/etc/docker/daemon.json"
+
+
+def host(files: Any, packaged: str = "", kernel: str = "") -> Record:
+    """Each file is its text, or its text and mode; those in a bin directory are executable."""
+    full = {
+        path: one if isinstance(one, tuple) else (one, 755 if "bin/" in path else 644) for path, one in files.items()
+    }
+    programs = [path for path, (_, mode) in full.items() if "bin/" in path and mode % 2]
+    output = {
+        "own": "\n".join(f"{path}\tf\t9\t0:root:0:root:{mode}\tf" for path, (_, mode) in full.items()),
+        "texts": "\n".join(f"{path}\t{base64.b64encode(text.encode()).decode()}" for path, (text, _) in full.items()),
+        "programs": "\n".join([*programs, packaged]),
+        "kernel": kernel,
+    }
+    return Record({}, views={FILES: {"web": files_of(output, str)}})
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "lost"),
+    [
+        ({TOOL: SCRIPT}, host({}), "tool is gone"),
+        ({TOOL: SCRIPT}, host({TOOL: (SCRIPT, 644)}), "no longer executable"),
+        ({TOOL: SCRIPT}, host({f"{TOOL}2": SCRIPT}), "tool is gone"),
+        ({TOOL: SCRIPT}, host({f"{TOOL}2": SCRIPT, UNIT: f"ExecStart={TOOL}2"}), ""),
+        ({TOOL: SCRIPT}, host({}, packaged="/usr/bin/tool"), ""),
+        ({TOOL: SCRIPT}, host({TOOL: "#!/bin/bash\ntrue"}), ""),
+        ({f"{TOOL}-1.2": "a"}, host({f"{TOOL}-1.3": "b"}), ""),
+        ({TOOL: SCRIPT}, host({"/usr/local/sbin/tool": "other", TOOL: SCRIPT}), f"it overrides {TOOL}"),
+        ({TOOL: SCRIPT}, host({TOOL: (SCRIPT, 777)}), "is writable by anyone"),
+        ({SYSCTL: "vm.a = 1"}, host({}), "vm.a of sysctl is gone"),
+        ({SYSCTL: "vm.a = 1"}, host({"/etc/sysctl.d/b.conf": "vm/a=2"}), ""),
+        ({SYSCTL: "vm.a = 1"}, host({SYSCTL: "vm.a = 1", "/etc/sysctl.d/99.conf": "vm.a=2"}), "by /etc/sysctl.d/99"),
+        ({SYSCTL: "vm.a = 1"}, host({SYSCTL: "vm.a = 1"}, kernel="vm.a=2"), "overridden at run time"),
+        ({DOCKER: '{"a": 1, "b": {"c": 2}}'}, host({DOCKER: '{"a": 2}'}), f"b.c of {DOCKER} is gone"),
+        ({"/etc/cron.d/a": "@daily root a"}, host({}), "/etc/cron.d/a is gone"),
+        ({"/etc/cron.d/a": "@daily root a"}, host({"/etc/cron.d/b": "@daily root a\n@daily root b"}), ""),
+        ({"/usr/local/sbin/lsmod": "#!/bin/sh\n# Of the embedded EC2"}, host({}), ""),
+    ],
+)
+def test_files(old: Any, new: Record, lost: str) -> None:
+    found = list(map(str, compare(host(old), new).losses))
+    assert (len(found), lost in "".join(found)) == (bool(lost), True), found
+
+
+def test_no_value_is_recorded() -> None:
+    files = {"/etc/a.env": "DB=swordfish\nc3dvcmRmaXNo1x9Kq7w==", TOOL: "#!/bin/sh\nlogin swordfish"}
+    assert not re.search("swordfish|c3dv", json.dumps(host(files).describe()))
+
+
+@pytest.mark.parametrize(("old", "new", "lost"), [(0, 1, True), (6, 203, True), (6, 7, False), (1, 0, False)])
+def test_timers(old: int, new: int, lost: bool) -> None:
+    def ended(status: int) -> str:
+        result = "exit-code" if status else "success"
+        return how_it_ended(
+            {"SubState": "dead", "Result": result, "ExecMainStatus": str(status), "ConditionResult": "yes"}
+        )
+
+    assert is_loss(TIMERS, "a.service", ended(old), ended(new)) == lost
+
+
+@pytest.mark.parametrize(("old", "new", "lost"), [(True, False, True), (True, None, False), (False, True, False)])
+def test_a_port_of_a_job_has_to_stay_reachable(old: Any, new: Any, lost: bool) -> None:
+    assert is_loss(REACH, "http", old, new) == lost
