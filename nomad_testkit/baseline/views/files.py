@@ -39,7 +39,9 @@ _OF_THE_KIT = re.compile(r"(?i)embedded.ec2|nomad.testkit")
 _RUN_BY_PLACE = re.compile(r"/var/lib/cloud/scripts/.*|/etc/(cron\.\w+|.*\.d)/.*")
 _IN_PATH = re.compile(r"/usr(/local)?/s?bin/[^/]+")
 _VERSION = re.compile(r"\d+(\.\d+)+")
-_MOST_LINES = 40
+_BINARY = "\0"
+"""Stands for the content of a file that is no text."""
+_MOST_LINES, _WIDTH = 40, 500
 
 
 @dataclass(frozen=True)
@@ -71,6 +73,7 @@ def files_of(output: Mapping[str, str], general: General) -> Group:
     entries = [_Entry(*line.split("\t")) for line in output["own"].split("\n") if line]
     encoded = (line.rpartition("\t")[::2] for line in output["texts"].split("\n") if line)
     texts = {path: base64.b64decode(content).decode(errors="replace") for path, content in encoded}
+    texts = {path: _BINARY if "\0" in text else text for path, text in texts.items()}
     of_the_kit = {path for path, text in texts.items() if _OF_THE_KIT.search(text[:200]) and text.startswith("#!")}
     of_the_kit |= {path for path in (*texts, *(one.path for one in entries)) if _OF_THE_KIT.search(path)}
     entries = [one for one in entries if one.path not in of_the_kit]
@@ -84,14 +87,14 @@ def files_of(output: Mapping[str, str], general: General) -> Group:
         if entry.own_kind in "fd" and not entry.mode & stat.S_ISVTX and writers(entry.status) != ["root"]:
             found[WRITERS][name] = writers(entry.status)
         is_executable = path in in_path or (entry.own_kind == "f" and entry.mode & 0o111)
-        is_text = (path in texts or "/systemd/" in path) and not text.startswith(("#!", "\x7fELF"))
+        is_text = (path in texts or "/systemd/" in path) and not text.startswith(("#!", _BINARY))
         if is_executable and (path in in_path or _RUN_BY_PLACE.fullmatch(path) or not is_text):
-            found[PROGRAMS][name] = _sketch(general(text))
+            found[PROGRAMS][name] = _sketch(text, general)
         elif path in texts and not (is_merged(path) or _BY_EFFECT.fullmatch(path)):
             if names := setting_names(text) if is_text else ():
                 found[SETTINGS] |= {f"{safe_key(one)} of {name}": IN_EFFECT for one in names}
             if lines_of(text):
-                found[OTHER_FILES][name] = _sketch(general(text))
+                found[OTHER_FILES][name] = _sketch(text, general)
     for one in setting_names(texts.get("/etc/environment", "")):  # which some systems have in a package
         found[SETTINGS][f"{safe_key(one)} of /etc/environment"] = IN_EFFECT
     available = {named(posixpath.basename(path)): named(path) for path in reversed(in_path)}
@@ -100,11 +103,11 @@ def files_of(output: Mapping[str, str], general: General) -> Group:
     return Group(found, members={"": Group({_AVAILABLE: available, _CALLED: called})})
 
 
-def _sketch(text: str) -> str:
+def _sketch(text: str, general: General) -> str:
     """Return a byte of checksum for each line: enough to recognize a file that has moved, and too little to read it."""
-    if "-----BEGIN " in text or "\0" in text:  # keys differ in each deployment
+    if "-----BEGIN " in text or text == _BINARY:  # keys differ in each deployment
         return ""
-    return " ".join(sorted({checksum(redact(line), 2) for line in lines_of(text)[:_MOST_LINES]}))
+    return " ".join(sorted({checksum(redact(general(line[:_WIDTH])), 2) for line in lines_of(text)[:_MOST_LINES]}))
 
 
 def compare_files(section: str, old: Group, new: Group) -> Iterator[Delta]:

@@ -22,13 +22,14 @@ section own; printf '%s\n' "$own"
 section programs; echo "$PATH" | tr : '\n' | while read -r folder; do find -H "$folder" -maxdepth 1 -executable -xtype f; done
 
 # Also packages' files that teams edit, or that can override a team's.
+# A link is small, whatever it leads to.
 section texts
 {
   printf '%s\n' "$own" | awk -F '\t' '$2 == "f" && $3 <= 65536 && ($1 ~ /^\/(etc|var)\// || $1 ~ /bin\/[^\/]*$|\.(sh|conf|env)$/) { print $1 }'
   ls -d /etc/sysctl.conf /etc/sysctl.d/*.conf /usr/lib/sysctl.d/*.conf /etc/ssh/sshd_config /etc/ssh/sshd_config.d/*.conf \
     /etc/security/limits.conf /etc/security/limits.d/*.conf /etc/systemd/*.conf /usr/lib/systemd/*.conf.d/*.conf \
     /etc/environment /etc/crontab
-} | sort -u | while IFS= read -r file; do printf '%s' "$file$tab"; base64 -w0 "$file"; echo; done
+} | sort -u | while IFS= read -r file; do printf '%s' "$file$tab"; head -c 65536 "$file" | base64 -w0; echo; done
 
 section kernel
 cat /etc/sysctl.conf /etc/sysctl.d/*.conf | sed -nE 's/^\s*-?([a-z][A-Za-z0-9_./-]+)\s*=.*/\1/p' | tr / . | sort -u |
