@@ -78,6 +78,8 @@ class Group:
     """A checksum of what each of the team's units does, and MASKED for a masked timer of the distribution."""
     members: Mapping[str, Group] = field(default_factory=dict, compare=False, repr=False)
     """Each host alone, by its name. It is not stored."""
+    context: Mapping[str, Facts] = field(default_factory=dict, compare=False, repr=False)
+    """Facts that may explain a difference, and are neither compared nor stored."""
 
     def is_on_every_host(self, section: str, key: str) -> bool:
         """Return whether all hosts are known to have had one of its facts."""

@@ -373,7 +373,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_requests", "in _contexts(statement)", "in ()"),
     ],
     ("baseline/views/comparison.py", "cloud_grants"): [("_of_group", "None, True, why", "None, False, why")],
-    ("baseline/views/files.py", "own_files"): [("_successor", "not _IN_PATH.fullmatch(path)", "True")],
+    ("baseline/views/file_losses.py", "own_files"): [("_successor", "not _IN_PATH.fullmatch(path)", "True")],
     ("baseline/views/settings.py", "own_files"): [("merged_settings", "value != in_force", "False")],
     ("provision/terraform/changes/plan_verdict.py", "plan_verdict"): [
         ("_fatal_losses", "< _USUAL_SERVERS", "< 0"),

@@ -166,19 +166,23 @@ def test_terraform_itself_rolls_out(
 
 
 @pytest.mark.extensive
-def test_servers_that_are_instances_are_replaced_one_at_a_time(runner: Runner) -> None:
-    file = runner.repository / CONFIGURATION
-    instances = """resource "aws_instance" "servers" {
-      count = 3
-      ami   = var.ami_id
-      launch_template { id = aws_launch_template.nomad["server"].id }
-      tags = { Role = "server" }
-    }"""
-    file.write_text(re.sub(rf"(?ms){SERVERS}.*?^}}", instances, file.read_text()))
-    edit(runner, "pytest.ini", "nomad_servers = 1", "nomad_servers = 3")
-    assert call("init", str(runner.repository)).exit_code == 0
-    night(runner, is_green=True)
-    moved = "moved {\n from = aws_instance.servers\n to = aws_instance.voters\n}\n"
-    edit(runner, CONFIGURATION, 'resource "aws_instance" "servers"', f'{moved}resource "aws_instance" "voters"')
-    assert "no rollout" not in str(night(runner, is_green=True)["notes"])
-    assert "warning: a plain apply would take the servers down at once" in runner.output
+def test_servers_that_are_instances_are_replaced_one_at_a_time(
+    runner: Runner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Two of them depend on the third, and get a new address."""
+    monkeypatch.chdir(runner.repository)
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(runner.machine))
+    same = 'ami = var.ami_id\nlaunch_template { id = aws_launch_template.nomad["server"].id }\n'
+    same += 'tags = { Role = "server" }\nlifecycle { ignore_changes = [user_data] }\n'
+    instances = f'resource "aws_instance" "seed" {{\n{same}}}\n'
+    instances += f'resource "aws_instance" "others" {{\n{same}count = 2\ndepends_on = [aws_instance.seed]\n}}'
+    Path(CONFIGURATION).write_text(re.sub(rf"(?ms){SERVERS}.*?^}}", instances, Path(CONFIGURATION).read_text()))
+    edit(runner, CONFIGURATION, "var.num_servers", "3")
+    edit(runner, "pytest.ini", "nomad_servers = 1", "")
+    old = shutil.copytree("terraform", tmp_path / "old")
+    moved = "moved {\n from = aws_instance.others\n to = aws_instance.followers\n}\n"
+    edit(runner, CONFIGURATION, 'resource "aws_instance" "others"', f'{moved}resource "aws_instance" "followers"')
+    ami = call("ami", "build").stdout.strip()
+    result = call("nightly", "--suite=rollout", "--culprit-time=0", f"--from-ami={ami}", f"--from-infrastructure={old}")
+    assert (result.exit_code, "no rollout" in result.stdout) == (0, False), result.stdout
+    assert "warning: a plain apply would take the servers down at once" in result.stdout

@@ -99,7 +99,9 @@ def _position(instance: Json) -> tuple[str, str]:
 
 
 def _prefix_lists_in(groups: Iterable[Json]) -> set[str]:
-    rules = [rule for group in groups for way in ("IpPermissions", "IpPermissionsEgress") for rule in group[way]]
+    rules = [
+        rule for group in groups for way in ("IpPermissions", "IpPermissionsEgress") for rule in group.get(way, ())
+    ]
     return {one["PrefixListId"] for rule in rules for one in rule.get("PrefixListIds", ())}
 
 

@@ -10,7 +10,7 @@ from nomad_testkit.baseline.record import CONFIGURATION, FILES, OBSERVATION, Gro
 from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS, ROLE
 from nomad_testkit.baseline.views.delta import Delta, unequal
 from nomad_testkit.baseline.views.equipment import compare_equipment
-from nomad_testkit.baseline.views.files import compare_files
+from nomad_testkit.baseline.views.file_losses import compare_files
 from nomad_testkit.baseline.views.network import HOSTS_OF, compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles
 from nomad_testkit.baseline.views.resources import compare_resources

@@ -95,8 +95,7 @@ class Upgrade:
             self._apply("-refresh-only")  # a plan with targets refuses to move other resources
         for stage in stages(self.cluster, list(self.cluster.sizes)):
             while left := [host for host in singles if host.instance.group in stage]:
-                host = in_order(self.cluster, left)[0]
-                self._renew(host, singles.pop(host))
+                self._renew(in_order(self.cluster, left)[0], singles)
         self._apply()
 
     @contextmanager
@@ -136,18 +135,27 @@ class Upgrade:
                 singles[host] = [f"-replace={address}", *(f"-target={target}" for target in targets)]
         return singles
 
-    def _renew(self, host: Host, options: Sequence[str]) -> None:
-        if host not in self.cluster.hosts:  # another instance depends on it
-            return
-        replacer = Replacer(self.cluster, True, WITHIN, lambda host: None)
-        with replacer.in_place(host):
-            self._apply(*options, then=replacer.settle)
+    def _renew(self, host: Host, singles: dict[Host, list[str]]) -> None:
+        """Replace one of the `singles`, after those that it depends on, and take them out."""
+        options = singles.pop(host)
+        while host in self.cluster.hosts:
+            with self._next_apply() as next_apply:
+                plan = next_apply.first_plan(*options, in_stages=False)
+                # A plan with targets has their dependencies too, such as the server whose address the others join.
+                first = next((other for other in self._singles(plan) if other in singles), None)
+                if first is None:
+                    next_apply.accept(plan)
+                    replacer = Replacer(self.cluster, True, WITHIN, lambda host: None)
+                    with replacer.in_place(host):
+                        next_apply.apply(plan, then=replacer.settle)
+                    return
+            self._renew(first, singles)
 
-    def _apply(self, *options: str, then: Callable[[], object] = bool) -> None:
+    def _apply(self, *options: str) -> None:
         with self._next_apply() as next_apply:
             plan = next_apply.first_plan(*options, in_stages=not options)
             next_apply.accept(plan)
-            next_apply.apply(plan, then=then)
+            next_apply.apply(plan)
 
 
 def _unchanged(state: State) -> Json:

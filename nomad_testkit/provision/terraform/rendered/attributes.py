@@ -17,7 +17,7 @@ from nomad_testkit.provision.terraform.state import Resource
 from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
 from nomad_testkit.redaction.safe_code import masked_code, words_in
 
-_CONTENT = re.compile(r"user_data.*|.*content.*|value|.*_value|.*body|data.*|input|triggers.*|keepers|environment")
+_CONTENT = re.compile(r"user_data.*|.*content.*|value|.*_value|.*body|.*text|data|input|triggers.*|keepers|environment")
 """Attributes that take any text, and so any secret."""
 _DEFAULT = re.compile(r"[A-Za-z_-]{1,24}\d?")
 """What a provider's default looks like; other texts that the configuration does not set are computed."""
@@ -32,7 +32,7 @@ class Attributes:
     def __init__(self, generated: Generated, source: str) -> None:
         """`source` is the text of the configuration and its templates, without files of values."""
         self._generated = generated
-        self._public = words_in(f"{source} {_PLACEHOLDERS}")
+        self._public = words_in(f"{source} {_PLACEHOLDERS}") | words_in(source.replace("\\n", " "))
 
     def of(self, resource: Resource) -> Facts:
         """Return what the configuration sets of a resource, and the provider's defaults."""
@@ -52,9 +52,12 @@ class Attributes:
         """Return a value; a collection or a longer text becomes a list of lines."""
         if value is None or isinstance(value, bool) or (isinstance(value, int | float) and not is_sensitive):
             return value
-        is_private = is_sensitive or bool(_CONTENT.fullmatch(name))
+        if value and (is_sensitive or is_secret_name(name)) and not name.startswith("user_data"):
+            text = value if isinstance(value, str) else json.dumps(value, sort_keys=True)
+            return self._with_checksum(_without_keys(self._generated.with_addresses(text)), HIDDEN)
+        is_private = bool(_CONTENT.fullmatch(name))
         value = _parsed(value)
-        if isinstance(value, str) and not is_secret_name(name) and (name.startswith("user_data") or "\n" in value):
+        if isinstance(value, str) and (name.startswith("user_data") or "\n" in value):
             # Twice: a generated key may be encoded within it.
             text = _unpacked(self._generated.with_addresses(_decoded(value) or value))
             return [self._private(line) for line in _without_keys(self._generated.with_addresses(text)).splitlines()]

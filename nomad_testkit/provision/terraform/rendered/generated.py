@@ -41,9 +41,9 @@ class Generated:
                 self._add_random(resource)
         # Many resources have the id of the one that they configure, whose type is shorter.
         for resource in sorted(state.resources, key=lambda one: (len(one.type), one.address)):
-            for name in _IDENTITIES:
-                value = resource.values.get(name)
-                if isinstance(value, str) and not self.is_written(resource, name) and self._is_unique(value):
+            written = [value for name, value in resource.values.items() if self.is_written(resource, name)]
+            for value in map(resource.values.get, _IDENTITIES):
+                if isinstance(value, str) and value not in written and self._is_unique(value):
                     self._identities.setdefault(value, f"<{resource.address}>")
 
     def _is_unique(self, value: str) -> bool:

@@ -61,6 +61,14 @@ def test_only_changes_differ(tmp_path: Path, change: Any, found: str) -> None:
     assert (len(deltas), found in str(deltas)) == (bool(found), True), deltas
 
 
+def test_a_chosen_name_stays_and_a_sensitive_value_does_not(tmp_path: Path) -> None:
+    main = 'resource "aws_ssm_parameter" "a" {\n name = "/team/db-2"\n value = "swordfish"\n}'
+    values = {"id": "/team/db-2", "name": "/team/db-2", "value": "swordfish"}
+    resource = Resource("", "aws_ssm_parameter", "a", None, values, frozenset({"value"}))
+    facts = Attributes(Generated(State((resource,)), Module.read(write(tmp_path, main=main)), main), main).of(resource)
+    assert (facts["name"], "swordfish" in str(facts)) == ("/team/db-2", False)
+
+
 def test_secrets_are_masked(tmp_path: Path) -> None:
     assert not re.search("tac-yhs|swordfish|opensesame|x7Kq2mP9", str(deployment(tmp_path, "shy-cat")))
 
