@@ -132,11 +132,11 @@ def accepted(request: pytest.FixtureRequest) -> Acceptance:
 
 
 @pytest.mark.usefixtures("earlier_configuration")
-def test_the_upgrade_destroys_nothing(upgrade: Upgrade, request: pytest.FixtureRequest) -> None:
+def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, request: pytest.FixtureRequest) -> None:
     """If there is a rollout, that applies the plan."""
     try:
         if upgrade.why_too_small:
-            upgrade.apply_at_once()
+            upgrade.apply_at_once(accepted.accepts)
         else:
             upgrade.plan()
     finally:
@@ -156,7 +156,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     upgrade: Upgrade,
     request: pytest.FixtureRequest,
 ) -> None:
-    require_none(upgrade.quorum_losses)
+    require_none(upgrade.obstacles(accepted.accepts))
     reported = {one.id for one in upgrade.failures}
     try:
         hosts = change.outdated(nomad_cluster)

@@ -61,21 +61,25 @@ class Upgrade:
 
     @property
     def quorum_losses(self) -> list[Result]:
-        """The failures that forbid an apply."""
+        """The failures after which no cluster would be left to judge."""
         return merged(one for verdict in self.verdicts for one in verdict.of_quorum)
+
+    def obstacles(self, is_accepted: Callable[[Result], bool]) -> list[Result]:
+        """List the failures for which an operator would not apply the plan."""
+        return self.quorum_losses or [one for one in self.failures if not is_accepted(one)]
 
     def plan(self) -> None:
         """Judge the plan, and change nothing."""
         with self._next_apply() as next_apply:
             self._whole_plan(next_apply)
 
-    def apply_at_once(self) -> None:
+    def apply_at_once(self, is_accepted: Callable[[Result], bool]) -> None:
         """Apply it to a cluster that is too small for a rollout, which has to stay healthy unless it loses hosts."""
         with self._next_apply() as next_apply:
             next_apply.allow_quorum_loss = True
             plan = next_apply.first_plan()
             next_apply.accept(plan)
-            if not self.quorum_losses:
+            if not self.obstacles(is_accepted):
                 loses_hosts = any(host_losses(plan, dict.fromkeys(holders(next_apply.state), 1)))
                 next_apply.apply(plan, settles=not (loses_hosts or next_apply.context.settings.apply_first))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from fnmatch import fnmatch
 from typing import Any
 
@@ -29,9 +29,12 @@ _NAMED_BY_OTHERS = "aws_security_group aws_iam_role aws_iam_instance_profile aws
 _GROUP = "aws_autoscaling_group"
 
 
-def holding(resource: Mapping[str, Any], outputs: Mapping[str, Any]) -> str:
-    """Return what a plan's resource has that its successor will not; empty if nothing."""
+def holding(resource: Mapping[str, Any], outputs: Mapping[str, Any], in_use: Collection[str]) -> str:
+    """Return what a plan's resource has that its successor will not; empty if nothing. Hosts use `in_use`."""
     kind, change = resource["type"], resource["change"]
+    if kind == "aws_security_group" and change["before"]["id"] in in_use:
+        # The apply would show this too, but only after the provider has retried for 15 minutes.
+        return "the group of running hosts, so AWS refuses it"
     if _is_among(kind, _NAMED_BY_OTHERS) or (kind == _GROUP and not _is_named_after_its_hosts(change)):
         own = {change["before"].get(name) for name in ("id", "arn", "name")} - {None, ""}
         own -= {(change["after"] or {}).get("name")}

@@ -9,7 +9,7 @@ from typing import Any
 
 from nomad_testkit.provision.terraform.changes.holdings import forcing, holding
 from nomad_testkit.provision.terraform.changes.quorum_guard import Loss, breaks_quorum, host_losses
-from nomad_testkit.provision.terraform.planned import without_indices
+from nomad_testkit.provision.terraform.planned import strings_in, without_indices
 from nomad_testkit.results.result import CHECK, DEFECT, FAILED, WARNED, Result, merged
 
 Json = Mapping[str, Any]
@@ -45,11 +45,11 @@ def judge_plan(
         at_once = [loss for loss in host_losses(plan, counts) if loss.address in renewed]
         if breaks_quorum(at_once, sum(counts.values())):
             warnings.append(_warning(at_once))
-    of_data = []
+    of_data, in_use = [], _used_by_remaining_hosts(resources)
     for one in others.values():
         is_destroyed = "delete" in one["change"]["actions"] and instance_of(one) not in hosts
         is_reported = any(failure.subject == _subject(one) for failure in of_quorum)
-        if is_destroyed and not is_reported and (held := holding(one, outputs)):
+        if is_destroyed and not is_reported and (held := holding(one, outputs, in_use)):
             of_data.append(_failure(one, held, resources))
     return PlanVerdict(merged(of_quorum), merged(of_data), merged(warnings))
 
@@ -58,8 +58,11 @@ def renewals(plan: Json) -> set[str]:
     """Return the addresses of the single instances that a plan replaces or restarts for a routine reason."""
     found = set()
     for one in filter(instance_of, plan.get("resource_changes", ())):
-        stops = any(host_losses({"resource_changes": [one]}, {one.get("previous_address") or one["address"]: 1}))
-        if stops and one["change"]["actions"] != ["delete"] and _RENEWING.issuperset(forcing(one["change"])):
+        if (
+            _stops_hosts(one)
+            and one["change"]["actions"] != ["delete"]
+            and _RENEWING.issuperset(forcing(one["change"]))
+        ):
             found.add(one["address"])
     return found
 
@@ -70,6 +73,22 @@ def instance_of(resource: Json) -> str:
     if resource["type"] not in _INSTANCES or resource.get("deposed"):
         return ""
     return str(before.get("spot_instance_id") or before.get("id") or "")
+
+
+def _used_by_remaining_hosts(resources: Sequence[Json]) -> set[str]:
+    """Return the ids in what the auto scaling groups have launched, if a plan leaves their hosts running."""
+    launched: set[str] = set()
+    for one in resources:
+        before = one["change"].get("before") or {}
+        if one["type"] == "aws_autoscaling_group" and before.get("desired_capacity") and not _stops_hosts(one):
+            launched.update(strings_in(before))
+    templates = [one["change"].get("before") or {} for one in resources if one["type"].startswith("aws_launch_")]
+    return {text for template in templates if template.get("id") in launched for text in strings_in(template)}
+
+
+def _stops_hosts(resource: Json) -> bool:
+    address = resource.get("previous_address") or resource["address"]
+    return any(host_losses({"resource_changes": [resource]}, {address: 1}))
 
 
 def _fatal_losses(resources: Sequence[Json], counts: Mapping[str, int]) -> list[Loss]:

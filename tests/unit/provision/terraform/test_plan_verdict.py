@@ -75,3 +75,10 @@ def test_instances_may_get_a_new_ami(actions: list[str], forcing: str, fails: bo
     servers = {f"aws_instance.server[{number}]": 1 for number in range(3)}
     verdict = judged(*(planned(one, actions, forcing) for one in servers), servers=servers)
     assert (len(verdict.of_quorum), len(verdict.warnings), verdict.of_data) == (fails, not fails, [])
+
+
+@pytest.mark.parametrize(("actions", "fails"), [(["no-op"], True), (REPLACE, False)])
+def test_a_security_group_cannot_go_before_its_hosts(actions: list[str], fails: bool) -> None:
+    template = planned("aws_launch_template.a", ["update"], before={"groups": ["aws_security_group.own"]})
+    group = planned(GROUP, actions, before={"desired_capacity": 1, "launch_template": [{"id": template["address"]}]})
+    assert bool(judged(planned("aws_security_group.own", REPLACE, "name"), template, group).of_data) == fails
