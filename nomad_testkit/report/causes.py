@@ -64,6 +64,8 @@ def causes(report: RunReport) -> tuple[Failure, ...]:
         key = deployments[0] if deployments else _MEASURED.sub("", f"{result.cause}\n{result.details}")
         key = keys[result.id] = keys.get(result.predicted_by, key)
         cause = by_key.get(key) or Failure(result.cause, result.details)
+        if result.kind == STEP and cause.cluster and not cause.results:  # it says what the deployment was for
+            cause = replace(cause, sentence=result.cause)
         bad = [test for test in met if test.bad and test not in cause.tests]
         details = "" if any(map(_has_verdict, bad)) else cause.details
         by_key[key] = replace(cause, details=details, tests=(*cause.tests, *bad), results=(*cause.results, result))

@@ -25,7 +25,7 @@ from nomad_testkit.operations import aged
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.judging import Excused, tolerates
 from nomad_testkit.plugin.session import is_night, note_results
-from nomad_testkit.scenarios.rollout.change import Change, Impossible, starting_settings, undeployable
+from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade, require_none
 from nomad_testkit.suite.own_clusters import hasten_votes, own_cluster
@@ -107,8 +107,12 @@ def upgrade(change: Change, nomad_cluster: Cluster) -> Upgrade:
 
 
 @pytest.fixture(scope="module")
-def large_enough(upgrade: Upgrade) -> None:
+def rollable(request: pytest.FixtureRequest) -> None:
     """Skip the rollout before its jobs are set up."""
+    try:
+        upgrade = request.getfixturevalue("upgrade")
+    except Undeployable:  # the test of the upgrade reports it
+        raise Excused("needs a cluster of the earlier configuration") from None
     if upgrade.why_too_small:
         pytest.skip(upgrade.why_too_small)
 
@@ -144,7 +148,7 @@ def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, re
     require_none(upgrade.failures)
 
 
-@pytest.mark.usefixtures("large_enough")
+@pytest.mark.usefixtures("rollable")
 def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     nomad_cluster: Cluster,
     nomad_settings: Settings,

@@ -97,6 +97,7 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
     assert (first["from_ami"], red["from_ami"], kept()) == (None, first["ami"], {first["ami"], red["ami"]})
     found = command("ami", "diff", first["ami"], red["ami"], "--json", *where)
     assert [(one["path"], one["lines"]) for one in found["files"]] == [("/etc/app.conf", [])]
+    assert [one["key"] for one in red["changes"]] == ["/etc/app.conf"]
     promote = ["promote", "--ssm-parameter=/amis/nomad", *(one for one in where if not re.search("timeout|cidr", one))]
     assert "did not pass a night" in command(*promote, red["ami"], exits=1)
     command(*promote, first["ami"])

@@ -26,6 +26,7 @@ from nomad_testkit.nightly.suites import start_options, trial_options
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import format_duration
+from nomad_testkit.results.result import STEP
 from nomad_testkit.targets.embedded.imported import imported_image
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Deadline
@@ -51,6 +52,7 @@ def investigate(
         seconds = DEFAULT_SECONDS if is_embedded else 0.0
     gate = Gate(built.remembered.results if built.remembered else (), project.acceptances)
     failures = [*gate.failures(*report.tests), *gate.unaccepted(built.results)]
+    failures = [one for one in failures if one.kind != STEP]  # no change has caused those
     if not (seconds and built.start and failures):
         return None
     repository = partial(changes_since, built.commit, Path.cwd(), artifacts=project.places.artifacts)

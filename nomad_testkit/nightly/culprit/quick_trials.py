@@ -12,6 +12,7 @@ from pathlib import Path
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import labels_of
 from nomad_testkit.baseline.comparison import compare_views
+from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Record, read_record
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.deployment.teardown import new_run
@@ -86,7 +87,10 @@ class QuickTrials:
         old = self.of_hunks.old(trial)
         if old.keys is None or not (keys := keys_of(failures) - old.keys):
             return None
-        return self.of_hunks.run(trial, keys, "\n".join(f"{one.cause}\n{one.details}" for one in failures))
+        # Without the groups that have a loss, whose names would point to any hunk about them.
+        texts = [str(Difference(**fields)) for one in failures for fields in one.differences]
+        texts += [f"{one.cause}\n{one.details}" for one in failures if not one.differences]
+        return self.of_hunks.run(trial, keys, "\n".join(texts))
 
     def _shows_without_hosts(self, failure: Result) -> bool:
         views = self.tonight.views if self.tonight else {}

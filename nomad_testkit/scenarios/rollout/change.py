@@ -9,7 +9,15 @@ from pathlib import Path
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import CheckFailed, TestkitError, UsageError, full_message, headline
+from nomad_testkit.errors import (
+    CheckFailed,
+    TestkitError,
+    UsageError,
+    evidence_of,
+    full_message,
+    headline,
+    keep_evidence,
+)
 from nomad_testkit.examples.example import Example
 from nomad_testkit.hcl.syntax import read_text
 from nomad_testkit.operations.rollout.rolling import renew, require_image, roll, ungrouped
@@ -28,6 +36,10 @@ from nomad_testkit.targets import Target, own_image_for
 
 class Impossible(UsageError):
     """A change cannot be rolled out host by host, which is no defect of what is tested."""
+
+
+class Undeployable(CheckFailed):
+    """The earlier configuration no longer gives a cluster."""
 
 
 def starting_settings(settings: Settings) -> Settings:
@@ -58,7 +70,7 @@ class Change:
 
     @classmethod
     def of(cls, before: Settings, after: Settings, example: Example, target: Target) -> Change:
-        """Check a change before anything is deployed. Raise Impossible, CheckFailed, or UsageError."""
+        """Check a change before anything is deployed. Raise Impossible, Undeployable, or UsageError."""
         if not (after.ami or after.amis or after.from_example):
             after = replace(after, ami=example.ami_id or own_image_for(target, example))
         if not (after.from_example or after.ami or after.amis):
@@ -173,7 +185,7 @@ def _why_too_small(cluster: Cluster) -> str:
     return ""
 
 
-def undeployable(error: TestkitError, folder: Path) -> CheckFailed:
+def undeployable(error: TestkitError, folder: Path) -> Undeployable:
     """Return the failure for an earlier configuration that no longer gives a cluster. A team may accept it."""
     cause = f"the upgrade is not tested, since the earlier configuration can no longer be applied: {headline(error)}"
     remedy = "Accept this if tonight's configuration is meant to repair it."
@@ -181,4 +193,6 @@ def undeployable(error: TestkitError, folder: Path) -> CheckFailed:
     code = [read_text(file) for module in Module.read(folder).walk() for file in source_files(module.folder)]
     values = (f"the version {digest(''.join(code))} cannot be applied",)
     result = Result(STEP, "the earlier configuration", FAILED, cause, remedy, values, full_message(error))
-    return with_results(CheckFailed(f"{cause}\n{full_message(error)}"), [result])
+    failure = Undeployable(f"{cause}\n{full_message(error)}")
+    keep_evidence(failure, evidence_of(error))
+    return with_results(failure, [result])

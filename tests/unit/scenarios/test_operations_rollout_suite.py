@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import MagicMock, Mock
 
 import pytest
+from configurations import write
 
 from nomad_testkit import Example, Settings
 from nomad_testkit.baseline.acceptance import Acceptance
@@ -103,3 +105,17 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
         cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance(), Upgrade(cluster, Mock()), MagicMock()
     )
     assert done == steps
+
+
+def test_an_old_configuration_that_fails_is_one_failure(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old = write(pytester.path / "old", main="")
+    change = replace(CHANGE, earlier=Mock(folder=old), after=Settings(from_example=old))
+    monkeypatch.setattr(Change, "of", lambda *_: change)
+    monkeypatch.setattr(bundled, "open_target", lambda *_, **__: nullcontext())
+    monkeypatch.setattr(bundled, "own_cluster", Mock(side_effect=DeployError("no leader")))
+    pytester.makepyfile("from nomad_testkit.suite.test_rollout import *")
+    result = pytester.runpytest_inprocess(f"--nomad-from-infrastructure={old}", "-rs")
+    assert result.parseoutcomes() == {"errors": 1, "skipped": 1}
+    result.stdout.fnmatch_lines(["*can no longer be applied: no leader*", "SKIPPED *[0-9y]: needs a cluster of*"])
