@@ -30,7 +30,7 @@ UNITS = r"""for unit in old-name:1d retired:2d; do
     done
     """
 CHORE = r"""printf '#!/bin/sh\ntrue\n' | tee /usr/local/bin/chore /usr/local/bin/tool
-    chmod +x /usr/local/bin/*
+    chmod +x /usr/local/bin/chore /usr/local/bin/tool
     printf '[Service]\nExecStart=/usr/local/bin/chore\n' > /etc/systemd/system/chore.service
     printf '[Timer]\nOnActiveSec=1d\n[Install]\nWantedBy=timers.target\n' > /etc/systemd/system/chore.timer
     systemctl enable --now chore.timer
