@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import values as read
+from nomad_testkit.settings.source_lines import source_line
 
 TARGETS = ("embedded", "aws")
 T = TypeVar("T")
@@ -24,8 +25,8 @@ SEPARATOR = ";"
 """Separates the values of a repeatable setting in its environment variable."""
 NO_DOWNLOADS = "off"
 """The value of `source_mirror` with which no site is asked for an image."""
-RENAMED = {"example": "infrastructure", "from_example": "from_infrastructure"}
-"""What users call these fields. The field's own name was the setting's name up to 0.5, and works too."""
+RENAMED = {"example": "infrastructure", "from_example": "from_infrastructure", "source_images": "sources"}
+"""What users call these fields. The field's own name works too; the first two had it up to 0.5."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -408,6 +409,14 @@ class Settings:
         "file or directory with your own tests, which a night runs too; repeatable",
         repeatable=True,
     )
+    source_images: tuple[str, ...] = setting_field(
+        (),
+        source_line,
+        "AMI=IMAGE",
+        "known system, or URL and checksum of a disk, that the embedded EC2 boots for an AMI id or a lookup, such as "
+        "'corp-base-*=ubuntu-24.04'; repeatable",
+        repeatable=True,
+    )
     ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
     """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
 
@@ -637,7 +646,7 @@ OF_EXAMPLE = (
     *("workspace", "amis", "from_amis", "from_example", "ami_for", "source_required"),
 )
 """The settings that fit only one example."""
-SOURCES = ("source_mirror", "source_stand_in")
+SOURCES = ("source_mirror", "source_stand_in", "source_images")
 """Where the embedded EC2 gets the source AMIs of templates."""
 _RARELY_USED = ("audit_strict", "boot", "accept_losses", "source_required", *SOURCES)
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)

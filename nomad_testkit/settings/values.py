@@ -62,9 +62,10 @@ def number_from(least: int, *, digits: int = 4) -> Parse:
 
 def shown(text: str) -> str:
     """Quote a wrong value for an error; a user may have given a token in place of its source."""
-    from nomad_testkit.redaction import redact
+    from nomad_testkit.redaction import HIDDEN, redact
 
-    return repr(redact(text))
+    without_login = re.sub(r"(?<=://).*@", f"{HIDDEN}@", text)
+    return repr(redact(re.sub(r"(://[^\s?]*\?)\S+", rf"\1{HIDDEN}", without_login)))
 
 
 def assignment(pattern: str, expected: str) -> Parse:
