@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, MISSING, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
 from nomad_testkit.errors import SettingsError, did_you_mean
+from nomad_testkit.settings import root_lines
 from nomad_testkit.settings import values as read
 from nomad_testkit.settings.source_lines import source_line
 
@@ -417,6 +419,23 @@ class Settings:
         "'corp-base-*=ubuntu-24.04'; repeatable",
         repeatable=True,
     )
+    remote_states: tuple[root_lines.RootLine, ...] = setting_field(
+        (),
+        root_lines.REMOTE_STATE,
+        "LINE",
+        f"root module that is applied first, and answers the terraform_remote_state of a name: "
+        f"{root_lines.FORMAT}; repeatable",
+        repeatable=True,
+        whole=True,
+    )
+    more_examples: tuple[root_lines.RootLine, ...] = setting_field(
+        (),
+        root_lines.EXAMPLE,
+        "LINE",
+        f"further infrastructure that a night tests with the same AMIs: {root_lines.FORMAT}; repeatable",
+        repeatable=True,
+        whole=True,
+    )
     ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
     """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
 
@@ -466,7 +485,10 @@ class Settings:
                     try:
                         if level is levels[-1]:
                             text = _seen_from(file.parent, setting, text)
-                        value = setting.parse(text)
+                        if level is levels[-1] and isinstance(setting.parse, root_lines.RootParser):
+                            value: Any = setting.parse(text, file.parent)
+                        else:
+                            value = setting.parse(text)
                     except read.Wrong as right:
                         wrong.append(f"{source}: found {read.shown(text)}, expected {right}")
                         continue
@@ -509,6 +531,10 @@ class Settings:
                 wrong.append(f"{chosen[one][1]} gives all hosts one AMI, which contradicts {source}; leave out one")
             for name in named if rank > chosen[one][2] else [one]:  # only the higher precedence counts
                 del chosen[name]
+        for name in chosen.keys() & {"remote_states", "more_examples"}:
+            roots, source, _ = chosen[name]
+            counts = Counter(root.name for root in roots)
+            wrong += [f"{source}: found the name {one} twice, expected it once" for one in counts if counts[one] > 1]
         if wrong:
             lines = "".join(f"\n  - {line}" for line in wrong)
             raise SettingsError(f"nomad_testkit cannot use {len(wrong)} of its settings:{lines}")
@@ -517,6 +543,25 @@ class Settings:
             setting_name, _, key = name.partition(" ")
             values.setdefault(setting_name, {})[key] = chosen[name][0]
         return cls(**values, sources={name: source for name, (_, source, _) in chosen.items()})
+
+    def with_line(self, line: root_lines.RootLine, variables: Collection[str], providers: Collection[str]) -> Settings:
+        """Return the settings of another root module, which has these variables and providers. Raise SettingsError.
+
+        It inherits no var file. Each setting of its line replaces the inherited one, key by key if that has keys.
+        """
+        ini = {f"nomad_{name}": texts for name, texts in line.settings.items()}
+        own = Settings.load(ini=ini, ini_file=line.folder / f"the line {line.name}")
+        inherited = replace(
+            self,
+            var_file=(),
+            var={name: text for name, text in self.var.items() if name in variables},
+            provider_version={name: text for name, text in self.provider_version.items() if name in providers},
+        )
+        values: dict[str, Any] = {name: getattr(own, name) for name in line.settings}
+        for name, texts in line.settings.items():
+            if isinstance(values[name], Mapping) and all(texts):  # an empty text drops what is inherited
+                values[name] = {**getattr(inherited, name), **values[name]}
+        return replace(inherited, **values, more_examples=(), sources={**self.sources, **own.sources})
 
     def source(self, name: str) -> str:
         """Return the source of a value; a variable of the example is named like ``var num_clients``."""
@@ -643,7 +688,7 @@ AGENTS = ("consul_version", "nomad_version", "consul_binary", "nomad_binary")
 OF_EXAMPLE = (
     *("ami", "from_ami", "servers", "clients", "other_hosts"),
     *("var", "var_file", "provider_version", "credential", "bootstrap_acls", "setup", "apply_first"),
-    *("workspace", "amis", "from_amis", "from_example", "ami_for", "source_required"),
+    *("workspace", "amis", "from_amis", "from_example", "ami_for", "source_required", "remote_states"),
 )
 """The settings that fit only one example."""
 SOURCES = ("source_mirror", "source_stand_in", "source_images")
@@ -659,6 +704,7 @@ JOBS = (
 SUBJECTS = (
     *("target", "example", "ami", "from_ami", "attach", "var_file", "setup", "jobs", "job_var_file", *AGENTS),
     *("workspace", "amis", "from_amis", "from_example", "baseline", "job_pre_script", "tests"),
+    *("remote_states", "more_examples"),
 )
 """The settings that say what is tested."""
 
