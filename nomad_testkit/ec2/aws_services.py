@@ -6,6 +6,7 @@ This module does not import moto, so that other processes than the cloud's can r
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
@@ -157,6 +158,12 @@ REFUSED = {
     "servicequotas": "Service Quotas",
 }
 """Services in which moto runs containers, forwards requests, skips authorization, or reports made-up limits."""
+
+
+REFUSED_TYPES = re.compile(
+    r"aws_(batch|cloudformation|emr|api_gateway|apigatewayv2|elasticsearch|opensearch|workspacesweb|servicequotas)_\w+"
+)
+"""Their resources and data sources in Terraform's AWS provider."""
 
 
 def only_recorded(resource_type: str) -> bool:

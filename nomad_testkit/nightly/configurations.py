@@ -45,6 +45,8 @@ def parts_of(top: Path, inputs: Inputs) -> list[Path]:
     """List the directories and files of a project that a copy has. Raise ExampleError."""
     directory = top / inputs.directory
     parts = [root(directory), *(top / name for name in (*inputs.var_files, *inputs.job_var_files))]
+    for lower, *var_files in inputs.remote_states.values():
+        parts += [root(top / lower), *(top / name for name in var_files)]
     for name in inputs.jobs:
         for path in (top / found for found in glob.glob(name, root_dir=top, recursive=True)):  # noqa: PTH207
             parts += [path, *_named_in(path)]

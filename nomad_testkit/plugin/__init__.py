@@ -303,7 +303,14 @@ def _check_examples(settings: Settings, items: list[pytest.Item]) -> None:
             topologies.refuse_another(example, asked, topology)
             example.preflight(settings.terraform)
             # Not always: fixtures of earlier releases' users may set TF_VAR_…
-            if settings.var_file or settings.setup or settings.apply_first or settings.amis or not example.knows_roles:
+            if (
+                settings.var_file
+                or settings.setup
+                or settings.remote_states
+                or settings.apply_first
+                or settings.amis
+                or not example.knows_roles
+            ):
                 from nomad_testkit.provision.terraform.guards.preflight import preflight
 
                 preflight(example, settings)

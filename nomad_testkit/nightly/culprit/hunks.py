@@ -129,6 +129,9 @@ class Hunks:
             jobs=present(*old.jobs, *new.jobs),
             job_var_files=present(*old.job_var_files, *new.job_var_files),
             versions=versions,
+            remote_states={
+                name: paths for name, paths in {**new.remote_states, **old.remote_states}.items() if present(paths[0])
+            },
         )
 
 

@@ -6,7 +6,6 @@ state are tagged once they exist.
 
 from __future__ import annotations
 
-import json
 import logging
 import os
 import re
@@ -14,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,13 +22,17 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import DeployError, SettingsError, TeardownError, TerraformError, TestkitError, near_miss
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.files.private import replace_private, write_private
+from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.terraform.account.first_stage import refuse_unplanned
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
+from nomad_testkit.provision.terraform.account.remote_states import answer_remote_states
 from nomad_testkit.provision.terraform.ami_sets.giving import give_amis
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
-from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module, source_files
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
+from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
+from nomad_testkit.provision.terraform.copy.refused import leave_out_refused, without_refused
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import guard_account
@@ -41,6 +45,7 @@ from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, 
 from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs, stand_in_line
 from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
+from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.stand_in import (
@@ -176,7 +181,8 @@ def _apply_stages(
                     apply_plan(workspace, runner, deadline, progress)
                 judge_apply(workspace, runner, run, target, context.progress)
             else:
-                workspace.apply(runner, deadline=deadline, progress=progress)
+                whole = partial(workspace.apply, runner, deadline=deadline, progress=progress)
+                without_refused(whole, workspace, runner, example.variables, context.progress)
 
 
 def guarded_copy(
@@ -188,10 +194,12 @@ def guarded_copy(
     progress: Progress,
     stand_in: str = "",
     before_init: Callable[[Workspace], None] = lambda workspace: None,
+    key_path: Path | None = None,
 ) -> tuple[Workspace, bool]:
     """Return a copy that is ready to apply, with all guards, and whether it needs the run's key pair.
 
-    Its `nomad_job` resources are only rendered, unless the settings allow Nomad's provider.
+    Its `nomad_job` resources are only rendered, unless the settings allow Nomad's provider. `key_path` is the
+    run's private key, if the context has another folder than the run's.
     Raise ExampleError or SettingsError for what the user has to set, and DeployError for an unknown AMI.
     """
     run_id, target = context.run.run_id, context.target
@@ -202,12 +210,19 @@ def guarded_copy(
         before_init(workspace)
         # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
         runner = _runner(workspace, tool, run_id, target, context.tags)
+        for line in lift_old_versions(workspace, runner, deadline):
+            substitutions.state(line, context.progress)
         if not submits_jobs and (jobs := stand_in_for_jobs(workspace, runner, deadline)):
             substitutions.state(stand_in_line(jobs), context.progress)
         workspace.prepare(runner, deadline=deadline, progress=progress)
 
     workspace, needs_key_pair = prepare(example, tool, context, init)
     choose_stand_in(workspace, example, target, run_id, stand_in)
+    changes = give_home_keys(workspace, example.variables, context.public_key, key_path or context.run.key_path)
+    if not is_real_account(target):
+        changes += leave_out_refused(workspace, example.variables).substitutions()
+    for line in changes:
+        substitutions.state(line, context.progress)
     if is_real_account(target):  # an account of the user, and maybe one of several
         guard_account(workspace.directory, target.client("sts").get_caller_identity()["Account"])
         ignore_run_tags(workspace.directory, {RUN_TAG: run_id, **context.tags})
@@ -365,6 +380,8 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
     init(workspace)
     values = replace(values, root=Module.read(workspace.directory, installed=True))
     refuse(values, target.region)
+    if values.embedded:
+        answer_remote_states(workspace, values.root, settings, example.answers)
     for notice in notices(values, target.region):
         context.progress(notice)
     key_pairs = values.key_pairs(run_id, target)
@@ -447,11 +464,6 @@ def _override_images(workspace: Workspace, values: Values, context: Context) -> 
         write_override(folder, "image", {"resource": resources})
     if values.chosen_image and not (values.image_uses or values.image_variables):
         context.progress(f"warning: found no instance or launch template that could take {values.chosen_image}")
-
-
-def write_override(folder: Path, name: str, document: Mapping[str, Any]) -> None:
-    """Write one of the run's override files into a module of a copy."""
-    write_private(folder / f"{GENERATED}{name}_override.tf.json", json.dumps(document, indent=1))
 
 
 def terminate_strays(workspace: Workspace, runner: Runner, target: Target, run_id: str) -> list[str]:

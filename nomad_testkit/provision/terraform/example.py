@@ -42,6 +42,8 @@ class TerraformExample(Example):
     """The numbers of hosts, once it is deployed."""
     assigned: frozenset[str] = frozenset()
     """The variables that a tfvars file or TF_VAR_… sets; a run does not give them its own values."""
+    answers: Mapping[str, Mapping[str, Any]] = field(default_factory=dict, repr=False)
+    """The outputs of its lower roots by the names of their states, once these are applied."""
     variables: Mapping[str, Any] = field(repr=False, kw_only=False)
     """Not in its repr, which a failing test shows: values may be sensitive."""
 

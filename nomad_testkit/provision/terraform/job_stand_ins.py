@@ -72,7 +72,7 @@ def stand_in_for_jobs(workspace: Workspace, runner: Runner, deadline: Deadline) 
     Raise TerraformError if downloading the modules does not end.
     """
     root = Module.read(workspace.directory, installed=True)
-    if not _is_complete(root):  # `init` would download the modules only together with the providers
+    if not root.is_complete:  # `init` would download the modules only together with the providers
         if not workspace.get_modules(runner, deadline):
             return []  # `init` says why
         root = Module.read(workspace.directory, installed=True)
@@ -98,15 +98,6 @@ def stand_in_line(addresses: Sequence[str]) -> str:
     return f"{STAND_IN} stands in for {listed}: the apply renders each jobspec, and Nomad's provider submits none"
 
 
-def _is_complete(root: Module) -> bool:
-    """Return whether a copy surely has all the modules that it calls."""
-    for module in root.walk():
-        calls = {block.labels[0] for block in module.of_kind("module")}
-        if calls - module.children.keys() or any("module" in text for text in module.unread.values()):
-            return False
-    return True
-
-
 def module_folders(workspace: Workspace) -> tuple[list[Path], list[Path]]:
     """List the folders of a copy's modules: those in it, and those behind a link, which must not be rewritten."""
     if (index := workspace.directory / ".terraform/modules/modules.json").exists():
@@ -115,6 +106,12 @@ def module_folders(workspace: Workspace) -> tuple[list[Path], list[Path]]:
     folders = dict.fromkeys(module.folder.resolve() for module in root.walk())
     own = [folder for folder in folders if folder.is_relative_to(workspace.folder.resolve())]
     return own, [folder for folder in folders if folder not in own]
+
+
+def own_modules(workspace: Workspace) -> list[Module]:
+    """List the modules of a copy whose files may be changed."""
+    own, _ = module_folders(workspace)
+    return [one for one in Module.read(workspace.directory, installed=True).walk() if one.folder.resolve() in own]
 
 
 def _native_files(folder: Path) -> list[Path]:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from nomad_testkit.errors import ExampleError
+from nomad_testkit.files.private import write_private
 from nomad_testkit.provision.terraform.config.module_tree import GENERATED, is_override, source_files
 
 _BEFORE = f"{GENERATED.removesuffix('_')}-"
@@ -37,3 +40,8 @@ def require_own_backend(directory: Path, origin: Path, workspace_dir: str | None
             f"{origin}: found a backend ({kind}) that the run could not replace by its own state; nothing has been "
             "planned. Move the backend block into a file such as backend.tf"
         )
+
+
+def write_override(folder: Path, name: str, document: Mapping[str, Any]) -> None:
+    """Write one of the run's override files into a module of a copy."""
+    write_private(folder / f"{GENERATED}{name}_override.tf.json", json.dumps(document, indent=1))

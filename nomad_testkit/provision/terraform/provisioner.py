@@ -18,7 +18,7 @@ from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Machines, Waiting
 from nomad_testkit.provision.ec2 import Ec2Provisioner
 from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
-from nomad_testkit.provision.terraform.account.setup import HOME, release_setup, uses_setup, with_setup
+from nomad_testkit.provision.terraform.account.setup import homes, release_setup, uses_setup, with_setup
 from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.adopted import adopted_names
@@ -139,7 +139,8 @@ class Terraform(Ec2Provisioner):
     @classmethod
     def save_evidence(cls, run: Run, folder: Path) -> None:
         """Copy the program's log, without secrets."""
-        for name, place in (("terraform.log", run.folder), ("terraform-setup.log", run.folder / HOME)):
+        places = {"terraform.log": run.folder} | {f"terraform-{home.name}.log": home for home in homes(run)}
+        for name, place in places.items():
             with suppress(OSError, ValueError, KeyError):  # must never hide the failure that it explains
                 if (workspace := Workspace.load(place)) is not None and workspace.log.exists():
                     private_folder(folder)
@@ -154,7 +155,7 @@ class Terraform(Ec2Provisioner):
     @classmethod
     def require_nothing_outside(cls, run: Run) -> None:
         """Raise TeardownError if the state has resources of other providers."""
-        workspaces = filter(None, map(Workspace.load, (run.folder, run.folder / HOME)))
+        workspaces = filter(None, map(Workspace.load, (run.folder, *homes(run))))
         if left := [address for workspace in workspaces for address in workspace.elsewhere()]:
             raise TeardownError(
                 f"{run.run_id}: the embedded EC2 has ended, but Terraform's state lists resources outside it: "

@@ -6,8 +6,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.root_lines import RootLine
 
 
 def with_region(settings: Settings) -> Settings:
@@ -48,3 +50,15 @@ def with_sensitive(settings: Settings) -> Settings:
     if configuration.unread:
         sensitive |= settings.var.keys() - declared.keys()
     return replace(settings, sensitive=frozenset(sensitive))
+
+
+def settings_of_line(settings: Settings, line: RootLine) -> Settings:
+    """Return the settings for the directory of a line. Raise SettingsError and ExampleError."""
+    from nomad_testkit.provision.terraform.config.module_tree import Module
+
+    root = Module.read(line.directory)
+    providers = {name for module in root.walk() for name in module.provider_names()}
+    if not root.is_complete:
+        providers.add("aws")
+    own = settings.with_line(line, Example.load(line.directory).declarations, providers)
+    return with_sensitive(replace(own, example=str(line.directory)))

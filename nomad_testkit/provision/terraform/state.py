@@ -41,6 +41,8 @@ class State:
     """All values, also the sensitive ones."""
     sensitive: frozenset[str] = frozenset()
     """The names of the sensitive outputs."""
+    typed_outputs: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    """All outputs as the file has them."""
 
     @classmethod
     def parse(cls, text: str) -> State:
@@ -61,7 +63,7 @@ class State:
         )
         outputs = document.get("outputs", {})
         sensitive = frozenset(name for name, output in outputs.items() if output.get("sensitive"))
-        return cls(resources, {name: output["value"] for name, output in outputs.items()}, sensitive)
+        return cls(resources, {name: output["value"] for name, output in outputs.items()}, sensitive, outputs)
 
     def of_type(self, *types: str) -> list[Resource]:
         """List the resources of these types."""

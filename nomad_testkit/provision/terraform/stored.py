@@ -19,6 +19,7 @@ from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.versions import PROVIDER
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.root_lines import RootLine
 
 NOTE = ".nomad-testkit-stored.json"
 
@@ -34,6 +35,8 @@ class Inputs:
     overridden: Sequence[str] = ()
     """The providers whose constraints the setting `provider_version` has replaced."""
     versions: Mapping[str, str] = field(default_factory=dict)
+    remote_states: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By the name of each state, the directory of its lower root and then that one's var files."""
 
     @classmethod
     def of(cls, directory: Path, settings: Settings) -> Inputs:
@@ -50,6 +53,7 @@ class Inputs:
             named(*settings.jobs),
             named(*settings.job_var_file),
             sorted(settings.provider_version),
+            remote_states={line.name: named(line.directory, *line.var_files) for line in settings.remote_states},
         )
 
     @classmethod
@@ -96,8 +100,14 @@ def as_stored(settings: Settings, directory: Path) -> Settings:
 
     used = {name.rpartition("/")[2]: one for name, one in inputs.versions.items() if name.startswith(PROVIDER)}
     chosen = {name: used[name] for name in {*settings.provider_version, *inputs.overridden} if name in used}
+    lines = {line.name: line for line in settings.remote_states}
+    for name, (place, *var_files) in inputs.remote_states.items():
+        line = lines.get(name) or RootLine(name, top / place)
+        files = list(map(str, found(var_files, line.var_files)))
+        lines[name] = replace(line, directory=top / place, settings={**line.settings, "var_file": files})
     return replace(
         settings,
+        remote_states=tuple(lines.values()),
         var={name: text for name, text in settings.var.items() if name in declared},
         var_file=found(inputs.var_files, settings.var_file),
         jobs=found(inputs.jobs, settings.jobs),

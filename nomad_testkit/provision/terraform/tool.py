@@ -98,6 +98,8 @@ def find_tool(named: Path | None, folder: Path, progress: Progress = _say) -> To
     try:
         return checked(get_tool("tofu", version, progress=progress), why=f"since {unfit}" if unfit else "")
     except ToolUnavailable as error:
+        if newer := newer_tool(folder, progress):  # OpenTofu has no release for many versions of Terraform
+            return newer
         programs = " or ".join(product.program for product in PRODUCTS.values())
         remedy = " or ".join(f"install {product.range} ({product.remedy})" for product in PRODUCTS.values())
         what = f"{programs} in PATH, to apply {folder}" + (f" ({unfit})" if unfit else "")
@@ -113,6 +115,31 @@ def tool_at_hand(named: Path | None, folder: Path) -> Tool | None:
     if tool is None and (cached := cached_tool("tofu", version)):
         return checked(cached)
     return tool
+
+
+def is_too_new(version: str, constraint: str) -> bool:
+    """Return whether a version fails only the upper limits of a constraint.
+
+    >>> is_too_new("1.9.0", "1.2.9"), is_too_new("1.9.0", "~> 1.2"), is_too_new("1.9.0", ">= 1.12")
+    (True, False, False)
+    """
+    unmet = [part for part in constraint.split(",") if not satisfies(version, part)]
+    limits = named_versions(",".join(unmet))
+    return bool(unmet) and "!=" not in str(unmet) and all(satisfies(version, f">= {limit}") for limit in limits)
+
+
+def newer_tool(folder: Path, progress: Progress | None = None) -> Tool | None:
+    """Return a program for which a copy's `required_version` is lifted; with `progress`, one may be downloaded."""
+    required = required_version(folder)
+    paths = [*(shutil.which(product.program) for product in PRODUCTS.values()), cached_tool("tofu", OPENTOFU_VERSION)]
+    for path in filter(None, paths):
+        with suppress(PreflightError):
+            if is_too_new((tool := checked(Path(path))).version, required):
+                return tool
+    if progress and is_too_new(OPENTOFU_VERSION, required):
+        with suppress(ToolUnavailable):
+            return checked(get_tool("tofu", OPENTOFU_VERSION, progress=progress))
+    return None
 
 
 def requirement(named: Path | None, folder: Path, progress: Progress, *, optional: bool) -> Requirement:
@@ -136,7 +163,7 @@ def requirement(named: Path | None, folder: Path, progress: Progress, *, optiona
 def _in_path(folder: Path) -> tuple[Tool | None, str, str]:
     """Return the program of PATH that fits, or else the version of OpenTofu to download and why PATH's do not fit."""
     paths = {name: Path(path) for name, product in PRODUCTS.items() if (path := shutil.which(product.program))}
-    required = _required_version(folder)
+    required = required_version(folder)
     first = ".".join(map(str, PRODUCTS["OpenTofu"].first))
     versions = [one for one in (OPENTOFU_VERSION, *named_versions(required)) if satisfies(one, f"{required},>={first}")]
     chosen, why = _choose(folder)
@@ -153,13 +180,13 @@ def _in_path(folder: Path) -> tuple[Tool | None, str, str]:
             return tool, "", ""
         refused.append(tool)
         unfit.append(f"{tool} does not meet the required_version {required}")
-    if refused and not versions:  # no OpenTofu fits either, and the program's own error has the place
+    if refused and not versions:  # no OpenTofu fits either, and an old constraint is lifted in the copy
         return refused[0], "", ""
     return None, next(iter(versions), OPENTOFU_VERSION), "; ".join(unfit)
 
 
-def _required_version(folder: Path) -> str:
-    """Return the root module's constraints as one; those of an override file replace the others."""
+def required_version(folder: Path) -> str:
+    """Return a module's constraints as one; those of an override file replace the others."""
     found: dict[bool, list[str]] = {True: [], False: []}
     with suppress(OSError):
         files = source_files(folder)

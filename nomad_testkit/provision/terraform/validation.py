@@ -14,7 +14,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.provision.terraform.config.module_tree import Module
-from nomad_testkit.provision.terraform.deploy import choose_versions, write_override
+from nomad_testkit.provision.terraform.deploy import choose_versions
 from nomad_testkit.provision.terraform.environment import environment
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import refused_providers
@@ -22,7 +22,7 @@ from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs
 from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.messages import Output, plain
-from nomad_testkit.provision.terraform.overrides import original_names
+from nomad_testkit.provision.terraform.overrides import original_names, write_override
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.tool import Tool, find_tool
 from nomad_testkit.provision.terraform.variables.values import Values

@@ -17,7 +17,9 @@ from typing import Any
 
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.hcl.syntax import expression
+from nomad_testkit.provision.terraform.account import remote_states
 from nomad_testkit.provision.terraform.account.first_stage import covers
+from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
 from nomad_testkit.provision.terraform.account.resources import KINDS, TO_FILL_IN, Wanted, Writer
 from nomad_testkit.provision.terraform.config.evaluation import ComputedError, Inputs, Instance, Scope
 from nomad_testkit.provision.terraform.config.module_tree import Module
@@ -59,6 +61,7 @@ _ARGUMENTS = {
     "cidr": "cidr_block",
 }
 """The arguments and filters of data sources that have another name in the resource."""
+_SWITCHES = ("private_zone", "default", "default_for_az", "map_public_ip_on_launch")
 _IDS = ("id", "arn", "zone_id", "key_id", "key_pair_id", "file_system_id")
 _NO_CRITERIA = ("count", "for_each", "provider", "depends_on", "lifecycle", "filter", "dynamic", "timeouts", "region")
 _OF_AWS = re.compile(r"/aws/(service|reference)/|alias/aws/|arn:aws:iam::aws:")
@@ -144,6 +147,8 @@ def explain_failure(error: Exception, runner: Runner, example: TerraformExample,
     except Exception as second:  # it must not hide the failure
         logger.warning("the lookups of %s cannot be listed: %s", example.folder, second)
         return
+    if any(f"data.{remote_states.TYPE}." in one.address for one in failed):
+        error.add_note(f"If the repository has what creates it, {remote_states.REMEDY}.")
     # The cloud may have more than the set-up configuration has created.
     passed = set(map(without_indices, runner.completed)) - {without_indices(one.address) for one in failed}
     found = {address for address in passed if re.search(r"(^|\.)data\.", address) and not _is_plural(address)}
@@ -173,6 +178,9 @@ class _Search:
                 one.labels[0] not in module.children for module in root.walk() for one in module.of_kind("module")
             )
             addresses = [block.address for block in root.blocks]
+        for lower in (one.values for one in lower_roots(example, self.settings)):
+            self.prepared += Scope(lower.root, _inputs(lower.example, lower.example.variables, region)).walk()
+            self.is_opaque |= not lower.root.is_complete
         self.outputs = {address.removeprefix("output.") for address in addresses if address.startswith("output.")}
         self.writer = Writer(region, addresses)
 
@@ -239,7 +247,8 @@ class _Search:
         if type_ not in KINDS and not (failed and source.startswith("aws_") and not _NO_RESOURCE.match(source)):
             return
         if source == "terraform_remote_state":
-            yield from _remote_state(instance)
+            if without_indices(instance.address) not in remote_states.answered(self.values.root, self.settings):
+                yield from _remote_state(instance)
             return
         arguments: dict[str, Any] = {}
         parent = None
@@ -369,6 +378,8 @@ def _criteria(instance: Instance) -> Iterator[tuple[str, Scope, Any]]:
 
 def _add(arguments: dict[str, Any], name: str, value: Any) -> None:
     """Add a criterion; a wildcard stays in it, since it matches itself."""
+    if name in _SWITCHES and value in ("true", "false"):  # Terraform converts these strings
+        value = value == "true"
     if name.startswith("tag:"):
         name, value = "tags", {name.removeprefix("tag:"): value}
     if name == "tags" and isinstance(value, dict):

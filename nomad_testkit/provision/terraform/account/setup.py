@@ -1,18 +1,21 @@
-"""Apply the set-up configuration in an embedded EC2 before a run's example, and destroy it after the last such run.
+"""Apply the set-up configuration and the lower roots before a run's example, and destroy them after the last such run.
 
-Its names are fixed, so the runs of one cloud share it. Each has a mark, and one of them has its workspace, which it
-hands on at its end. The workspace thus always lies in the directory of a run, where `down` and `sweep` find it.
+Their names are fixed, so the runs of one embedded EC2 share them. Each run has a mark, and one has the workspaces,
+which it hands on at its end. They thus always lie in the directory of a run, where `down` and `sweep` find them.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.errors import ExampleError, TerraformError
@@ -20,7 +23,9 @@ from nomad_testkit.events import Progress
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
+from nomad_testkit.provision.terraform.copy.refused import inherit_refused, without_refused
 from nomad_testkit.provision.terraform.deploy import destroy_terraform, guarded_copy, made_by_terraform, running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import preflight
@@ -31,10 +36,11 @@ from nomad_testkit.provision.terraform.tool import find_tool
 from nomad_testkit.provision.terraform.variables.values import Values, key_pair_name
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.redaction import remember
+from nomad_testkit.results.values import digest
 from nomad_testkit.runs.run import Run, state_path
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.tag_search import Scope
-from nomad_testkit.targets.base import Target, is_real_account
+from nomad_testkit.targets.base import Target, find_instances, is_real_account
 from nomad_testkit.wait import Deadline
 
 HOME = "setup"
@@ -42,42 +48,103 @@ HOME = "setup"
 _MARK = "uses-setup.json"
 _ID = "id"
 """The file in HOME with the value of its resources' run tag. It is no run's, so that no run's sweep deletes them."""
+_ORDER = "lower-roots"
+"""The file in HOME that lists the lower roots' directories, which are beside it, in the order of their applies."""
+_OF_THE_NETWORK = ("aws_vpc", "aws_subnet", "aws_security_group")
 _MOST_NAMED = 6
 
 
 def with_setup(example: TerraformExample, context: Context, deadline: Deadline, step: Progress) -> TerraformExample:
-    """Apply the set-up configuration, if there is one; return the example with its outputs in variables of their names.
+    """Apply the set-up configuration and the lower roots; return the example with their outputs.
 
-    Raise SettingsError or ExampleError before anything is created, and TerraformError if the apply fails.
+    Raise SettingsError or ExampleError before anything is created, and TerraformError if an apply fails.
     """
-    run, target, settings = context.run, context.target, context.settings
-    if settings.setup and is_real_account(target):
-        context.progress(f"{settings.setup} is not applied: on AWS, the example uses what the account has")
+    target, settings = context.target, context.settings
+    if is_real_account(target):
+        if settings.setup:
+            context.progress(f"{settings.setup} is not applied: on AWS, the example uses what the account has")
         return example
-    if (setup := read_setup(example, settings)) is None:
-        return example
-    preflight(example, replace(settings, target="embedded", region=target.region))
+    if settings.setup or settings.remote_states:
+        preflight(example, replace(settings, target="embedded", region=target.region))
+    if setup := read_setup(example, settings):
+        example = _with_outputs(example, setup, context, deadline, step)
+    return with_lower_roots(example, context, deadline, step)
+
+
+def _with_outputs(
+    example: TerraformExample, setup: Values, context: Context, deadline: Deadline, step: Progress
+) -> TerraformExample:
+    """Apply the set-up configuration; return the example with its outputs in variables of their names."""
+    settings = context.settings
     context.progress(f"applying the set-up configuration {setup.example.folder}")
-    with _locked(target, deadline):
-        cloud = {name: target.describe().get(name) for name in ("endpoint_url", "warden_pid")}
-        replace_private(run.folder / _MARK, json.dumps({**cloud, "setup": str(setup.example.folder.resolve())}))
-        for other in _sharing(run):
-            with suppress(FileNotFoundError):
-                (other.folder / HOME).rename(run.folder / HOME)
-        state = _apply(setup, context, deadline, step)
+    with _held(context, deadline, f"This is the set-up configuration, from {settings.source('setup')}.") as home:
+        state = _apply(setup, home, context, deadline, step)
     names = [resource.address for resource in state.resources]
     listed = ", ".join(names[:_MOST_NAMED])
     if len(names) > _MOST_NAMED:
         listed += f" and {len(names) - _MOST_NAMED} more"
     line = f"the set-up configuration {settings.setup} stands in for what the AWS account has: {listed or 'nothing'}"
     substitutions.state(line, context.progress)
-    remember(*(text for name in state.sensitive for text in strings_in(state.outputs[name])))
     declared = example.configuration.variables
     values = {name: one for name, one in state.outputs.items() if name in declared and name not in example.given}
     if values:
         noun = "variables" if len(values) > 1 else "variable"
         context.progress(f"its outputs go into the {noun} {', '.join(values)}")
     return example.replace(**values) if values else example
+
+
+def with_lower_roots(
+    example: TerraformExample, context: Context, deadline: Deadline, step: Progress
+) -> TerraformExample:
+    """Apply the lower roots, also over an earlier version of them, and return the example with their answers."""
+    roots = lower_roots(example, context.settings)
+    if not roots:
+        return example
+    # A stored copy has other paths. Two lines may have one directory, with different variables.
+    paths = [os.path.relpath(root.values.example.folder, example.folder) for root in roots]
+    keys = [f"{digest(path)}{paths[:number].count(path)}" for number, path in enumerate(paths)]
+    answers: dict[str, Any] = {}
+    with _held(context, deadline, f"This is a lower root, from {context.settings.source('remote_states')}.") as home:
+        replace_private(home / _ORDER, "\n".join(dict.fromkeys([*keys, *_order(home)])))
+        for root, path, key in zip(roots, paths, keys, strict=True):
+            context.progress(f"applying the lower root {root.values.example.folder}")
+            values = replace(root.values, example=replace(root.values.example, answers=dict(answers)))
+            answers |= dict.fromkeys(root.names, _apply(values, home / key, context, deadline, step).typed_outputs)
+            line = f"an apply of {path} stands in for the remote state {', '.join(root.names)}"
+            substitutions.state(line, context.progress)
+    return replace(example, answers=answers)
+
+
+def homes(run: Run) -> list[Path]:
+    """List the directories of a run that may have a workspace of these, in the order of their applies."""
+    home = run.folder / HOME
+    return [home, *(home / key for key in _order(home))]
+
+
+def _order(home: Path) -> list[str]:
+    return (home / _ORDER).read_text().split() if (home / _ORDER).exists() else []
+
+
+@contextmanager
+def _held(context: Context, deadline: Deadline, note: str) -> Iterator[Path]:
+    """Mark a run, take the workspaces over, and yield their directory. An error of the block gets a note."""
+    run, target, settings = context.run, context.target, context.settings
+    mark = {name: target.describe().get(name) for name in ("endpoint_url", "warden_pid")}
+    mark["setup"] = settings.setup and str(settings.setup.resolve())
+    if settings.remote_states:
+        lines = [(str(line), line.settings) for line in settings.remote_states]
+        mark["lower_roots"] = digest(str([lines, settings.workspace]))
+    with _locked(target, deadline):
+        if not uses_setup(run):
+            replace_private(run.folder / _MARK, json.dumps(mark))
+        for other in _sharing(run):
+            with suppress(FileNotFoundError):
+                (other.folder / HOME).rename(run.folder / HOME)
+        try:
+            yield private_folder(run.folder / HOME)
+        except (ExampleError, TerraformError) as error:
+            error.add_note(note)
+            raise
 
 
 def release_setup(run: Run, target: Target, progress: Progress) -> list[str]:
@@ -88,8 +155,7 @@ def release_setup(run: Run, target: Target, progress: Progress) -> list[str]:
     with _locked(target):
         if home.exists() and (others := _sharing(run)):
             home.rename(others[0].folder / HOME)
-        elif (home / _ID).exists():
-            owner = _owner(run)
+        for owner in [_owner(one) for one in reversed(homes(run)) if (one / _ID).exists()]:
             gone += destroy_terraform(owner, target=target, progress=progress, down=run.run_id)
             deadline = Deadline.after(target.teardown_seconds)
             gone += sweep(target.client, owner.run_id, owner.journal, deadline=deadline, scope=Scope.MODULES)
@@ -103,45 +169,59 @@ def uses_setup(run: Run) -> bool:
     return (run.folder / _MARK).exists()
 
 
-def _apply(setup: Values, context: Context, deadline: Deadline, step: Progress) -> State:
+def _apply(setup: Values, home: Path, context: Context, deadline: Deadline, step: Progress) -> State:
     """Apply a new copy, also over an earlier one: that may be unfinished, or older than the user's files."""
-    home, target = context.run.folder / HOME, context.target
+    target = context.target
     earlier = Workspace.load(home) if made_by_terraform(home) else None
     if earlier is None:
         shutil.rmtree(home / FOLDER, ignore_errors=True)
     if not (private_folder(home) / _ID).exists():
-        replace_private(home / _ID, f"set-{context.run.run_id.removeprefix('nt-')}")
-    owner = _owner(context.run)
+        replace_private(home / _ID, f"set{home.name.removeprefix(HOME)}-{context.run.run_id.removeprefix('nt-')}")
+    owner = _owner(home)
     folder = Path(tempfile.mkdtemp(prefix="apply-", dir=home / FOLDER)) if earlier else home
-    try:
-        workspace, needs_key_pair = guarded_copy(
-            setup.example,
-            find_tool(context.settings.terraform, setup.example.folder),
-            replace(context, run=Run(owner.run_id, folder), settings=setup.settings),
-            deadline=deadline,
-            progress=step,
-        )
-        if needs_key_pair and all(entry.name != key_pair_name(owner.run_id) for entry in owner.journal.left()):
-            key_pair = Plan(owner.run_id, (key_pair_step(owner.run_id, context.public_key),))
-            apply(key_pair, target.client, owner.journal, deadline=deadline)
-        with running_again(workspace, owner.run_id, target, {}) as runner:
-            if earlier is None:
-                workspace.apply(runner, deadline=deadline, progress=step)
-                return workspace.state(runner)
+    workspace, needs_key_pair = guarded_copy(
+        setup.example,
+        find_tool(context.settings.terraform, setup.example.folder),
+        replace(context, run=Run(owner.run_id, folder), settings=setup.settings),
+        deadline=deadline,
+        progress=step,
+        before_init=lambda copy: inherit_refused(copy, earlier),
+        key_path=context.run.key_path,
+    )
+    if needs_key_pair and all(entry.name != key_pair_name(owner.run_id) for entry in owner.journal.left()):
+        key_pair = Plan(owner.run_id, (key_pair_step(owner.run_id, context.public_key),))
+        apply(key_pair, target.client, owner.journal, deadline=deadline)
+    with running_again(workspace, owner.run_id, target, {}) as runner:
+        if earlier is None:
+            first = partial(workspace.apply, runner, deadline=deadline, progress=step)
+            without_refused(first, workspace, runner, setup.example.variables, context.progress)
+        else:
             earlier.await_state(deadline)
             shutil.copy(earlier.directory / STATE, workspace.directory / STATE)
             plan = saved_plan(workspace, runner, workspace.folder / PLAN, deadline)
+            _refuse_deletions_in_use(plan or {}, setup, target)
             workspace.succeed(earlier, home)
             if plan:
                 apply_plan(workspace, runner, deadline, step)
-            return workspace.state(runner)
-    except (ExampleError, TerraformError) as error:
-        error.add_note(f"This is the set-up configuration, from {context.settings.source('setup')}.")
-        raise
+        state = workspace.state(runner)
+    remember(*(text for name in state.sensitive for text in strings_in(state.outputs[name])))
+    return state
 
 
-def _owner(run: Run) -> Run:
-    return Run((run.folder / HOME / _ID).read_text(), run.folder / HOME)
+def _refuse_deletions_in_use(plan: Mapping[str, Any], setup: Values, target: Target) -> None:
+    """Raise TerraformError at once for what the provider would retry for twenty minutes."""
+    deleted = [one for one in plan.get("resource_changes", ()) if "delete" in one["change"]["actions"]]
+    ids = {one["change"]["before"].get("id"): one for one in deleted}
+    hosts = find_instances(target.client("ec2"), {"instance-state-name": ["pending", "running"]}) if ids else {}
+    used = set(strings_in([facts for instance, facts in hosts.items() if instance not in ids]))
+    if found := [one["address"] for id, one in ids.items() if one["type"] in _OF_THE_NETWORK and id in used]:
+        raise TerraformError(
+            f"the plan of {setup.example.folder.name} deletes {', '.join(found)}, which hosts still use"
+        )
+
+
+def _owner(home: Path) -> Run:
+    return Run((home / _ID).read_text(), home)
 
 
 def _sharing(run: Run) -> list[Run]:

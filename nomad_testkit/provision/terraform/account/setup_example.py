@@ -35,4 +35,4 @@ def read_setup(example: TerraformExample, settings: Settings) -> Values | None:
     used = {name for module in root.walk() for name in module.provider_names()}
     versions = {name: version for name, version in settings.provider_version.items() if name in used}
     own = replace(settings, setup=None, apply_first=(), ami=None, var={}, var_file=(), provider_version=versions)
-    return Values(setup, root, replace(own, amis={}), embedded=True)
+    return Values(setup, root, replace(own, amis={}, remote_states=()), embedded=True)

@@ -36,6 +36,8 @@ from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
 from nomad_testkit.provision.terraform.account.first_stage import applied_so_far, may_declare
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
+from nomad_testkit.provision.terraform.account.remote_states import answers_of
+from nomad_testkit.provision.terraform.account.setup import with_lower_roots
 from nomad_testkit.provision.terraform.changes.quorum_guard import quorum_risks
 from nomad_testkit.provision.terraform.changes.regrouping import (
     UNGROUPED,
@@ -52,6 +54,7 @@ from nomad_testkit.provision.terraform.changes.rollout_watch import RolloutWatch
 from nomad_testkit.provision.terraform.changes.second_plan import Change, changes_in
 from nomad_testkit.provision.terraform.changes.settling import settle
 from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.copy.refused import inherit_refused
 from nomad_testkit.provision.terraform.deploy import guarded_copy, running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.adopted import judge_apply
@@ -75,6 +78,7 @@ from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_ima
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
+from nomad_testkit.settings.root_lines import RootLine
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
 from nomad_testkit.targets.base import as_target, is_real_account
@@ -98,6 +102,8 @@ class NextInputs:
     provider_version: Mapping[str, str] = field(default_factory=dict)
     is_whole: bool = False
     """Whether its var files and providers' versions replace those of the last apply, instead of adding to them."""
+    remote_states: tuple[RootLine, ...] = ()
+    """The lower roots of the next version, which are applied first; without them, the earlier answers stay."""
 
 
 @contextmanager
@@ -116,6 +122,8 @@ def next_apply_of(cluster: Cluster, inputs: NextInputs, within: float, progress:
         )
         if inputs.is_whole:
             settings = replace(settings, provider_version=inputs.provider_version)
+        if inputs.remote_states:
+            settings = replace(settings, remote_states=inputs.remote_states)
         folder = Path(inputs.directory or earlier.origin).absolute()
         var_files = [Path(file).absolute() for file in inputs.var_files]
         example = next_example(earlier, folder, inputs.variables, var_files, scratch, only_these_files=inputs.is_whole)
@@ -125,6 +133,10 @@ def next_apply_of(cluster: Cluster, inputs: NextInputs, within: float, progress:
         context = Context(run, public_line(run.key_path), target, run_tags(cluster), settings, progress)
         if not is_real_account(target):
             refuse_tags_in_use(terraform_tags(example), target, run.run_id)
+            example = replace(example, answers=answers_of(earlier))
+            if inputs.remote_states:
+                below = replace(settings, var=earlier.choices.get("var", {}), terraform=earlier.tool)
+                example = with_lower_roots(example, replace(context, settings=below), deadline, logger.debug)
         cluster.refresh()
         next_apply = NextApply(cluster, earlier, example, folder, context, deadline, bool(inputs.directory))
         next_apply.copy(scratch, ami=ami, keep_providers=inputs.directory is None and not inputs.provider_version)
@@ -171,6 +183,7 @@ class NextApply:
             progress=logger.debug,
             stand_in=ami or stand_in_of(self.earlier),
             before_init=lambda copy: _inherit(copy, self.earlier, lock=keep_providers),
+            key_path=self.context.run.key_path,
         )
         self._workspace = replace(workspace, secrets=[*workspace.secrets, *self.earlier.secrets])
 
@@ -327,6 +340,7 @@ def _inherit(copy: Workspace, earlier: Workspace, *, lock: bool) -> None:
             (copy.directory / path).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(earlier.directory / path, copy.directory / path)
     shutil.copy(earlier.log, copy.log)
+    inherit_refused(copy, earlier)
 
 
 def _servers_by_address(cluster: Cluster, state: State, names: Mapping[str, str]) -> dict[str, dict[str, int]]:

@@ -66,6 +66,15 @@ class Module:
         for child in self.children.values():
             yield from child.walk()
 
+    @property
+    def is_complete(self) -> bool:
+        """Whether it surely has all the modules that it calls."""
+        for module in self.walk():
+            calls = {block.labels[0] for block in module.of_kind("module")}
+            if calls - module.children.keys() or any("module" in text for text in module.unread.values()):
+                return False
+        return True
+
     def of_kind(self, kind: str, *labels: str) -> list[Block]:
         """List the blocks of a kind whose labels begin with these."""
         return [block for block in self.blocks if block.kind == kind and block.labels[: len(labels)] == labels]

@@ -15,7 +15,9 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import unquoted
 from nomad_testkit.hcl.var_files import in_file
+from nomad_testkit.provision.terraform.account import remote_states
 from nomad_testkit.provision.terraform.account.first_stage import refuse_undeclared
+from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.ami_sets.matching import match
 from nomad_testkit.provision.terraform.config.configuration import Declared
@@ -32,6 +34,7 @@ from nomad_testkit.settings import Settings
 _MOST_PLACES = 3
 _OF_EXAMPLE = "Expected a file with their values in --nomad-var-file FILE, or --nomad-var NAME=VALUE for each"
 _OF_SETUP = "Expected a default for each, or a terraform.tfvars there: the example's variables do not reach it"
+_OF_LOWER_ROOT = "Expected var_file=FILE or var=NAME=VALUE at the end of its line"
 _CONTAINED = {
     f"hashicorp/{name}"
     for name in ("aws", "archive", "cloudinit", "local", "null", "random", "template", "terraform", "time", "tls")
@@ -57,9 +60,14 @@ def preflight(example: Example, settings: Settings) -> None:
         refuse(Values(example, root, settings, embedded), settings.region if known else None)
         if embedded and (setup := read_setup(example, settings)):
             try:
-                refuse(setup, settings.region, is_setup=True)
+                refuse(setup, settings.region, remedy=_OF_SETUP)
             except ExampleError as error:
                 raise SettingsError(f"{settings.source('setup')}: {error}") from error
+        for lower in lower_roots(example, settings) if embedded else ():
+            try:
+                refuse(lower.values, settings.region, remedy=_OF_LOWER_ROOT)
+            except ExampleError as error:
+                raise SettingsError(f"{settings.source('remote_states')}: {error}") from error
     elif settings.var_file:
         raise SettingsError(
             f"{settings.source('var_file')}: found {example.file}; expected a Terraform configuration for a tfvars "
@@ -70,10 +78,10 @@ def preflight(example: Example, settings: Settings) -> None:
         raise SettingsError(f"{source}: found {example.file}; expected a Terraform configuration for this setting")
 
 
-def refuse(values: Values, region: str | None, *, is_setup: bool = False) -> None:
+def refuse(values: Values, region: str | None, *, remedy: str = _OF_EXAMPLE) -> None:
     """Raise one ExampleError with everything that the user has to set; `region` is the target's, if it is known."""
     refuse_undeclared(values.root, values.settings)
-    problems = [_missing(values, is_setup=is_setup)]
+    problems = [_missing(values, remedy), _real_states(values)]
     if not values.upstream:
         problems += [_other_region(values, region), _without_consent(values)]
     elif not values.embedded:
@@ -104,10 +112,12 @@ def notices(values: Values, region: str) -> Iterator[str]:
         wanted = wishes(values.root, {**values.example.variables, **values.regions(region)})
         for wish in (wish for wish in wanted if not wish.is_zone and region not in wish.regions):
             yield f"warning: found {wish.found}; an embedded EC2 has one region, {region}, and refuses the others"
-    found = outside(values.root, values.example.variables)
+    found = outside_of(values)
     for name, places in found.items():
         allowed = name in (values.settings.allow_outside or ())
         remedy = "" if allowed else f"; --nomad-allow-outside {','.join(found)} confirms that this is intended"
+        if name == remote_states.TYPE:
+            remedy = f"; {remote_states.REMEDY}"
         yield f"{'' if allowed else 'warning: '}{_listed(name, places)} can act outside the target{remedy}"
 
 
@@ -130,7 +140,7 @@ def refused_providers(values: Values) -> list[str]:
     return sorted(installed & refused)
 
 
-def _missing(values: Values, *, is_setup: bool) -> str:
+def _missing(values: Values, remedy: str) -> str:
     example, declared = values.example, values.example.configuration.variables
     if not (missing := missing_variables(values)):
         return ""
@@ -144,7 +154,7 @@ def _missing(values: Values, *, is_setup: bool) -> str:
     hints = {name: did_you_mean(name, [variable.name for variable in missing]) for name in unknown}
     return (
         f"found no value for {len(missing)} required variable{'s' if len(missing) > 1 else ''}:{''.join(lines)}\n"
-        + (_OF_SETUP if is_setup else _OF_EXAMPLE)
+        + remedy
         + "".join(f"\nThere is a value for {name}, which is not declared{hint}" for name, hint in hints.items() if hint)
     )
 
@@ -160,9 +170,22 @@ def _other_region(values: Values, region: str | None) -> str:
     return ""
 
 
+def _real_states(values: Values) -> str:
+    """Refuse to read a state that may be production's. The consent to that works, but is never suggested."""
+    if remote_states.TYPE in (values.settings.allow_outside or ()):
+        return ""
+    if not values.embedded and (places := remote_states.answered(values.root, values.settings)):
+        return (
+            f"found {', '.join(places)}, which on AWS would read the real state: {remote_states.KEY} applies only to "
+            "the embedded target. Leave it out only for an account whose states are all for tests"
+        )
+    places = [] if values.upstream else outside_of(values).get(remote_states.TYPE, [])
+    return f"found {', '.join(places)}, whose state is outside the target; {remote_states.REMEDY}" if places else ""
+
+
 def _without_consent(values: Values, only: str = "") -> str:
-    everything = outside(values.root, values.example.variables)
-    found = {name: places for name, places in everything.items() if only in ("", name)}
+    everything = outside_of(values)
+    found = {name: places for name, places in everything.items() if only in ("", name) and name != remote_states.TYPE}
     allowed = values.settings.allow_outside or ()
     lines = [f"\n  - {_listed(name, places)}" for name, places in found.items() if name not in allowed]
     if not lines:
@@ -181,6 +204,14 @@ def _listed(name: str, places: Sequence[str]) -> str:
 
 def _short(text: str, length: int) -> str:
     return text if len(text) <= length else text[: length - 3] + "..."
+
+
+def outside_of(values: Values) -> dict[str, list[str]]:
+    """Return `outside` for a run, which answers the remote states that have a lower root."""
+    answered = remote_states.answered(values.root, values.settings) if values.embedded else []
+    found = outside(values.root, values.example.variables)
+    left = {name: [place for place in places if place not in answered] for name, places in found.items()}
+    return {name: places for name, places in left.items() if places}
 
 
 def outside(root: Module, values: Mapping[str, Any]) -> dict[str, list[str]]:

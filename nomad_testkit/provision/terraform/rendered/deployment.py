@@ -52,6 +52,8 @@ def rendered(run: Run, target: Target) -> Rendered | None:
     own = [str(workspace.directory), *(block for block in target.inbound_cidrs if block.endswith("/32"))]
     for resource in state.resources:
         own += [f"{resource.values[name]}/32" for name in ("private_ip", "public_ip") if resource.values.get(name)]
+    if (key := workspace.folder / PUBLIC_KEY).exists():
+        own.append(key.read_text().strip())
     source = _source(workspace, modules)
     generated = Generated(state, modules, source, own)
     attributes = Attributes(generated, source)

@@ -19,6 +19,7 @@ from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE, in_envi
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import NO_DOWNLOADS, Settings
+from nomad_testkit.settings.root_lines import RootLine
 from nomad_testkit.targets.base import Target, find_image, is_real_account
 
 
@@ -39,6 +40,8 @@ def choices_of(example: TerraformExample, settings: Settings) -> dict[str, Any]:
         "allow_outside": list(settings.allow_outside or ()),
         "apply_first": list(settings.apply_first),
         "setup": settings.setup and str(settings.setup.absolute()),
+        "remote_states": {line.name: str(line.directory) for line in settings.remote_states},
+        "var": dict(settings.var),
         "region_is_set": settings.source("region") != "default",
         "ssh_user": settings.var.get("ssh_user"),
         "aws_jump_host": settings.aws_jump_host,
@@ -74,6 +77,7 @@ def next_settings(
         allow_outside=(*chosen["allow_outside"], *names),
         apply_first=tuple(chosen.get("apply_first", ())),
         setup=Path(setup) if (setup := chosen.get("setup")) and Path(setup).is_dir() else None,
+        remote_states=tuple(RootLine(name, Path(path)) for name, path in chosen.get("remote_states", {}).items()),
         var={"ssh_user": chosen["ssh_user"]} if chosen["ssh_user"] else {},
         aws_jump_host=chosen["aws_jump_host"],
         sources={"region": "the first apply"} if chosen["region_is_set"] else {},
