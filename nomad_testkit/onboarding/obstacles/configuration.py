@@ -4,70 +4,143 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
-from collections.abc import Iterator
+from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
-from typing import Any
+from dataclasses import replace
 
-from nomad_testkit.downloads.agents.versions import named_versions, satisfies
-from nomad_testkit.downloads.tool_versions import OPENTOFU_VERSION
-from nomad_testkit.errors import PreflightError, TestkitError
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.evaluation import UnknownError
-from nomad_testkit.hcl.syntax import expression, unquoted
-from nomad_testkit.onboarding.obstacles.review import Remedy, Review
-from nomad_testkit.onboarding.obstacles.terraform_validation import validate_configuration
+from nomad_testkit.hcl.syntax import unquoted
+from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
+from nomad_testkit.onboarding.obstacles.terraform_plan import plan_configuration
+from nomad_testkit.onboarding.obstacles.terraform_validation import tool_for, validate_configuration
 from nomad_testkit.onboarding.obstacles.variables import VarFiles, add_missing, note_placeholders
+from nomad_testkit.onboarding.repository.stacks import find_root, read_states
 from nomad_testkit.onboarding.repository.var_files import TERRAFORM
-from nomad_testkit.provision.terraform import tool
+from nomad_testkit.provision.terraform.account import remote_states
 from nomad_testkit.provision.terraform.account.lookups import MissingLookup, missing_lookups
+from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
+from nomad_testkit.provision.terraform.account.resources import DISCARDED_KEY
+from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.config import configuration
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
 from nomad_testkit.provision.terraform.config.module_tree import Module, blocks_in
 from nomad_testkit.provision.terraform.config.origins import ANY, origins
 from nomad_testkit.provision.terraform.config.regions import unmet
+from nomad_testkit.provision.terraform.copy.refused import Refused
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.provision.terraform.guards.preflight import missing_variables, outside, preflight
-from nomad_testkit.provision.terraform.variables.inputs import ZONE, uses, variables_of
+from nomad_testkit.provision.terraform.guards.preflight import missing_variables, outside_of, preflight
+from nomad_testkit.provision.terraform.settings import settings_of_line, with_region
+from nomad_testkit.provision.terraform.tool import Tool
+from nomad_testkit.provision.terraform.variables.inputs import ZONE, Kind, uses, variables_of
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.root_lines import line_of
 
 _VARIABLES = VarFiles("terraform-variables", "nomad_var_file", TERRAFORM, "nightly.tfvars", "TF_VAR_")
-_READS = re.compile(
-    r"""\b(?:templatefile|file|filebase64\w*|filemd5|filesha\d+)\(\s*((?:pathexpand\()?(?:"[^"]*"|[\w.-]+))\s*[,)]"""
-)
-_GUARDED = re.compile(r"\b(try|can|fileexists)\(|\?")
-_UPLOADS = {"archive_file": ("source_file", "source_dir"), "aws_s3_object": ("source",)}
-_OF_RESOURCE = re.compile(r"(?<![\w./-])(?:(?:module|data)\.|(?:aws|local|archive|null)_\w+\.\w+[.[])")
-"""A path that comes from another block, which may create the file."""
-_MOST_PLACES = 3
 
 
 def check_configuration(review: Review, settings: Settings) -> None:
-    """Check the example of the settings, if they name one."""
-    if not settings.example:
-        return
-    example, before = chosen_example(settings, ""), len(review.obstacles)
+    """Check the examples of the settings, if they name any."""
+    if settings.example:
+        _check_example(review, settings)
+    for line in settings.more_examples:
+        with review.of_line("nomad_more_examples", line.name), review.checking("configuration", str(line)):
+            as_written = review.ini.settings({}, os.environ)  # the first example may have chosen a region
+            _check_example(review, with_region(settings_of_line(as_written, line)))
+
+
+def _check_example(review: Review, settings: Settings) -> None:
+    example, before = chosen_example(settings, ""), review.added
     if isinstance(example, TerraformExample):
         root = Module.read(example.folder, workspace=settings.workspace)
-        values = Values(example, root, settings, settings.target == "embedded")
-        for kind, subject, check in (
-            ("terraform-variables", "variables", _check_variables),
-            ("terraform-modules", "modules", _check_modules),
-            ("terraform", "version of Terraform", _check_version),
-            ("terraform-paths", "paths", _check_paths),
-            ("region", "region", _check_regions),
-            ("outside", "providers", _check_outside),
-            ("lookups", "lookups", _check_lookups),
-            ("ami-unused", "AMI", _check_ami),
-            ("configuration", "validation", validate_configuration),
-        ):
-            with review.checking(kind, f"the configuration's {subject}"):
-                check(review, values)
-    if len(review.obstacles) == before and not review.outside.keys() - {*(settings.allow_outside or ())}:
+        _check_stack(review, Values(example, root, settings, settings.target == "embedded"))
+    if review.added == before and not review.outside.keys() - {*(settings.allow_outside or ())}:
         preflight(example, settings)  # the night's own check, for whatever else it refuses
+
+
+def _check_stack(review: Review, values: Values) -> None:
+    """Check an example and the roots below it. A plan has the last word; without one, the lookups are read."""
+    example, settings, before = values.example, values.settings, review.added
+    tool, below = tool_for(review, values), []
+    if values.embedded and (setup := read_setup(example, settings)):
+        below.append(_validated(review, setup, tool))
+    for lower in lower_roots(example, settings) if values.embedded else ():
+        with review.of_line(remote_states.KEY, lower.names[0]):
+            below.append(_check_root(review, lower.values, tool))
+    valid = _check_root(review, values, tool)
+    with review.checking("ami-unused", "the configuration's AMI"):
+        _check_ami(review, valid or values)
+    lookups = None
+    if values.embedded and tool and valid and all(below):
+        if review.added > before:
+            review.unvalidated.append(f"the plan of {review.name(example.folder)}: its obstacles come first")
+        else:
+            with review.checking("terraform-plan", "the configuration's plan"):
+                lookups = plan_configuration(review, valid, list(filter(None, below)), tool)
+    with review.checking("lookups", "the configuration's lookups"):
+        _add_lookups(review, settings, _lookups(values) if lookups is None else lookups)
+
+
+def _check_root(review: Review, values: Values, tool: Tool | None) -> Values | None:
+    """Check one root module. If it is valid, return it with the modules that it downloads."""
+    valid = _validated(review, values, tool)
+    for kind, subject, check, read in (
+        ("terraform-variables", "variables", _check_variables, values),
+        ("terraform-modules", "modules", _check_modules, valid or values),
+        ("region", "region", _check_regions, values),
+        ("remote-state", "remote states", _check_remote_states, valid or values),
+        ("refused", "services", _check_refused, valid or values),
+        ("outside", "providers", _check_outside, valid or values),
+    ):
+        with review.checking(kind, f"the configuration's {subject}"):
+            check(review, read)
+    return valid
+
+
+def _validated(review: Review, values: Values, tool: Tool | None) -> Values | None:
+    with review.checking("configuration", "the configuration's validation"):
+        outcome = validate_configuration(review, values, tool) if tool else None
+        if outcome and outcome.root and not (outcome.errors or outcome.skipped):
+            return replace(values, root=outcome.root)
+    return None
+
+
+def _check_remote_states(review: Review, values: Values) -> None:
+    settings, folder = values.settings, values.example.folder
+    if not values.embedded or remote_states.TYPE in (settings.allow_outside or ()):
+        return
+    answered = remote_states.answered(values.root, settings)
+    states = [one for one in read_states(values.root, values.example) if one.address not in answered]
+    # The set-up configuration can create a state in S3; the check of the lookups tells whether it does.
+    roots = {one: find_root(one, folder, review.root) for one in states if not (one.backend == "s3" and settings.setup)}
+    roots = {one: root for one, root in roots.items() if not one.is_a_file_of(folder)}
+    if not roots:
+        return
+    remedies, lines = [], {}
+    for state, root in roots.items():
+        place = root or review.root / "nightly-states" / state.name
+        lines[state.name] = line_of(state.name, review.path(place))
+        if root is None and not review.will_exist(place / "main.tf"):
+            outputs = [f'output "{name}" {{ value = "{TO_FILL_IN}" }}' for name in state.outputs]
+            action = f"create {review.path(place / 'main.tf')}, with what a test needs in place of that state's root"
+            remedies.append(Remedy(action, outputs or ["# The outputs that the configuration reads."]))
+            review.new_files.add(place / "main.tf")
+    remedies.append(review.setting(remote_states.KEY, *lines.values(), action="a night applies these first; {}"))
+    listed = "".join(dict.fromkeys(f"\n- {one.address}" for one in roots))
+    review.add("remote-state", f"{review.name(folder)} reads the states of other root modules:{listed}", *remedies)
+
+
+def _check_refused(review: Review, values: Values) -> None:
+    if not values.embedded:
+        return
+    found = Refused.find(values.root, values.example.variables)
+    for line in found.substitutions():
+        review.note_substitution(line)
+    if found.needed:
+        review.add("refused", found.obstacle(), Remedy("switch them off with a variable, or run with --target aws"))
 
 
 def _check_variables(review: Review, values: Values) -> None:
@@ -81,6 +154,7 @@ def _check_variables(review: Review, values: Values) -> None:
     zones = [f"{values.settings.region}{letter}" for letter in "abc"]
     for_zones = variables_of(uses(values.root, ZONE))
     known = {name: zones[0] if () in paths else zones for name, paths in for_zones.items() if paths in ([()], [(ANY,)])}
+    known |= dict.fromkeys(variables_of(uses(values.root, Kind("aws_key_pair", "public_key"))), DISCARDED_KEY)
     add_missing(review, values.example.folder, missing, _VARIABLES, known)
     note_placeholders(review, values.example.folder, values.example.variables)
 
@@ -89,30 +163,13 @@ def _check_modules(review: Review, values: Values) -> None:
     remote = []
     for module in values.root.walk():
         for name in module.unread:  # Terraform may accept what python-hcl2 does not
-            review.note(f"not searched for obstacles: {review.path(module.folder / name)}, which cannot be parsed here")
+            review.note(f"not searched for obstacles: {module.prefix}{name}, which cannot be parsed here")
         for _, source in _absent_modules(module):
             if not source.startswith(("./", "../")):
                 remote.append(re.sub(r"(?<=//)[^/@]*@|\?.*", "", source))  # either part may have a password
     if remote := list(dict.fromkeys(remote)):
         review.note(f"each night downloads these modules, which were not searched for obstacles: {', '.join(remote)}")
     configuration.root(values.example.folder)
-
-
-def _check_version(review: Review, values: Values) -> None:
-    blocks = (module.merged("terraform") for module in values.root.walk())
-    required = ", ".join(
-        dict.fromkeys(unquoted(str(one["required_version"])) for one in blocks if "required_version" in one)
-    )
-    opentofu, terraform = (".".join(map(str, tool.PRODUCTS[name].first)) for name in ("OpenTofu", "Terraform"))
-    if any(satisfies(one, f"{required}, >= {opentofu}") for one in (OPENTOFU_VERSION, *named_versions(required))):
-        return
-    for path in filter(None, [values.settings.terraform or shutil.which("terraform"), shutil.which("tofu")]):
-        with suppress(PreflightError):
-            if satisfies(tool.checked(Path(path)).version, required):
-                return
-    what = f"{review.name(values.example.folder)} has the required_version {required}, which no OpenTofu meets"
-    action = f"allow OpenTofu {OPENTOFU_VERSION} there, or put a fitting Terraform ({terraform} or newer) in PATH"
-    review.add("terraform", what, Remedy(action))
 
 
 def _absent_modules(module: Module) -> list[tuple[str, str]]:
@@ -129,40 +186,6 @@ def _root_scope(values: Values) -> Scope:
         values.root,
         Inputs({name: given[name] for name in given if name in declared and not declared[name].sensitive}, {}),
     )
-
-
-def _check_paths(review: Review, values: Values) -> None:
-    """List missing files: `validate` knows no variable's value, reads no archive, and has no line to paste."""
-    folder = values.example.folder
-    missing: dict[Path, str] = {}
-    for scope in _root_scope(values).scopes():
-        places = {"module": str(scope.module.folder.absolute()), "root": ".", "cwd": "."}
-        for block in (one for one in scope.module.blocks if one.kind != "variable"):
-            is_switched = bool({"count", "for_each"} & block.body.keys())
-            if is_switched and not any(one.index for one in scope.instances(block.kind, *block.labels)):
-                continue
-            uploads = [] if "depends_on" in block.body else _UPLOADS.get(next(iter(block.labels), ""), ())
-            arguments = [
-                *_read_files(block.body),
-                *(expression(block.body[one]) for one in uploads if one in block.body),
-            ]
-            for argument in (one for one in arguments if not _OF_RESOURCE.search(one)):
-                with suppress(UnknownError):
-                    path = scope.binding(path=places).value(f"${{{argument.removeprefix('pathexpand(')}}}")
-                    if isinstance(path, str) and not os.path.exists(file := folder / os.path.expanduser(path)):  # noqa: PTH110, PTH111
-                        missing.setdefault(Path(os.path.normpath(file)), scope.module.prefix + block.address)
-    if missing:
-        review.add_paths("terraform-paths", folder, missing)
-
-
-def _read_files(value: Any) -> Iterator[str]:
-    """Yield the expressions for the files that a part of a block surely reads."""
-    if isinstance(value, dict):
-        yield from (one for key in value if key[:2] != "__" and key != "dynamic" for one in _read_files(value[key]))
-    elif isinstance(value, list):
-        yield from (one for item in value for one in _read_files(item))
-    elif isinstance(value, str) and "${" in value:
-        yield from (match[1] for match in _READS.finditer(value) if not _GUARDED.search(value[: match.start()]))
 
 
 def _check_regions(review: Review, values: Values) -> None:
@@ -207,19 +230,21 @@ def _is_used(module: Module, provider: Block) -> bool:
 
 
 def _check_outside(review: Review, values: Values) -> None:
-    for name, places in outside(values.root, values.example.variables).items():
+    for name, places in outside_of(values).items():
+        if name == remote_states.TYPE:  # no consent to read production's state is suggested
+            continue
         if not values.upstream or (name == "import" and not values.embedded):
-            more = f" and {len(places) - _MOST_PLACES} more" if len(places) > _MOST_PLACES else ""
-            review.outside[name] = ", ".join(places[:_MOST_PLACES]) + more
+            earlier = review.outside[name].split(", ") if name in review.outside else []
+            review.outside[name] = ", ".join(dict.fromkeys([*earlier, *places]))
 
 
 def _lookups(values: Values) -> list[MissingLookup]:
     return missing_lookups(values.example, values.settings) if values.embedded else []
 
 
-def _check_lookups(review: Review, values: Values) -> None:
-    settings = values.settings
-    found = _lookups(values)
+def _add_lookups(review: Review, settings: Settings, found: Sequence[MissingLookup]) -> None:
+    if not settings.setup:  # these have their own obstacle
+        found = [one for one in found if f"data.{remote_states.TYPE}." not in one.address]
     if absent := [one for one in found if not one.apply_first]:
         lines = (f"\n- {one.what}, for {one.address}{one.note and '; '}{one.note}" for one in absent)
         folder = settings.setup or review.root / "nightly-setup"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import os
 import shlex
@@ -13,19 +12,21 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, full_message
 from nomad_testkit.events import Progress
 from nomad_testkit.hcl.evaluation import Evaluator
-from nomad_testkit.hcl.syntax import expression_tree, subtrees, word
+from nomad_testkit.hcl.syntax import expression_tree, source_of, subtrees, word
 from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.redaction import HIDDEN, hide_known, redact
 from nomad_testkit.settings.ini_files import KEYS, OWN_INI, IniFiles, read_keys
+from nomad_testkit.settings.root_lines import OF_EXAMPLES, OF_LOWER_ROOTS, line_of
 
 logger = logging.getLogger(__name__)
 
 TO_FILL_IN = "REPLACE_ME"
 DOWNLOAD_FIRST = "`nomad-testkit doctor --fix` downloads one"
 _WIDTH = 120
+_OF_LINES: Mapping[str, Sequence[str]] = {"nomad_more_examples": OF_EXAMPLES, "nomad_remote_states": OF_LOWER_ROOTS}
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,8 +78,6 @@ class Review:
     """What Terraform and Packer have accepted."""
     unvalidated: list[str] = field(default_factory=list)
     """What they could not judge, each with the reason."""
-    missing_paths: set[Path] = field(default_factory=set)
-    """Those that an obstacle lists."""
     new_files: set[Path] = field(default_factory=set)
     """Those that a remedy creates."""
     is_complete: bool = True
@@ -86,6 +85,8 @@ class Review:
     added: int = 0
     """How often an obstacle was found; two builds may have the same."""
     progress: Progress = logger.debug
+    _line: tuple[str, str] | None = None
+    """The setting and the name of the line whose root module is being checked."""
     _keys: set[str] = field(default_factory=set)
     """The settings that remedies have lines for."""
 
@@ -97,7 +98,6 @@ class Review:
 
     def add_paths(self, kind: str, subject: Path, missing: Mapping[Path, str], remedy: Remedy | None = None) -> None:
         """Add the paths that a template or configuration needs and that do not exist, each with its place."""
-        self.missing_paths.update(missing)
         keys = [path.with_suffix("") for path in missing if path.suffix == ".pub" and path.is_relative_to(self.root)]
         commands = [command for key in keys for command in self._key_commands(key)]
         remedy = remedy or Remedy("correct each path, or create it before the night, here and in CI", commands)
@@ -109,8 +109,24 @@ class Review:
         if safe(text) not in self.notes:
             self.notes.append(safe(text))
 
+    def note_substitution(self, line: str) -> None:
+        """Add a note on what a night will replace."""
+        self.note(f"in the night's copy: {line}")
+
+    @contextmanager
+    def of_line(self, key: str, name: str) -> Iterator[None]:
+        """Give the settings of the block's remedies to one line of a setting."""
+        outer, self._line = self._line, (key, name)
+        try:
+            yield
+        finally:
+            self._line = outer
+
     def setting(self, key: str, *values: str, action: str = "{}") -> Remedy:
         """Return the remedy that gives a key these values; ``{}`` in `action` stands for where."""
+        if self._line and (word := key.removeprefix("nomad_")) in _OF_LINES[self._line[0]]:
+            place = "append to the line {1} of {0}".format(*self._line)
+            return Remedy(action.replace("{}", place), [line_of(*(f"{word}={value}" for value in values))])
         place, lines = self.ini.additions(key, values)
         texts, file = self.ini.get(key)
         having = [one for one in self.ini.files if one.is_file() and key in (read_keys(one) or {})]
@@ -155,7 +171,7 @@ class Review:
         try:
             yield
         except TestkitError as error:
-            self.add(kind, str(error))
+            self.add(kind, full_message(error))
         except Exception as error:  # any file may be in a repository
             logger.debug("%s was not checked", subject, exc_info=True)
             self.note(f"not checked: {subject} ({type(error).__name__})")
@@ -168,7 +184,7 @@ def skeleton_line(name: str, type_: str, purpose: str = "", known: object = None
     >>> skeleton_line("zones", "list(string)", "Where hosts run"), skeleton_line("name", "")
     ('zones = ["REPLACE_ME"] # list(string): Where hosts run', 'name = "REPLACE_ME"')
     """
-    value, type_ = json.dumps(known or _placeholder(type_)), " ".join(type_.split())
+    value, type_ = source_of(_placeholder(type_) if known is None else known), " ".join(type_.split())
     comment = ": ".join(filter(None, ("" if type_ == "string" else type_, " ".join(redact(purpose).split()))))
     return f"{name} = {value}" + (f" # {textwrap.shorten(comment, 100, placeholder='...')}" if comment else "")
 

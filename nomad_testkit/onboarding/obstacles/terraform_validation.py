@@ -2,54 +2,68 @@
 
 from __future__ import annotations
 
-import re
+from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
 
 from nomad_testkit.errors import PreflightError
 from nomad_testkit.onboarding.obstacles.review import DOWNLOAD_FIRST, Remedy, Review
-from nomad_testkit.provision.terraform.tool import tool_at_hand
-from nomad_testkit.provision.terraform.validation import validate
+from nomad_testkit.onboarding.obstacles.terraform_errors import each_once, without_missing_files
+from nomad_testkit.provision.terraform.config.constraints import Conflict
+from nomad_testkit.provision.terraform.tool import Tool, newer_tool, tool_at_hand
+from nomad_testkit.provision.terraform.validation import Validation, validate
 from nomad_testkit.provision.terraform.variables.values import Values
 
 _NO_MODULE = "Error: Unreadable module directory"
-_NO_FILE = re.compile(r'no\s+file\s+exists\s+at\s+"?(.+?)"?;', re.DOTALL)
 
 
-def validate_configuration(review: Review, values: Values) -> None:
-    """List the errors of `init` and `validate` as an obstacle, or record why they could not run."""
-    example, settings = values.example, values.settings
-    name = review.name(example.folder)
+def tool_for(review: Review, values: Values) -> Tool | None:
+    """Return a program of this machine for a configuration, or record why there is none."""
+    folder, name = values.example.folder, review.name(values.example.folder)
     try:
-        tool = tool_at_hand(settings.terraform, example.folder)
+        tool = tool_at_hand(values.settings.terraform, folder) or newer_tool(folder)
     except PreflightError as error:
         review.unvalidated.append(f"{name}: it needs {error.missing[0].what}")
-        return
+        return None
     if tool is None:
         review.unvalidated.append(f"{name}: this machine has no OpenTofu or Terraform that fits; {DOWNLOAD_FIRST}")
-        return
-    outcome = validate(example, settings, tool, review.progress)
+    return tool
+
+
+def validate_configuration(review: Review, values: Values, tool: Tool) -> Validation:
+    """List the errors of `init` and `validate` as obstacles, or record why they could not run."""
+    folder, name = values.example.folder, review.name(values.example.folder)
+    outcome = validate(values.example, values.settings, tool, review.progress)
+    for line in outcome.substitutions:
+        review.note_substitution(line)
     if outcome.skipped:
         review.unvalidated.append(f"{name}: {outcome.skipped}")
-        return
-    if not outcome.errors:
+    elif outcome.conflicts:
+        _add_conflicts(review, name, outcome.conflicts)
+    elif not outcome.errors:
         review.validated.append(f"`{outcome.command}` accepts {name}")
-        return
-    listed = {path.name for path in review.missing_paths}
-    errors = tuple(one for one in outcome.errors if not listed.intersection(_missing_files(one)))
-    if not (outcome := replace(outcome, errors=errors)).errors:
-        return
-    what = f"`{outcome.command}` refuses {name}:\n{outcome.listed()}"
+    elif errors := without_missing_files(review, folder, outcome.errors):
+        _add_errors(review, values, replace(outcome, errors=tuple(errors)))
+    return outcome
+
+
+def _add_conflicts(review: Review, name: str, conflicts: Sequence[Conflict]) -> None:
+    for one in conflicts:
+        remedies = [Remedy("pin each module to a version that fits the others")]
+        if one.of_modules:
+            action = "or let the night's copy follow the modules; {}"
+            remedies.append(review.setting("nomad_provider_version", f"{one.name}={one.of_modules}", action=action))
+        review.add("provider-conflict", f"in {name}, {one}", *remedies)
+
+
+def _add_errors(review: Review, values: Values, outcome: Validation) -> None:
+    name = review.name(values.example.folder)
+    what = f"`{outcome.command}` refuses {name}:\n{each_once(outcome.errors)}\n{outcome.hint}".rstrip()
     if all(error.startswith(_NO_MODULE) for error in outcome.errors):
         action = "create each module before the night; for a submodule, run `git submodule update --init`, also in CI"
         review.add("terraform-modules", what, Remedy(action))
         return
     remedies = [Remedy("correct the configuration; these errors may hide others")]
-    if outcome.hint and "aws" not in settings.provider_version:
+    if outcome.hint and "aws" not in values.settings.provider_version:
         action = "or, if it was written for an older provider, choose that version, for example like this; {}"
         remedies.append(review.setting("nomad_provider_version", "aws=~> 4.0", action=action))
     review.add("terraform-syntax", what, *remedies)
-
-
-def _missing_files(error: str) -> list[str]:
-    return [Path(path).name for path in _NO_FILE.findall(error)]

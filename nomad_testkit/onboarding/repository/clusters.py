@@ -55,6 +55,13 @@ def is_without_hosts(configuration: Module, root: Path) -> bool:
     return not (is_module or any(hosts.search(text) for hosts in (_HOSTS, _HOST_MODULES, _OTHER_CLOUDS)))
 
 
+def is_a_cluster(folder: Path, root: Path) -> bool:
+    """Return whether a directory of `find_clusters` is meant to be applied by itself, and starts machines."""
+    if _NO_ROOTS & set(folder.relative_to(root).parts):
+        return False
+    return not (source_files(folder) and is_without_hosts(Module.read(folder), root))
+
+
 def environment_of_cluster(folder: Path, root: Path) -> Environment:
     """Judge a configuration by its path, or else by a variable such as ``environment`` in its tfvars files."""
     names: list[str] = []

@@ -14,10 +14,12 @@ from nomad_testkit.jobs.search import has_job_resources, is_job_file
 from nomad_testkit.jobs.templates import TERRAFORM, rendered_files, template_kind
 from nomad_testkit.onboarding.repository.clusters import is_without_hosts
 from nomad_testkit.onboarding.repository.files import folders, text_of
+from nomad_testkit.onboarding.repository.var_files import assigned_in
 from nomad_testkit.provision.terraform.config.job_resources import job_resources
 from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module
 
 _JOB_VARIABLES = re.compile(r"(^|[._-])(vars?|variables)(\.hcl|\.json)?$")
+_DECLARED = re.compile(r'(?:\bvariable\s+"|\bvar\.)([\w-]+)')
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,9 +58,10 @@ class FoundJobs:
         only_jobs = [folder for folder, module in roots.items() if is_without_hosts(module, root)]
         places = list(dict.fromkeys([*map(place, jobs), *only_jobs]))
         beside = [path for path in files if path not in every and path.parent in {job.parent for job in jobs}]
+        declared = {name for job in jobs for name in _DECLARED.findall(text_of(job))}
         return cls(
             [path for path in places if not any(folder in places for folder in path.parents)],
-            [path for path in beside if _JOB_VARIABLES.search(path.name)],
+            [path for path in beside if _JOB_VARIABLES.search(path.name) and assigned_in(path, declared)],
             templates,
             job_resources(own) if own else [],
         )

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.amis.recipe import Recipe
@@ -15,9 +14,11 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.onboarding.repository.templates import FoundTemplate
+from nomad_testkit.onboarding.repository.var_files import PACKER, alternatives_to, find_var_files
 from nomad_testkit.provision.terraform.ami_sets.matching import found_by
 from nomad_testkit.provision.terraform.ami_sets.words import ROLES, words_of
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.root_lines import line_of
 
 _OF_ROLES = ("nomad", "consul", "vault", "gpu", "server", "client")
 """The words that the name of a role may have, in their order."""
@@ -25,7 +26,7 @@ _DISTRIBUTIONS = ("ubuntu", "debian", "amazon", "amzn", "centos", "rhel", "rocky
 _NO_ROLE = re.compile(
     rf"{'|'.join(_DISTRIBUTIONS)}|al|linux|flatcar|lts|xenial|bionic|focal|jammy|"
     r"noble|buster|bullseye|bookworm|trixie|amd|arm|aarch|x|graviton|intel|ebs|aws|amis?|images?|packer|pkr|hcl|json|"
-    r"main|this|build|template|base|default|example|dev|prod|staging|\d+"
+    r"pkrvars?|vars|variables|main|this|build|template|base|default|example|dev|prod|staging|\d+"
 )
 
 
@@ -35,11 +36,13 @@ class RoleBuild:
 
     template: FoundTemplate
     glob: str
+    var_file: Path | None = None
+    """The file that gives it its role, if the template serves several."""
 
     @property
     def recipe(self) -> Recipe:
         """How it is built, as far as its name and tags depend on that."""
-        return Recipe(self.template.path, self.glob)
+        return Recipe(self.template.path, self.glob, (self.var_file,) if self.var_file else ())
 
     @property
     def distribution(self) -> str:
@@ -52,6 +55,8 @@ class RoleBuild:
         source, path = self.glob.rpartition(".")[2], self.template.path.relative_to(root)
         paths = list(reversed(path.parts[-2:]))
         texts = [source, *paths] if len(self.template.builds) > 1 else [*paths, source]
+        if self.var_file:
+            texts = [self.var_file.name, *self.var_file.relative_to(root).parts[-2:-1]]
         for words in map(words_of, texts):
             if len(words & ROLES) == 1:
                 return "-".join(word for word in _OF_ROLES if word in words)
@@ -68,7 +73,7 @@ class RoleBuild:
         if self.template.runs_in_folder(root):
             words.append(f"cwd={ini_path(self.template.folder, root)}")
         words += [f"var_file={ini_path(file, root)}" for file in var_files]
-        return " ".join(word if re.fullmatch(r"[\w*./=-]+", word) else shlex.quote(word) for word in words)
+        return line_of(*words)
 
 
 def find_roles(templates: Sequence[FoundTemplate], cluster: Path | None, root: Path) -> dict[str, RoleBuild]:
@@ -78,6 +83,19 @@ def find_roles(templates: Sequence[FoundTemplate], cluster: Path | None, root: P
     """
     top = templates[0].folder.parent
     builds = [RoleBuild(one, glob) for one in templates if one.folder.is_relative_to(top) for glob in one.builds]
+    return _roles(builds, cluster, root) or _roles(_by_var_files(templates[0], root), cluster, root)
+
+
+def _by_var_files(template: FoundTemplate, root: Path) -> list[RoleBuild]:
+    """Return a template's best build once for each var file that has alternatives, or is named after a role."""
+    files = find_var_files(template.folder, root, PACKER, template.variables)
+    files = [one for one in files if words_of(one.name) & ROLES or alternatives_to(one, files, template.variables)]
+    builds = [RoleBuild(template, glob, file) for glob in list(template.builds)[:1] for file in files]
+    # With a single file, the defaults may be the other role.
+    return [*builds, replace(builds[0], var_file=None)] if len(builds) == 1 else builds
+
+
+def _roles(builds: Sequence[RoleBuild], cluster: Path | None, root: Path) -> dict[str, RoleBuild]:
     if len(builds) < 2:
         return {}
     named = [(name, build) for build in builds if (name := build.name(root))]

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
 from nomad_testkit.amis.recipe import BUILDS
-from nomad_testkit.errors import TestkitError
 from nomad_testkit.jobs.templates import TERRAFORM
 from nomad_testkit.onboarding.repository import var_files
-from nomad_testkit.onboarding.repository.clusters import count_hosts, environment_of_cluster, find_clusters
+from nomad_testkit.onboarding.repository.clusters import environment_of_cluster, find_clusters
 from nomad_testkit.onboarding.repository.environments import Environment
 from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.onboarding.repository.jobs import FoundJobs
 from nomad_testkit.onboarding.repository.roles import RoleBuild, find_roles
+from nomad_testkit.onboarding.repository.roots import FoundRoot, more_examples
 from nomad_testkit.onboarding.repository.templates import FoundTemplate, find_templates
 from nomad_testkit.provision.terraform.ami_sets.words import named_in
-from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.settings.ini_files import IniFiles, read_keys
 
 _OTHERS = 5
@@ -97,17 +94,32 @@ class RepositorySettings:
         folder = clusters[0]
         self.example = self._path(folder)
         self.lines += ["# The cluster.", f"nomad_infrastructure = {self.example}"]
-        self._suggest("nomad_infrastructure", clusters[1:])
+        first = FoundRoot(folder, self.root)
+        below = [root.folder for root in first.lower.values()]
+        self._suggest("nomad_infrastructure", [one for one in clusters[1:] if one not in below])
         if environment_of_cluster(folder, self.root) == Environment.PRODUCTION:
             self.notes.append(
                 f"{self.example} seems to be production. A night deploys a separate copy with its own state; "
                 "nomad_servers and nomad_clients can make that smaller"
             )
-        files = var_files.find_var_files(folder, self.root, var_files.TERRAFORM, partial(count_hosts, folder))
-        declared: Collection[str] = ()
-        with suppress(TestkitError, OSError):  # it is listed as an obstacle
-            declared = Configuration.read(folder).variables
-        self._add_var_file("nomad_var_file", files, folder, declared)
+        self._add_var_files("nomad_var_file", first.var_files, folder, first.declared)
+        if lower := first.lower_lines():
+            self.lines += [
+                "# Applied first; each answers the terraform_remote_state of its name.",
+                "nomad_remote_states =",
+            ]
+            self.lines += [f"    {line}" for line in lower]
+            self.notes.append(
+                f"a night applies these first, and reads no real state: {', '.join(map(self._path, below))}"
+            )
+        if more := more_examples(first, clusters[1:]):
+            self.lines += [
+                "# A night can test these too, with the same AMIs and one verdict.",
+                "# nomad_more_examples =",
+            ]
+            self.lines += [f"#     {line}" for line in more]
+            names = _some([line.split()[0] for line in more])
+            self.notes.append(f"a night can also test {names}; nomad_more_examples is left as a comment")
 
     def _add_template(self, templates: Sequence[FoundTemplate]) -> None:
         template = templates[0]
@@ -120,8 +132,8 @@ class RepositorySettings:
             self.lines += [f"# nomad_template_only = {build}" for build in others]
         if template.runs_in_folder(self.root):
             self.lines.append(f"nomad_template_cwd = {self._path(template.folder)}")
-        files = var_files.find_var_files(template.folder, self.root, var_files.PACKER)
-        self._add_var_file("nomad_template_var_file", files, template.folder, template.variables)
+        files = var_files.find_var_files(template.folder, self.root, var_files.PACKER, template.variables)
+        self._add_var_files("nomad_template_var_file", files, template.folder, template.variables)
 
     def _add_roles(self, roles: Mapping[str, RoleBuild], templates: Sequence[FoundTemplate]) -> None:
         self.template = ", ".join(dict.fromkeys(self._path(build.template.path) for build in roles.values()))
@@ -129,27 +141,33 @@ class RepositorySettings:
         unused: list[Path] = []
         for name, build in roles.items():
             folder = build.template.folder
-            files = var_files.find_var_files(folder, self.root, var_files.PACKER)
+            files = var_files.find_var_files(folder, self.root, var_files.PACKER, build.template.variables)
+            files = [one for one in files if all(one != other.var_file for other in roles.values())]
             # A file that is named after another role is not this one's.
             own = [one for one in files if named_in(one.name, roles) in ([], [name])]
-            small = [one for one in own if var_files.environment_of_file(one, folder) == Environment.SMALL]
-            chosen = [one for one in small if var_files.assigned_in(one, build.template.variables)][:1]
+            chosen = var_files.choose_var_files(own, folder, build.template.variables)
+            if build.var_file:
+                replaced = var_files.alternatives_to(build.var_file, [*own, build.var_file], build.template.variables)
+                chosen = [*(one for one in chosen if one not in replaced), build.var_file]
             self.lines.append(f"    {build.line(name, self.root, chosen)}")
             unused += [one for one in own if one not in chosen and one not in unused]
         self.notes.append(f"a night builds an AMI for each role: {', '.join(roles)}")
         others = [RoleBuild(one, glob) for one in templates for glob in one.builds]
-        others = [one for one in others if one not in roles.values() and str(one.template.path).isprintable()]
+        used = [RoleBuild(one.template, one.glob) for one in roles.values()]
+        others = [one for one in others if one not in used and str(one.template.path).isprintable()]
         self.lines += [f"#   {one.line(one.name(self.root) or 'NAME', self.root)}" for one in others[:_OTHERS]]
         if others:
             self.notes.append(f"also found other builds for {BUILDS}, and left them as comments")
         self._suggest("nomad_template_var_file", unused)
 
-    def _add_var_file(self, key: str, files: Sequence[Path], folder: Path, declared: Collection[str]) -> None:
-        """Choose a file of a small environment. Any other may be for production, and so is only a comment."""
-        small = [one for one in files if var_files.environment_of_file(one, folder) == Environment.SMALL]
-        chosen = [one for one in small if var_files.assigned_in(one, declared)][:1]
-        self.lines += [f"{key} = {self._path(one)}" for one in chosen]
-        self.notes += [f"{key} is {self._path(one)}, which seems to be for a small environment" for one in chosen]
+    def _add_var_files(self, key: str, files: Sequence[Path], folder: Path, declared: Collection[str]) -> None:
+        chosen = var_files.choose_var_files(files, folder, declared)
+        if paths := list(map(self._path, chosen)):
+            self.lines += [f"{key} = {paths[0]}", *(f"    {path}" for path in paths[1:])]
+        for file in chosen:
+            is_small = var_files.environment_of_file(file, folder) == Environment.SMALL
+            why = "seems to be for a small environment" if is_small else "sets variables that are declared there"
+            self.notes.append(f"{key} is {self._path(file)}, which {why}")
         self._suggest(key, [one for one in files if one not in chosen])
 
     def _suggest(self, key: str, paths: Sequence[Path]) -> None:

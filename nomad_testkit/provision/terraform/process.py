@@ -44,8 +44,9 @@ class Runner:
     """The program's output, readable by its owner only; that of a command is masked once the command has ended."""
     secrets: Sequence[str] = field(default=(), repr=False)
     failures: list[Failure] = field(default_factory=list, repr=False, compare=False)
-    """Of all its commands so far, like `completed`."""
+    """Of all its commands so far, like `completed` and `errors`."""
     completed: list[str] = field(default_factory=list, repr=False, compare=False)
+    errors: list[str] = field(default_factory=list, repr=False, compare=False)
 
     def hide(self, text: str) -> str:
         """Redact a text like the program's output."""
@@ -88,6 +89,7 @@ class Runner:
                 output.truncate(start)
                 output.write("".join(f"{line}\n" for line in said.lines).encode(errors="replace"))
         self.failures.extend(said.failures)
+        self.errors.extend(said.errors)
         self.completed.extend(said.completed)
         if late:
             raise TerraformError(

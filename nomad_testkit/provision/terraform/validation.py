@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from nomad_testkit import substitutions
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.scratch import scratch_folder
+from nomad_testkit.provision.terraform.account.remote_states import answer_remote_states
+from nomad_testkit.provision.terraform.config.constraints import Conflict, conflicts
 from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
+from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
 from nomad_testkit.provision.terraform.deploy import choose_versions
 from nomad_testkit.provision.terraform.environment import environment
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -29,6 +34,8 @@ from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.versions import versions_in
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import Settings
+from nomad_testkit.ssh.keys import write_key_pair
+from nomad_testkit.substitutions import collected
 from nomad_testkit.wait import Deadline
 
 SECONDS = 600.0
@@ -38,6 +45,7 @@ _ANY_AMI = "ami-00000000000000000"
 _BEGINNING = re.compile(r"^(?=(?:Error|Warning): )", re.MULTILINE)
 _IN_FILES = re.compile(r"^ +on .+ line \d+|^Error: Unreadable module directory", re.MULTILINE)
 """An error of `init` that is about the configuration, unless it is `_UNAVAILABLE`."""
+_LOCKED = re.compile(r"locked\s+provider.*does\s+not\s+match\s+configured", re.DOTALL)
 _SNIPPET = re.compile(r" +(on .+ line \d+|\d+:)")
 _UNAVAILABLE = re.compile(
     r"Error: (Failed to (download|install|query|resolve|retrieve|load plugin|obtain provider|request input)"
@@ -60,6 +68,11 @@ class Validation:
     """Why there is no verdict."""
     versions: Mapping[str, str] = field(default_factory=dict, compare=False)
     """Those of the providers and modules that `init` has chosen."""
+    conflicts: Sequence[Conflict] = ()
+    """Those among the `errors`."""
+    root: Module | None = field(default=None, compare=False)
+    """The blocks of all modules, also of downloaded ones. Their files are gone."""
+    substitutions: Sequence[str] = ()
 
     def listed(self) -> str:
         """Return the errors and the hint as one text."""
@@ -106,20 +119,27 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
         )
         choose_versions(workspace.directory, values)
         try:
-            outcome = _validate_copy(workspace, values, _runner(workspace, tool, settings))
-            return replace(outcome, versions=versions_in(workspace.directory))
+            with collected() as lines:
+                outcome = _validate_copy(workspace, values, _runner(workspace, tool, settings))
+            root = Module.read(workspace.directory, installed=True)
+            return replace(outcome, versions=versions_in(workspace.directory), root=root, substitutions=lines)
         except (TerraformError, WaitTimeout) as error:
             return Validation(skipped=_in_users_files(str(error), workspace))
 
 
 def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Validation:
     deadline, program = Deadline.after(SECONDS), runner.tool.path.name
+    substitutions.record(lift_old_versions(workspace, runner, deadline))
     stand_in_for_jobs(workspace, runner, deadline)
     status, said = workspace.init(runner, "-backend=false", deadline=deadline, progress=lambda line: None)
     if status:
         errors = _errors(said, workspace)
         if invalid := tuple(one for one in errors if _IN_FILES.search(one) and not _UNAVAILABLE.match(one)):
             return Validation(f"{program} init", invalid)
+        if found := conflicts(Module.read(workspace.directory, installed=True), values.settings.provider_version):
+            return Validation(f"{program} init", tuple(map(str, found)), conflicts=found)
+        if locked := tuple(filter(_LOCKED.search, errors)):
+            return Validation(f"{program} init", locked)
         return Validation(skipped=_failure(f"{program} init", errors))
     values = replace(values, root=Module.read(workspace.directory, installed=True))
     if refused := ", ".join(refused_providers(values)):
@@ -152,6 +172,9 @@ def _override_like_a_run(workspace: Workspace, values: Values) -> None:
     """Replace the arguments that a run replaces: an error in them, such as a missing file, does not stop it."""
     if values.embedded:
         guard_proxy(workspace.directory)
+        answer_remote_states(workspace, values.root, values.settings, {})
+    key = workspace.folder / "key"
+    substitutions.record(give_home_keys(workspace, values.example.variables, write_key_pair(key), key))
     folders: dict[Path, dict[str, dict[str, dict[str, str]]]] = {}
     for use in values.without_image_variable():
         # A module with an absolute source is a link to the user's own folder.

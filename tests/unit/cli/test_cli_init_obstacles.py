@@ -209,14 +209,7 @@ OTHERS: dict[str, tuple[dict[str, str], str, str]] = {
     ),
     "architecture": (template(source=f'{DEBIAN}\ninstance_type = "{OTHER_SIZE}"'), "architecture", "the build is for"),
     "packer": (template(head='packer { required_version = ">= 9, < 1" }'), "packer", ">= 9"),
-    "key file": (
-        terraform('variable "k" { default = "a.pub" }\nresource "aws_key_pair" "a" { public_key = file(var.k) }'),
-        "terraform-paths",
-        "./a.pub (aws_key_pair.a)",
-    ),
     "secret": (template(head='data "amazon-secretsmanager" "a" { name = "a" }'), "packer-lookups", "secretsmanager.a"),
-    "terraform": (terraform('terraform { required_version = "~> 0.12.0" }'), "terraform", "~> 0.12.0"),
-    "archive": (terraform('data "archive_file" "a" { source_dir = "${path.module}/b" }'), "terraform-paths", "./b ("),
     "no hosts": ({"main.tf": 'resource "aws_vpc" "a" {}'}, "ami-unused", "tonight's AMI"),
     "two regions": (
         terraform(

@@ -10,7 +10,7 @@ from nomad_testkit import substitutions
 from nomad_testkit.hcl.syntax import ParseError, load_json
 from nomad_testkit.jobs.specifications import specifications
 from nomad_testkit.provision.terraform.config.configuration import discovery_arguments
-from nomad_testkit.provision.terraform.tool import _required_version
+from nomad_testkit.provision.terraform.tool import required_version
 
 LAYOUTS = {
     "one line": {"separators": (",", ":")},
@@ -43,7 +43,7 @@ def test_specifications_are_found(write: Write) -> None:
 def test_terraforms_version_and_tags_are_found(write: Write) -> None:
     modules = {name: {"source": "./m", "cluster_tag_key": name, "cluster_tag_value": "x"} for name in "ab"}
     folder = write("main.tf.json", {"module": modules, "terraform": {"required_version": "~> 1.9"}}).parent
-    assert _required_version(folder) == "~> 1.9"
+    assert required_version(folder) == "~> 1.9"
     assert discovery_arguments(folder) == [('"a"', '"x"'), ('"b"', '"x"')]
 
 

@@ -141,19 +141,25 @@ def _listed(lookups: Sequence[MissingLookup]) -> str:
 
 def explain_failure(error: Exception, runner: Runner, example: TerraformExample, settings: Settings) -> None:
     """Add the remedy for all missing lookups to the error of a plan or apply on the embedded target; never raise."""
-    failed = [one for one in runner.failures if not _NOT_MISSING.search(one.text)]
     try:
-        lookups = missing_lookups(example, settings, root=Module.read(runner.directory, installed=True), failed=failed)
+        lookups = failed_lookups(runner, example, settings)
     except Exception as second:  # it must not hide the failure
         logger.warning("the lookups of %s cannot be listed: %s", example.folder, second)
         return
-    if any(f"data.{remote_states.TYPE}." in one.address for one in failed):
-        error.add_note(f"If the repository has what creates it, {remote_states.REMEDY}.")
+    if any(f"data.{remote_states.TYPE}." in one.address for one in runner.failures):
+        error.add_note(f"If the repository has the roots of these remote states, {remote_states.REMEDY}.")
+    if text := advice(lookups, settings):
+        error.add_note(f"\n{runner.hide(text)}")
+
+
+def failed_lookups(runner: Runner, example: TerraformExample, settings: Settings) -> list[MissingLookup]:
+    """List the lookups that a plan or apply has missed, and the missing ones that it has not reached."""
+    failed = [one for one in runner.failures if not _NOT_MISSING.search(one.text)]
+    lookups = missing_lookups(example, settings, root=Module.read(runner.directory, installed=True), failed=failed)
     # The cloud may have more than the set-up configuration has created.
     passed = set(map(without_indices, runner.completed)) - {without_indices(one.address) for one in failed}
     found = {address for address in passed if re.search(r"(^|\.)data\.", address) and not _is_plural(address)}
-    if text := advice([one for one in lookups if without_indices(one.address) not in found], settings):
-        error.add_note(f"\n{runner.hide(text)}")
+    return [one for one in lookups if without_indices(one.address) not in found]
 
 
 def _is_plural(address: str) -> bool:

@@ -35,7 +35,7 @@ policy = jsonencode({
   Version   = "2012-10-17"
   Statement = [{ Effect = "Allow", Action = ["ec2:Describe*", "autoscaling:Describe*"], Resource = "*" }]
 })"""
-_PUBLIC_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIN0IQ48pgTa8clnxi/r5UGEnYzLeqDaWdXUhTiBQMpNY"
+DISCARDED_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIN0IQ48pgTa8clnxi/r5UGEnYzLeqDaWdXUhTiBQMpNY"
 """Its private key was discarded."""
 _DEFAULT_VPC = 'data "aws_vpc" "default" {\n  default = true\n}'
 
@@ -85,7 +85,7 @@ KINDS = {
     "aws_iam_policy": Kind(body=_POLICY),
     "aws_iam_role": Kind(body=_TRUST, beside=_ROLE_POLICY),
     "aws_iam_user": Kind(),
-    "aws_key_pair": Kind("key_name", f'public_key = "{_PUBLIC_KEY}"'),
+    "aws_key_pair": Kind("key_name", f'public_key = "{DISCARDED_KEY}"'),
     "aws_kms_alias": Kind(
         body="target_key_id = aws_kms_key.$label.id", beside='resource "aws_kms_key" "$label" {}', copied=()
     ),

@@ -121,6 +121,7 @@ def without_refused(
         if half_made := [one for one in workspace.in_state(runner) if without_indices(one) in left_out]:
             workspace.forget(half_made, runner, Deadline.after(_FORGET_SECONDS))
         runner.failures.clear()
+        runner.errors.clear()
 
 
 def _address(node: Node) -> str:

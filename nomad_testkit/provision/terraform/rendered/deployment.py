@@ -13,6 +13,7 @@ from nomad_testkit.files.git import is_likely_secret
 from nomad_testkit.hcl.syntax import read_text, unquoted
 from nomad_testkit.provision.terraform.config.interface import published_modules
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.copy.home_keys import PUBLIC_KEY
 from nomad_testkit.provision.terraform.deploy import running_again
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.rendered.attributes import Attributes
