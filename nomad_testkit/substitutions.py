@@ -6,10 +6,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from nomad_testkit.errors import TestkitError, headline
+
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
 
 HEADING = "substituted or only simulated, and so not tested"
+_OF_STAND_IN = "; to test the real image, give its disk's URL and checksum in nomad_sources"
+"""Ends the line of a stand-in, and marks it: AMIs, runs and reports store only the lines."""
 _collecting: dict[object, list[str]] = {}
 
 
@@ -45,6 +49,29 @@ def collected() -> Iterator[list[str]]:
         yield _collecting[key]
     finally:
         del _collecting[key]
+
+
+def of_stand_in(line: str) -> str:
+    """Return the line for an image that is not the team's own, and so may be the cause of any failure."""
+    return line + _OF_STAND_IN
+
+
+def stand_in_warnings(lines: Iterable[str]) -> list[str]:
+    """Return what the report of a failure begins with, given the substitutions of its run."""
+    return [f"this failed on a stand-in: {line}" for line in lines if line.endswith(_OF_STAND_IN)]
+
+
+@contextmanager
+def stand_ins_first() -> Iterator[None]:
+    """Begin the message of an error with the stand-ins that the block has used; its cause stays the same."""
+    with collected() as lines:
+        try:
+            yield
+        except TestkitError as error:
+            if warnings := stand_in_warnings(lines):
+                error.cause = headline(error)
+                error.args = ("\n".join([*warnings, str(error)]),)
+            raise
 
 
 def unused_image(ami: str) -> str:

@@ -102,7 +102,8 @@ def built(
     path = template or default_template()
     is_bundled = path.resolve() == default_template().resolve()
     given = Template(path, variables or {}, only or "", var_files)
-    prepared, sources, environment = validated(given, settings, target, progress, choose_build=only is None)
+    with substitutions.collected() as of_data_sources:
+        prepared, sources, environment = validated(given, settings, target, progress, choose_build=only is None)
     binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
     if template is None:
         substitutions.state(f"the bundled template {EXAMPLE} is built, since nomad_template names no other", progress)
@@ -133,7 +134,9 @@ def built(
             prepared.changes.copy(filled, tags) as recipe,
             prepared.ansible.environment(binary.version, environment) as for_ansible,
             _claimed(run, tags, target, progress) as made,
+            substitutions.stand_ins_first(),
         ):
+            substitutions.record(of_data_sources)
             complete = {**environment, **more, **for_ansible}
             ami = sources.supplied(partial(_build, binary, recipe, complete, target, progress, made))
         run.journal.created(IMAGE, name, ami)

@@ -8,27 +8,23 @@ from __future__ import annotations
 
 import re
 import secrets
-import shlex
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
 
 from nomad_testkit import substitutions
 from nomad_testkit.downloads import base_image
 from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
-from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images import catalogue
 from nomad_testkit.downloads.source_images.lookup import DEBIAN, Lookup
 from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
-from nomad_testkit.ec2.machines.layers import image_id
 from nomad_testkit.ec2.stand_in import build_variables
 from nomad_testkit.errors import PackerError
-from nomad_testkit.targets.embedded import image_builder, imported
-from nomad_testkit.targets.embedded.stand_in_image import stand_in_image
+from nomad_testkit.targets.embedded import imported
+from nomad_testkit.targets.embedded.source_images import BASE_SYSTEM, Answers, name_for
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
-from nomad_testkit.targets.embedded.vendor_images import stored, vendor_image
+from nomad_testkit.targets.embedded.vendor_images import stored
 
 if TYPE_CHECKING:
-    from nomad_testkit.ec2.handle import EmbeddedEc2
     from nomad_testkit.events import Progress
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets.base import Target
@@ -37,11 +33,6 @@ T = TypeVar("T")
 
 _NOT_FOUND = re.compile(r"No AMI was found matching|InvalidAMIID\.NotFound|ParameterNotFound")
 """Packer also looks for AMIs that it hopes not to find, such as one with the name of the new one."""
-_NOT_IN_CATALOGUE = f"the embedded EC2 downloads only the vendors' AMIs of {catalogue.SUMMARY}"
-_SETTINGS = (
-    "With nomad_source_stand_in = true (--nomad-source-stand-in), the build starts from Debian 12 under that name "
-    "instead. nomad_source_mirror (--nomad-source-mirror) names a mirror of the vendors' sites."
-)
 
 
 class SourceImages:
@@ -77,114 +68,60 @@ class SourceImages:
 
         Raise PackerError if one cannot be had, and SourceRefused if a download is not what its vendor published.
         """
+        if self._cloud is None:
+            return run_packer()
+        answers = Answers(self._cloud, self._client, self._settings, self._progress)
         while True:
             try:
                 return run_packer()
             except PackerError as error:
-                lookups = self._cloud.take_lookups(self._client) if self._cloud else []
-                if not (self._cloud and lookups and _NOT_FOUND.search(str(error))) or lookups[-1][0] in self._answered:
+                lookups = self._cloud.take_lookups(self._client)
+                if not (lookups and _NOT_FOUND.search(str(error))):
                     raise
-            lookup, own = lookups[-1]
-            self._cloud.answer_lookup(self._client, lookup, *self._image(self._cloud, lookup, own))
+                lookup, own = lookups[-1]
+                if lookup in self._answered:
+                    raise
+                if lookup.is_own_parameter and not answers.line(lookup):
+                    error.add_note(f"If {lookup.parameter} holds an AMI, give it a line in nomad_sources.")
+                    raise
+            self._answer(answers, lookup, own)
             self._answered.add(lookup)
 
-    def _image(self, cloud: EmbeddedEc2, lookup: Lookup, own: str) -> tuple[str, str]:
-        """Return the id of the image for a lookup, and its name if that is another; `own` is the base image's id."""
-        if image := _imported(lookup):
-            cloud.add_image(image.local())
-            return image.ami_id, ""
-        why = _NOT_IN_CATALOGUE
-        if wanted := catalogue.find(lookup):
-            try:
-                found = vendor_image(wanted, self._settings.source_mirror, self._progress)
-            except SourceUnavailable as error:
-                why = str(error)
+    def _answer(self, answers: Answers, lookup: Lookup, own: str) -> None:
+        """Answer one lookup; `own` is the base image's id, if the lookup finds that."""
+        is_mapped = answers.line(lookup) is not None
+        if not is_mapped and (image := imported_for(lookup)):
+            answers.with_image(lookup, image.local())
+            return
+        try:
+            answers.with_download(lookup, self._login())
+        except SourceUnavailable as why:
+            if own and not is_mapped:
+                answers.cloud.answer_lookup(self._client, lookup, own, "")
+                if catalogue.find(lookup):
+                    line = f"the kit's minimal Debian 12 stands in for {lookup}: {why}"
+                    substitutions.state(substitutions.of_stand_in(line), self._progress)
+            elif self._settings.source_stand_in:
+                answers.with_debian(lookup, self._login(), str(why))
             else:
-                cloud.add_image(found.image.local())
-                self._progress(f"the source AMI is {found.name}")
-                for line in found.substitutions:
-                    substitutions.state(line, self._progress)
-                return found.image.ami_id, found.name
-        if own:
-            if wanted:
-                substitutions.state(f"the kit's minimal Debian 12 stands in for {lookup}: {why}", self._progress)
-            return own, ""
-        login = _login(lookup, self._login())
-        if not self._settings.source_stand_in:
-            raise PackerError(_missing(lookup, login, why))
-        cache = Cache()
-        below, name = image_builder.base(cache, self._progress), _import_name(lookup)
-        stand_in = stand_in_image(cache, below, lookup, name=name, login=login)
-        cloud.add_image(stand_in)
-        substitutions.state(f"Debian 12, with the login {login}, stands in for {lookup}: {why}", self._progress)
-        return stand_in.image_id, ""
+                remedy = answers.remedy(lookup, self._login(), why)
+                raise PackerError(f"the embedded EC2 has no source AMI for {lookup}: {why}.\n{remedy}") from None
 
 
-def source_obstacle(lookup: Lookup, login: str = "") -> str:
-    """Return why a build will not get its source AMI, and what to do; empty if it will. No site is asked."""
-    if _imported(lookup) or _finds_base_image(lookup):
-        return ""
-    why = _NOT_IN_CATALOGUE
-    if wanted := catalogue.find(lookup):
-        if wanted.release.architecture == machine_architecture():
-            return ""
-        why = f"it is for {wanted.release.architecture}, and this machine runs {machine_architecture()}"
-    return _missing(lookup, _login(lookup, login), why)
-
-
-def source_note(lookup: Lookup, login: str = "") -> str:
-    """Return what the first build downloads for a lookup, and how to do without; empty if it needs no download."""
+def is_known(lookup: Lookup) -> bool:
+    """Return whether every machine of this architecture can answer a lookup without a setting."""
     wanted = catalogue.find(lookup)
-    if (
-        not wanted
-        or source_obstacle(lookup)
-        or _imported(lookup)
-        or _finds_base_image(lookup)
-        or stored(wanted.release)
-    ):
-        return ""
-    return (
-        f"the first build downloads {wanted.release.title} from {catalogue.likely_url(lookup)}. Without access to that "
-        f"site, set nomad_source_mirror or nomad_source_stand_in, or import the file:\n"
-        f"    {import_command(lookup, _login(lookup, login))}"
-    )
+    return _finds_base_image(lookup) or (wanted is not None and wanted.release.architecture == machine_architecture())
 
 
-def import_command(lookup: Lookup, login: str) -> str:
-    """Return the command that imports a disk so that a lookup finds it."""
-    file = catalogue.likely_url(lookup).rpartition("/")[2] or "disk.raw"  # a shell expands its wildcards
-    owner = catalogue.example_owner(lookup)
-    options = ["--name", _import_name(lookup), *(["--owner", owner] if owner else []), "--user", login]
-    return f"nomad-testkit ami import {file} {shlex.join(options)}"
+def needs_download(release: catalogue.Release) -> bool:
+    """Return whether this machine needs the vendor's site for a release."""
+    return release.system != BASE_SYSTEM and not stored(release)
 
 
-def _missing(lookup: Lookup, login: str, why: str) -> str:
-    if url := catalogue.likely_url(lookup):
-        folder, _, file = url.rpartition("/")
-        origin = f"Download {f'{file} from {folder}/' if '*' in file else url}"
-    else:
-        origin = (
-            "Export the AMI as disk.raw with `aws ec2 export-image --disk-image-format RAW`, or get its vendor's disk"
-        )
-    return (
-        f"the embedded EC2 has no source AMI for {lookup}: {why}.\n{origin}, and import it:\n"
-        f"    {import_command(lookup, login)}\n{_SETTINGS}"
-    )
-
-
-def _login(lookup: Lookup, of_template: str) -> str:
-    return of_template if imported.USER.fullmatch(of_template) else catalogue.usual_login(lookup) or "admin"
-
-
-def _import_name(lookup: Lookup) -> str:
-    """Return the name of an image for a lookup; an imported image also answers for the id or parameter in its name."""
-    name = lookup.image_id or catalogue.example_name(lookup) or lookup.parameter
-    return name if imported.NAME.fullmatch(name) else image_id({"lookup": str(lookup)}).replace("ami", "source")
-
-
-def _imported(lookup: Lookup) -> imported.ImportedImage | None:
+def imported_for(lookup: Lookup) -> imported.ImportedImage | None:
     """Return the image that the user imported for a lookup; it cannot have the tags or volumes that filters name."""
-    name, owner = _import_name(lookup), catalogue.example_owner(lookup)
+    name, owner = name_for(lookup), catalogue.example_owner(lookup)
     for image in imported.imported_images():
         if image.ami_id == lookup.image_id:
             return image

@@ -59,6 +59,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
     from nomad_testkit.onboarding.repository.settings import RepositorySettings
+    from nomad_testkit.onboarding.source_settings import choose_sources
 
     source, root = click.get_current_context().get_parameter_source, folder.resolve()
     chosen = source("example") != click.core.ParameterSource.DEFAULT
@@ -68,8 +69,10 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         found = RepositorySettings.existing(root, configured)
         if source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder):
             ci = "none"
-    elif found and found.example:
-        _choose_workspace(found, root / found.example)
+    elif found:
+        if found.example:
+            _choose_workspace(found, root / found.example)
+        choose_sources(found)
     is_nightly = found is not None
     if found:
         written, command = adopt(folder, found, ci, configured)

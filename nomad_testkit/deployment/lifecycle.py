@@ -28,7 +28,7 @@ from nomad_testkit.provision.tag_in_use import AUTO_JOIN
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.settings import Settings
-from nomad_testkit.substitutions import collected
+from nomad_testkit.substitutions import collected, stand_ins_first
 from nomad_testkit.targets import prepare_image
 from nomad_testkit.targets.base import Target, is_real_account
 from nomad_testkit.targets.embedded.built_with import record_builds
@@ -64,9 +64,10 @@ def deployed(
         boot = Boot(f"{example.name} as {run.run_id}", deadline, say=progress, roles=example.roles)
         request = Request(settings, deadline, progress, partial(boot.waits, "its resources"), example)
         events = deployment_events(run.run_id, example.name, target, boot.timeline)
-        with collected() as substituted, events, interrupts_kept():
+        with collected() as substituted, events, interrupts_kept(), stand_ins_first():
+            record_builds(settings.ami, *settings.amis.values())
             cluster = _deploy(kind(run, target), request, boot, hosts, target)
-            record_builds(settings.ami, *sorted({host.instance.image_id for host in cluster.hosts}))
+            record_builds(*sorted({host.instance.image_id for host in cluster.hosts}))
             simulated.state(run.run_id)
         store_substitutions(run.folder, substituted)
         try:

@@ -1,6 +1,7 @@
 """How a client asks an embedded EC2 to let an image stand in for AMIs that only AWS has.
 
-The request itself says so, by a product in its user agent. Other clients of the same cloud notice nothing.
+The request itself says so, by a product in its user agent. Other clients of the same cloud find only the ids that
+existing instances were launched with.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ REPLACED = "nomad-testkit-replaced"
 
 It is Public if it is the base image, which imitates Debian's AMI, and not the image under test.
 """
+BOOTS = "nomad-testkit-boots/"
+"""Begins the ImageLocation of an AMI that only AWS has; the id of its stand-in follows."""
 _PRODUCT = re.compile(r"\bnomad-testkit-stand-in/(ami-\w+)\.(\S+)")
 _BUILD = re.compile(r"\bnomad-testkit-build-(\w+)")
 

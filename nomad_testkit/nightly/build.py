@@ -102,8 +102,10 @@ def build(project: Project, plan: Plan, progress: Progress) -> Built:
         for role, recipe in plan.recipes.items():
             if role:
                 progress(f"building the AMI {role}")
-            new.append(store.build(recipe.built, role=role, night=night))
-        store_substitutions(settings.artifacts, substituted)
+            try:
+                new.append(store.build(recipe.built, role=role, night=night))
+            finally:  # the report of a failed build needs them most
+                store_substitutions(settings.artifacts, substituted)
     return replace(built, amis={ami.role: ami.ami_id for ami in new})
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import check_ami_set
+from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
@@ -52,6 +53,7 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     for line in project.mistakes:  # the session would report them only after the build and the tests
         progress(line)
     settings = project.settings
+    source_lines(settings)  # refuses an unknown system
     given = {"": settings.ami} if settings.ami else dict(settings.amis)
     recipes = {} if given else project.recipes
     own = [OWN_TESTS] if settings.tests else []

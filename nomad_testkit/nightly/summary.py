@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
 from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
@@ -23,7 +24,8 @@ from nomad_testkit.results.acceptances import accept_command
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.verdict import Verdict
 from nomad_testkit.runs.substituted import stored_substitutions
-from nomad_testkit.substitutions import closing_lines
+from nomad_testkit.substitutions import closing_lines, stand_in_warnings
+from nomad_testkit.targets.embedded.source_images import cited
 
 SINGLE = "default"
 """The name in the outputs of an AMI that is no part of a set."""
@@ -121,7 +123,16 @@ def notes(night: Night) -> list[str]:
         lines.append(f"no rollout: {night.no_rollout}")
     if night.verdict and night.built:
         lines += [*news.unjudged_lines(night.verdict), *night.built.notes]
-    return [*lines, *(f"warning: {text}" for text in night.warnings)]
+    return [*lines, *(f"warning: {text}" for text in (*night.warnings, *_unused_sources(night)))]
+
+
+def _unused_sources(night: Night) -> list[str]:
+    """Report the lines of nomad_sources that no build and no deployment has used."""
+    if not (night.project and night.tested and night.tested.report):
+        return []
+    stated = "\n".join([*night.tested.report.substitutions, *stored_substitutions(night.places.artifacts)])
+    unused = [line for line in source_lines(night.project.settings) if redact(cited(line)) not in stated]
+    return [f"the line {line.ami} of nomad_sources was not used tonight" for line in unused]
 
 
 def _jobs(night: Night) -> list[JobEvent]:
@@ -201,4 +212,9 @@ def last_lines(night: Night) -> list[str]:
         for name, new in night.built.amis.items():
             if old := night.built.start.amis.get(name):
                 lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
-    return [*lines, *closing_lines(report.substitutions)]
+    first = [] if night.passed or night.is_interrupted else stand_in_warnings(report.substitutions)
+    lines = [*first, *lines, *closing_lines(report.substitutions)]
+    if any(isinstance(step.error, PackerError) for step in night.failed_steps):  # CI shows the end of a log
+        lines.remove(outcome_line(night))
+        lines.append(outcome_line(night))
+    return lines

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import json
 import logging
 import os
@@ -17,6 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.amis.packer.failure import provisioner_error
 from nomad_testkit.errors import PackerError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import terminated_if_orphaned
@@ -35,9 +35,7 @@ FIRST_WITHOUT_PLUGINS = (1, 10)
 """The first version that has no plugins built in."""
 _QUIET = {"CHECKPOINT_DISABLE": "1", "PACKER_NO_COLOR": "1"}
 _BUILD_ERRORED = re.compile(r"Build '[^']*' errored[^:]*: ")
-_PROVISIONER_FAILED = "Provisioning step had errors"
-_PROVISIONING = re.compile(r": (Provisioning with|Uploading) ")
-_SOURCE = re.compile(r"^(==> )?\S+: ")
+_ALLOWED_CODES = re.compile(r"\. ?Allowed exit codes are: .*")
 _CAUSE_WIDTH = 300
 _LAST_LINES = 20
 _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Waiting for AMI|Terminating).*)")
@@ -319,14 +317,13 @@ class _Said:
         return "\n".join([*errors, *last]) or "(nothing)"
 
     def cause(self) -> str:
-        """Return Packer's first reason, with the last output of a provisioner that has failed."""
+        """Return Packer's first reason, with the error of a provisioner that has failed."""
         summaries = [text for text in self.errors if _BUILD_ERRORED.match(text)]
         if not summaries:
             return textwrap.shorten(next(iter(self.errors or self.texts[-1:]), "(nothing)"), _CAUSE_WIDTH)
         reason = textwrap.shorten(_BUILD_ERRORED.sub("", summaries[0]), _CAUSE_WIDTH)
-        for before, text in itertools.pairwise(self.texts):
-            if _PROVISIONER_FAILED in text and not _PROVISIONING.search(before):
-                return f"{reason}; its last output: {textwrap.shorten(_SOURCE.sub('', before), _CAUSE_WIDTH)}"
+        if own := provisioner_error(self.texts):
+            return f"{_ALLOWED_CODES.sub('', reason)}: {own[:_CAUSE_WIDTH]}"
         return reason
 
     def error(self, message: str) -> PackerError:
@@ -343,9 +340,10 @@ def _refuse(said: _Said, what: str) -> None:
     if said.status:
         words = said.own_words()
         remedies = [f"\n{remedy}" for sign, remedy in _REMEDIES.items() if sign in words]
-        error = said.error(
-            f"{what} (status {said.status}). Packer's own words:\n{words}{''.join(dict.fromkeys(remedies))}"
-        )
+        message = f"{what} (status {said.status}). Packer's own words:\n{words}{''.join(dict.fromkeys(remedies))}"
+        if any(map(_BUILD_ERRORED.match, said.errors)):  # Packer's own end is about its clean-up
+            message += f"\n{said.cause()}"
+        error = said.error(message)
         error.cause = f"{what}: {said.cause()}"
         raise error
 

@@ -8,7 +8,7 @@ That tool registers AMIs without ImdsSupport and BootMode; the other vendors' va
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
@@ -60,6 +60,12 @@ _AMAZON = Vendor(
     key=_KEYS / "amazon-linux.asc",  # those of Amazon Linux 2023 and 2, as Amazon gave them to distribution-gpg-keys
     only_in_ami="the AWS CLI and the SSM agent",
 )
+_AMAZON_2 = replace(
+    _AMAZON,
+    serial=r"2\.0\.\d{8}(?:\.\d+)?",
+    shapes=("2.0.########.#", "2.0.########"),
+    only_in_ami="the choice of kernel 5.10",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +90,13 @@ class Release:
     requires_tokens: bool = False
     """Whether its instances require IMDSv2 by default."""
     prefers_uefi: bool = False
+    old_systemd: int | None = None
+    """The version of its systemd, if some machines cannot boot that."""
+
+    @property
+    def system(self) -> str:
+        """Its name in nomad_sources, such as ``ubuntu-24.04``."""
+        return self.title.lower().replace(" ", "-")
 
     @property
     def launch_attributes(self) -> dict[str, str]:
@@ -114,7 +127,7 @@ def _ubuntu(number: str, code: str, architecture: str, product: str) -> Release:
     gp3 = number >= "23.10"
     storage = "hvm-ssd-gp3" if gp3 else "hvm-ssd"
     folder = f"{site}/releases/{code}/release"
-    file = f"ubuntu-{number}-{product}-cloudimg-{architecture}.img"
+    file = f"ubuntu-{number}-{product}-cloudimg-{architecture}{'-disk1' if number < '16.10' else ''}.img"
     images = f"ubuntu{suffix}/images/{storage}"
     parameter = f"stable/{_SERIAL}/{architecture}/hvm/ebs-{'gp3' if gp3 else 'gp2'}/ami-id"
     return Release(
@@ -127,6 +140,7 @@ def _ubuntu(number: str, code: str, architecture: str, product: str) -> Release:
         before_serial="serial=",
         requires_tokens=number >= "23.10",
         prefers_uefi=number >= "22.04",
+        old_systemd=229 if number == "16.04" else None,
     )
 
 
@@ -163,7 +177,22 @@ def _amazon_linux(architecture: str) -> Release:
     )
 
 
-_UBUNTU = {
+def _amazon_linux_2(architecture: str) -> Release:
+    on_ec2, site = ON_EC2[architecture], "https://cdn.amazonlinux.com/os-images"
+    file = f"{'kvm-arm64' if architecture == 'arm64' else 'kvm'}/amzn2-kvm-*-{on_ec2}.xfs.gpt.qcow2"
+    products = [(kind, volume) for kind in ("hvm", "kernel-5.10-hvm") for volume in ("gp2", "ebs")]
+    products.append(("minimal-hvm", "ebs"))
+    return Release(
+        *("Amazon Linux 2", _AMAZON_2, architecture, ("amzn2",)),
+        names=tuple(f"amzn2-ami-{kind}-{_SERIAL}-{on_ec2}-{volume}" for kind, volume in products),
+        parameters=tuple(f"ami-amazon-linux-latest/amzn2-ami-{kind}-{on_ec2}-{volume}" for kind, volume in products),
+        latest=f"{site}/latest/{file}",
+        dated=f"{site}/{_SERIAL}/{file}",
+        old_systemd=219,
+    )
+
+
+UBUNTU = {
     "26.04": "resolute",
     "24.04": "noble",
     "22.04": "jammy",
@@ -177,19 +206,27 @@ _UBUNTU = {
     "21.10": "impish",
     "21.04": "hirsute",
     "20.10": "groovy",
+    "18.04": "bionic",
+    "16.04": "xenial",
 }
 CATALOGUE = tuple(
     release
     for architecture in ON_EC2
     for release in (
-        *(_ubuntu(*pair, architecture, product) for product in ("server", "minimal") for pair in _UBUNTU.items()),
+        *(_ubuntu(*pair, architecture, product) for product in ("server", "minimal") for pair in UBUNTU.items()),
         _debian("13", "trixie", architecture),
         _debian("12", "bookworm", architecture),
         _amazon_linux(architecture),
+        _amazon_linux_2(architecture),
     )
 )
 """A lookup that matches several releases gets the first one for this machine."""
-SUMMARY = "Ubuntu 20.04 to 26.04, Debian 12 and 13, and Amazon Linux 2023"
+SUMMARY = "Ubuntu 16.04, 18.04 and 20.04 to 26.04, Debian 12 and 13, and Amazon Linux 2 and 2023"
+
+
+def systems() -> dict[str, Release]:
+    """Return the releases for this machine by their names in nomad_sources."""
+    return {release.system: release for release in CATALOGUE if release.architecture == machine_architecture()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,7 +315,7 @@ def example_owner(lookup: Lookup) -> str:
 def launch_attributes(lookup: Lookup) -> dict[str, str]:
     """Return the attributes that launches follow for the AMI of a lookup, as far as they are known.
 
-    >>> launch_attributes(Lookup(owners=("099720109477",), names=("ubuntu/images/*ubuntu-bionic-18.04-*",)))
+    >>> launch_attributes(Lookup(owners=("099720109477",), names=("ubuntu/images/*ubuntu-disco-19.04-*",)))
     {'RootDeviceName': '/dev/sda1'}
     """
     if wanted := find(lookup):
@@ -310,10 +347,7 @@ def likely_url(lookup: Lookup) -> str:
     text = " ".join((*lookup.names, lookup.parameter))
     architecture = machine_architecture()
     if found := re.search(r"ubuntu-([a-z]+)-(\d\d\.\d\d)-\w+-(server|minimal)", text):
-        url = _ubuntu(found[2], found[1], architecture, found[3]).latest
-        return url.replace(".img", "-disk1.img") if found[2] < "16.10" else url
+        return _ubuntu(found[2], found[1], architecture, found[3]).latest
     if "debian-11" in text:
         return _debian("11", "bullseye", architecture).latest
-    if "amzn2-ami" in text:
-        return _amazon_linux(architecture).latest.replace("/al2023/", "/").replace("al2023", "amzn2")
     return ""

@@ -58,6 +58,13 @@ class Lookup:
         )
 
     @classmethod
+    def of_argument(cls, ami: str) -> Lookup:
+        """Return the lookup for the value of an argument that takes an AMI; an empty one for any other text."""
+        if ami.startswith("resolve:ssm:"):
+            return cls(parameter=ami.removeprefix("resolve:ssm:"))
+        return cls(image_id=ami if re.fullmatch(r"ami-\w+", ami) else "")
+
+    @classmethod
     def from_fields(cls, raw: Mapping[str, Any]) -> Lookup:
         """Return a lookup from its fields as JSON has them; those of later releases are ignored."""
         known = {field.name: raw[field.name] for field in fields(cls) if field.name in raw}
@@ -68,6 +75,11 @@ class Lookup:
         """Whether it asks for an image that no team builds."""
         vendors = {*AMAZON, *ALIASES, *ALIASES.values()}
         return self.parameter.startswith("/aws/service/") or (bool(self.owners) and set(self.owners) <= vendors)
+
+    @property
+    def is_own_parameter(self) -> bool:
+        """Whether it reads a parameter of the account, whose value need not be an AMI."""
+        return bool(self.parameter) and not self.is_of_vendor
 
     def __str__(self) -> str:
         if self.parameter:

@@ -99,28 +99,40 @@ def _check_signature(site: Site, url: str, sums: bytes, vendor: Vendor) -> bool:
 
 @contextmanager
 def downloaded(build: Build, folder: Path, progress: Progress) -> Iterator[Path]:
-    """Yield the verified file of a build, in a folder that is the caller's alone; delete it afterwards.
+    """Yield the verified file of a build; see `verified`."""
+    title, vendor = build.release.title, build.release.vendor
+    checksum = f"{vendor.algorithm}:{build.checksum}"
+    with verified(build.site, build.url, checksum, folder, progress, title=title, by=f"its {vendor.sums}") as file:
+        progress(f"verified {title} by {'the signed' if build.signed else 'the unsigned'} {vendor.sums}")
+        yield file
 
-    A part stays for the next call to resume. Raise SourceUnavailable, SourceRefused or OSError.
+
+@contextmanager
+def verified(
+    site: Site, url: str, checksum: str, folder: Path, progress: Progress, *, title: str, by: str
+) -> Iterator[Path]:
+    """Yield a download with a checksum such as ``sha256:...``, in the caller's own folder; delete it afterwards.
+
+    `by` is the checksum's origin. A part stays for the next call to resume.
+    Raise SourceUnavailable, SourceRefused or OSError.
     """
-    vendor = build.release.vendor
-    file = folder / f"{build.checksum[:12]}-{build.url.rpartition('/')[2]}"
+    algorithm, _, expected = checksum.partition(":")
+    file = folder / f"{expected[:12]}-{url.rpartition('/')[2]}"
     for other in set(folder.iterdir()) - {file}:  # parts of earlier builds
         other.unlink()
     # What an earlier process left may be damaged, so it gets a second attempt from the start.
-    for _ in range(1 + file.exists()):
-        build.site.download(build.url, file, build.release.title, progress)
+    for _attempt in range(1 + file.exists()):
+        site.download(url, file, title, progress)
         with file.open("rb") as opened:
-            found = hashlib.file_digest(opened, vendor.algorithm).hexdigest()
-        if found == build.checksum:
+            found = hashlib.file_digest(opened, algorithm).hexdigest()
+        if found == expected:
             break
         file.unlink()
     else:
         raise SourceRefused(
-            f"{build.url} has the checksum {found}; expected {build.checksum} by its {vendor.sums}. Try again; "
+            f"{url} has the checksum {found}; expected {expected} by {by}. Try again; "
             "if it is the same, do not trust that site"
         )
-    progress(f"verified {build.release.title} by {'the signed' if build.signed else 'the unsigned'} {vendor.sums}")
     try:
         yield file
     finally:

@@ -20,7 +20,7 @@ from moto.core.utils import utcnow
 from nomad_testkit.downloads.source_images.catalogue import example_name, example_owner, launch_attributes
 from nomad_testkit.downloads.source_images.lookup import ALIASES, AMAZON, Lookup, regex_matches
 from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
-from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, USER_AGENT, StandIn, build_of
+from nomad_testkit.ec2.stand_in import BOOTS, NAME_REGEX, REPLACED, USER_AGENT, StandIn, build_of
 
 _AMI_ID = re.compile(r"ami-\w+")
 _LAUNCHES = ("RunInstances", "CreateLaunchTemplate", "CreateLaunchTemplateVersion", "RequestSpotInstances")
@@ -93,9 +93,7 @@ class StandIns(Ec2Part):
 
         A build gets nothing, not even the `imitation` that it has found: its process decides.
         """
-        if client := self.client():
-            self._lookups[client].pop(lookup, None)
-            self._lookups[client][lookup] = imitation
+        self._record(lookup, imitation)
         if build_of(_user_agent()):
             return None
         if imitation:
@@ -109,7 +107,7 @@ class StandIns(Ec2Part):
         if image_id in self.placeholders:
             image.inherit(launch_attributes(lookup))
         image.launch_architecture = lookup.named_architecture or image.launch_architecture
-        self._asked_for[client][lookup] = image.launch_attributes
+        self._asked_for[self.client()][lookup] = image.launch_attributes
         return image
 
     def as_asked_for(self, image_id: str) -> str:
@@ -130,6 +128,8 @@ class StandIns(Ec2Part):
         image.id = image_id
         if isinstance(image_id, ForeignImageId):
             image.inherit(image_id.attributes)
+            if image_id != image_id.stand_in:
+                image.image_location = BOOTS + image_id.stand_in
         return image
 
     def requested_stand_in(self) -> StandIn | None:
@@ -147,9 +147,29 @@ class StandIns(Ec2Part):
     def with_stand_in(self, image_id: str) -> str:
         """Return an id from the current request; with its stand-in if the cloud has never had this AMI."""
         known = image_id in self.amis or image_id in self.deleted_amis
-        if known or not _AMI_ID.fullmatch(image_id) or (stand_in := self.stand_in_for(image_id)) is None:
+        if known or not _AMI_ID.fullmatch(image_id):
             return self.as_asked_for(image_id)
-        return _foreign(image_id, stand_in, {"Architecture": None})
+        answer = self.answer(Lookup(image_id=image_id))
+        if stand_in := answer.id if answer else self.stand_in_for(image_id):
+            return _foreign(image_id, stand_in, {"Architecture": None})
+        return image_id if self.client() else self._as_launched(image_id)
+
+    def _as_launched(self, image_id: str) -> str:
+        """Return an id with the stand-in that its newest instance has booted: audits and tests look that AMI up."""
+        ids = [one.image_id for one in self.all_instances() if one.image_id == image_id and one.state != "terminated"]
+        return next(reversed(ids), image_id)
+
+    def own_parameter(self, name: str) -> str | None:
+        """Return the AMI that was chosen for a parameter which the account lacks; record the lookup if none was."""
+        if answer := self.answer(lookup := Lookup(parameter=name)):
+            return str(answer.id)
+        self._record(lookup, "")
+        return None
+
+    def _record(self, lookup: Lookup, imitation: str) -> None:
+        if client := self.client():
+            self._lookups[client].pop(lookup, None)
+            self._lookups[client][lookup] = imitation
 
 
 class StandInResponses(Ec2Requests):

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY, Defect
 from nomad_testkit.amis.inspection.remedies import template_lines, waiver_lines
 from nomad_testkit.amis.packer.outline import Build
+from nomad_testkit.amis.sources import is_known
 from nomad_testkit.audit.waivers import is_waived, parse_waivers
+from nomad_testkit.downloads.source_images.mapping import line_for, source_lines
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
-from nomad_testkit.onboarding.repository.files import LARGEST, folders, text_of
+from nomad_testkit.onboarding.repository.commands import commands_of, files_in, without_comments
 from nomad_testkit.onboarding.repository.reading import ReadTemplate
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import WAIVERS
@@ -33,40 +34,83 @@ _REMOVES = (
 _RESETS_ID = re.compile(rf"(?m){_REMOVES}etc/machine-id|cloud-init clean\b.*--machine-id")
 _CLEARS_KEYS = re.compile(rf"(?m){_REMOVES}(?:authorized_keys|/\.ssh(?:/\*?)?(?![\w/*]))[^\n]*")
 _INSTALLS = re.compile(r"\b(?:apt-get|apt|yum|dnf|pip3?)\b[^\n;|&]*\b(?:install|update|upgrade)\b|\bgit clone\b")
+_ONLY_PREPARES = re.compile(r"\b(?:mkdir|useradd|groupadd|adduser|chown)\b[^\n;|&]*")
+_MAY_INSTALL = re.compile(
+    r"(?i)nomad|consul|hashi|\$\{(?:var|local|data)\.|\{\{|\|\s*(?:sudo\b[^|\n]*)?(?:ba)?sh\b"
+    r"|\b(?:git clone|ansible|puppet|chef|salt|make|tar|s3 (?:cp|sync))\b|\b(?:curl|wget)\b.*\.sh\b|\*\.sh\b"
+)
+"""The name of an agent, a value that only Packer knows, or a command that gets or runs further code."""
 _DOWNLOADS = re.compile(r"\b(?:curl|wget)\b.*?https?://(?!localhost|127\.|169\.254\.)([\w.-]+)")
 
 
-def check_image(review: Review, read: ReadTemplate, build: Build, settings: Settings) -> None:
-    """Check the commands of one build."""
-    if read.outline.unread:
-        return
-    texts = list(_commands(read, build))
-    commands = re.sub(r"(?m)(^|\s)(#|// ).*$", "", "\n".join(filter(None, texts))).replace("\\\n", " ")
-    _check_egress(review, commands, settings, is_bundled="host_scripts" in read.outline.defaults)
-    rules = [] if _SEAL in commands else list(_left_behind(read, build, commands))
-    source = read.source(build)
-    if not read.steps(build) and source and source.owners and "self" not in source.owners:
-        rules.append(_NO_AGENT)
-    if not (rules := [rule for rule in rules if not _is_waived(review, rule)]):
-        return
-    template = review.path(read.outline.argument)
-    if None in texts:
-        found = " and ".join(_FOUND[rule] for rule in rules)
-        review.note(f"{template} runs a script that cannot be read; unless it cleans up, {found}, and the night fails")
+def check_images(review: Review, builds: Sequence[tuple[ReadTemplate, Build]], settings: Settings) -> None:
+    """Check the commands of a night's builds; one obstacle has the defects of all."""
+    places: dict[tuple[str, Path], list[str]] = {}
+    for read, build in builds:
+        for rule in _predicted(review, read, build, settings):
+            places.setdefault((rule, read.outline.argument), []).append(build.blocks[0].place)
+    if not places:
         return
     remedies = []
-    for rule in rules:
-        for place, line in template_lines(rule, read.outline.argument):
-            action = f"in {template}, {place}"
+    for (rule, template), sources in places.items():
+        for place, line in template_lines(rule, template):
+            action = f"in {review.path(template)}, {place}"
             if rule == PACKER_KEY:
-                action += f" ({build.blocks[0].place})"
+                action += f" ({' and '.join(dict.fromkeys(sources))})"
             remedies.append(Remedy(action, [line]))
+    rules = dict.fromkeys(rule for rule, _ in places)
     if _NO_AGENT in rules:
         remedies.append(Remedy("add a provisioner that installs an agent"))
     waivers = waiver_lines(Defect(rule, "").finding() for rule in rules)
     remedies.append(review.setting(WAIVERS, *waivers, action="or, to accept the image as it is, {}"))
     listed = "".join(f"\n- {rule}: {_FOUND[rule]}" for rule in rules)
-    review.add("ami-suite", f"the AMI of {template} will fail its tests, so no rollout will run:{listed}", *remedies)
+    templates = " and of ".join(dict.fromkeys(review.path(template) for _, template in places))
+    review.add("ami-suite", f"the AMI of {templates} will fail its tests, so no rollout will run:{listed}", *remedies)
+
+
+def _predicted(review: Review, read: ReadTemplate, build: Build, settings: Settings) -> list[str]:
+    """List the rules that the AMI of a build will break, unless they are waived."""
+    if read.outline.unread:
+        return []
+    texts = list(commands_of(read, build))
+    commands = without_comments(texts)
+    _check_egress(review, commands, settings, is_bundled="host_scripts" in read.outline.defaults)
+    rules = [] if _SEAL in commands else list(_left_behind(read, build, commands))
+    if None not in texts and _starts_plain(read, build, settings) and not _may_install_agent(read, build, commands):
+        rules.append(_NO_AGENT)
+    rules = [rule for rule in rules if not _is_waived(review, rule)]
+    if rules and None in texts:
+        template, found = review.path(read.outline.argument), " and ".join(_FOUND[rule] for rule in rules)
+        review.note(f"{template} runs a script that cannot be read; unless it cleans up, {found}, and the night fails")
+        return []
+    return rules
+
+
+def _starts_plain(read: ReadTemplate, build: Build, settings: Settings) -> bool:
+    """Return whether the source image of a build is known to have no agent."""
+    if (source := read.source(build)) is None:
+        return False
+    with suppress(SettingsError):  # it is listed as an obstacle
+        if line := line_for(source, source_lines(settings)):
+            return bool(line.system)
+    return source.is_of_vendor or is_known(source)
+
+
+def _may_install_agent(read: ReadTemplate, build: Build, commands: str) -> bool:
+    """Return whether a build's steps mention an agent, or run something that cannot be read here."""
+    steps = read.steps(build)
+    if build.value("user_data") or build.value("user_data_file"):
+        return True
+    if any(step.type not in ("shell", "shell-local", "file") for step, _ in steps):
+        return True
+    texts = [_ONLY_PREPARES.sub("", commands)]
+    for _, block in steps:
+        texts += [f"{block.value(key)} {read.texts(block.value(key))}" for key in ("environment_vars", "env")]
+        for upload in (*read.texts(block.value("source")), *read.texts(block.value("sources"))):
+            if upload is None:
+                return True
+            texts += [str(block.value("destination")), *(file.name for file in files_in(read.cwd / upload))]
+    return _MAY_INSTALL.search("\n".join(texts)) is not None
 
 
 def _left_behind(read: ReadTemplate, build: Build, commands: str) -> Iterator[str]:
@@ -96,49 +140,3 @@ def _is_waived(review: Review, rule: str) -> bool:
             if is_waived(parse_waivers([line], [rule], WAIVERS), rule, "", {}):
                 return True
     return False
-
-
-def _commands(read: ReadTemplate, build: Build) -> Iterator[str | None]:
-    """Yield the commands and scripts that a build runs, and None for each that cannot be read.
-
-    An uploaded file counts once a command names it: a template may upload its whole repository.
-    """
-    run: list[str | None] = []
-    uploads: list[Path] = []
-    for step, block in read.steps(build):
-        if step.type == "shell-local":
-            continue
-        inline = block.value("inline")
-        if not isinstance(inline, list):
-            inline = [inline] if inline else []
-        for item in inline:
-            run += [text or str(item) for text in read.texts(item)]
-        for key in ("script", "scripts", "playbook_file", "playbook_files"):
-            for text in read.texts(block.value(key)):
-                run.append(_script(read.cwd / text) if text else None)
-                if text and key.startswith("playbook"):
-                    run += [_script(file) for file in _files((read.cwd / text).parent) if "tasks" in file.parts]
-        for text in filter(None, (*read.texts(block.value("source")), *read.texts(block.value("sources")))):
-            uploads += _files(read.cwd / text)
-            if (read.cwd / text).name not in (renamed := str(block.value("destination"))) and renamed[-1] != "/":
-                # It is run under its new name.
-                is_run = any(Path(renamed).name in one.text("inline") for _, one in read.steps(build))
-                if is_run and os.path.isfile(read.cwd / text):  # noqa: PTH113
-                    run.append(_script(read.cwd / text))
-    while run:
-        yield (text := run.pop())
-        words = set(re.findall(r"[\w.-]+", text or ""))
-        run += [_script(file) or "" for file in uploads if file.name in words]
-        uploads = [file for file in uploads if file.name not in words]
-
-
-def _files(path: Path) -> list[Path]:
-    if not os.path.isdir(path):  # noqa: PTH112 - it never raises
-        return [path]
-    return [folder / name for folder in folders(path) for name in next(os.walk(folder), ("", [], []))[2]]
-
-
-def _script(file: Path) -> str | None:
-    with suppress(OSError):
-        return text_of(file) if file.stat().st_size <= LARGEST else None
-    return None

@@ -17,6 +17,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.onboarding.obstacles.ami_sets import check_ami_sets
 from nomad_testkit.onboarding.obstacles.configuration import check_configuration
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
+from nomad_testkit.onboarding.obstacles.sources import check_sources
 from nomad_testkit.onboarding.obstacles.template import check_template
 from nomad_testkit.onboarding.obstacles.workspaces import check_workspace
 from nomad_testkit.onboarding.project_needs import project_needs
@@ -42,6 +43,7 @@ def review_night(root: Path, progress: Progress) -> Review:
     for kind, subject, check in (
         ("settings", "the waivers", _check_waivers),
         ("settings", "the template", check_template),
+        ("settings", "the source images", check_sources),
         ("configuration", "the configuration", check_configuration),
         ("ami-set", "the places of the AMIs", check_ami_sets),
         ("outside", "the consents", _check_consents),

@@ -6,23 +6,20 @@ import os
 import re
 import shlex
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.amis.packer import guard
 from nomad_testkit.amis.packer.ansible import PLAYBOOK
 from nomad_testkit.amis.packer.choice import requirement
-from nomad_testkit.amis.packer.inputs import BUILD
 from nomad_testkit.amis.packer.needs import Needs
 from nomad_testkit.amis.packer.outline import Build
 from nomad_testkit.amis.packer.substitutes import open_variables
 from nomad_testkit.amis.recipe import BUILDS, Recipe
-from nomad_testkit.amis.sources import source_note, source_obstacle
-from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.errors import MISSING
 from nomad_testkit.onboarding.obstacles.empty_account import empty_account
-from nomad_testkit.onboarding.obstacles.image import check_image
+from nomad_testkit.onboarding.obstacles.image import check_images
 from nomad_testkit.onboarding.obstacles.packer_validation import validate_template
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 from nomad_testkit.onboarding.obstacles.variables import VarFiles, add_missing, note_placeholders
@@ -40,13 +37,17 @@ _ONLY = "nomad_template_only"
 
 def check_template(review: Review, settings: Settings) -> None:
     """Check the templates of the settings; the bundled one has no obstacles."""
+    builds = []
     for recipe in Recipe.every(review.ini).values():
         if recipe.template is not None:
             with review.checking("settings", review.path(recipe.template)):
-                _check_recipe(review, recipe, Path(os.path.normpath(recipe.template)), settings)
+                builds += _check_recipe(review, recipe, Path(os.path.normpath(recipe.template)), settings)
+    with review.checking("ami-suite", "what the template leaves in the image"):
+        check_images(review, builds, settings)
 
 
-def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings) -> None:
+def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings) -> list[tuple[ReadTemplate, Build]]:
+    """Check one template, and return its chosen builds."""
     read = ReadTemplate.of(path, recipe.var_files, recipe.cwd or review.root)
     for line in read.outline.unread:  # Packer may accept what python-hcl2 does not
         review.note(f"not searched for obstacles: a part of {review.path(path)} ({line})")
@@ -65,12 +66,11 @@ def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings
         validate_template(review, path, recipe, settings, is_ready=review.added == added)
     if settings.target == "embedded":
         with review.checking("packer-lookups", "the template's data sources"):
-            _check_data(review, read, builds, settings)
+            _check_data(review, read)
     for build in builds:
         with review.checking("source-image", "the source image"):
             (_check_source if settings.target == "embedded" else _check_account)(review, read, build, settings)
-        with review.checking("ami-suite", "what the template leaves in the image"):
-            check_image(review, read, build, settings)
+    return [(read, build) for build in builds]
 
 
 def _missing_variables(read: ReadTemplate, only: str, settings: Settings) -> list[Declared]:
@@ -93,17 +93,11 @@ def _check_packer(review: Review, path: Path) -> None:
 
 
 def _chosen_builds(review: Review, read: ReadTemplate, path: Path, only: str | None) -> list[Build]:
-    builds = read.builds
-    if only is None and len(builds) > 1 and any(one.may_match(BUILD) for one in builds.values()):
-        only = BUILD
-    chosen = [one for one in builds.values() if only is None or one.may_match(only)]
-    if builds and (not chosen or (only is None and len(chosen) > 1)):
-        best = _easiest(read.choices())
+    if read.builds and not read.selected(only):
         found = f"no build that matches {only}" if only else "several builds"
-        what = f"{review.path(path)} has {found}; choose one of {', '.join(builds)}"
-        review.add("packer-build", what, _choosing(review, best, "{}"))
-        return [builds[best]]
-    return chosen
+        what = f"{review.path(path)} has {found}; choose one of {', '.join(read.builds)}"
+        review.add("packer-build", what, _choosing(review, read.easiest(), "{}"))
+    return read.chosen(only)
 
 
 def _choosing(review: Review, glob: str, action: str) -> Remedy:
@@ -112,15 +106,15 @@ def _choosing(review: Review, glob: str, action: str) -> Remedy:
     return review.setting(_ONLY, glob, action=action)
 
 
-def _easiest(choices: Mapping[str, Effort]) -> str:
-    return min(choices, key=choices.__getitem__)
+def easier_build(review: Review, read: ReadTemplate) -> list[Remedy]:
+    """Return the remedy of another build, if the template has one whose source needs no setting."""
+    if read.choices()[best := read.easiest()] > Effort.DOWNLOAD:
+        return []
+    return [_choosing(review, best, "or choose a build whose source the kit has; {}")]
 
 
 def _check_source(review: Review, read: ReadTemplate, build: Build, settings: Settings) -> None:
-    choices, place = read.choices(), build.blocks[0].place
-    instead = []
-    if choices[best := _easiest(choices)] < Effort.UNKNOWN:
-        instead = [_choosing(review, best, "or choose a build whose source the kit has; {}")]
+    place = build.blocks[0].place
     if build.type != guard.EBS:
         review.note(f"{place}: the embedded EC2 is tested only with the builder {guard.EBS}, not with {build.type}")
     if wanted := read.other_architecture(build):
@@ -128,37 +122,17 @@ def _check_source(review: Review, read: ReadTemplate, build: Build, settings: Se
         action = (
             f"run the night on an {wanted} machine or with --target aws, or set the template's variables for this one"
         )
-        review.add("architecture", what, Remedy(action), *instead)
-    elif (lookup := read.source(build)) is None:
+        review.add("architecture", what, Remedy(action), *easier_build(review, read))
+    elif read.source(build) is None:
         review.note(f"not checked: the source image of {place}, which only Packer can compute")
-    else:
-        _check_lookup(review, lookup, place, read.login(build), settings, *instead)
 
 
-def _check_lookup(review: Review, lookup: Lookup, place: str, login: str, settings: Settings, *more: Remedy) -> None:
-    if settings.source_stand_in:
-        review.note("if a source image cannot be had, Debian 12 stands in, and the verdict says so")
-    elif text := source_obstacle(lookup, login=login):
-        what, origin, command, *_ = text.splitlines()
-        action = "or build from Debian 12 under that name, which does not test your distribution; {}"
-        stand_in = review.setting("nomad_source_stand_in", "true", action=action)
-        importing = Remedy(origin[0].lower() + origin[1:].removesuffix(":"), [command.strip()])
-        review.add("source-image", f"{place}: {what.removesuffix('.')}", importing, stand_in, *more)
-    elif text := source_note(lookup, login=login):
-        review.note(text)
-
-
-def _check_data(review: Review, read: ReadTemplate, builds: Sequence[Build], settings: Settings) -> None:
-    """Check the data sources: Packer reads all of them, also those of other builds."""
-    seen, foreign = [read.source(build) for build in builds], []
+def _check_data(review: Review, read: ReadTemplate) -> None:
+    """Check the data sources that are no images: Packer reads all of them, also those of other builds."""
+    images, foreign = [read.source(build) for build in read.builds.values()], []
     for block in read.outline.readable("data", 2):
-        kind, lookup = block.labels[0], read.looked_up(block)
-        if lookup in seen and lookup is not None:
-            continue
-        seen.append(lookup)
-        if lookup and (kind == "amazon-ami" or lookup.parameter.startswith("/aws/service/")):
-            _check_lookup(review, lookup, block.place, "", settings)
-        elif lookup or kind == "amazon-secretsmanager":
+        lookup = read.looked_up(block)
+        if block.labels[0] == "amazon-secretsmanager" or (lookup and lookup.is_own_parameter and lookup not in images):
             foreign.append(f"\n- data.{'.'.join(block.labels)} ({block.place})")
     if foreign:
         what = f"the embedded EC2 starts empty, and the template reads these from your account:{''.join(foreign)}"

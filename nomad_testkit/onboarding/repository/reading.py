@@ -13,12 +13,16 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.amis.packer.inputs import BUILD
 from nomad_testkit.amis.packer.outline import Build, Outline, Step
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 from nomad_testkit.amis.packer.values import Values
-from nomad_testkit.amis.sources import source_note, source_obstacle
+from nomad_testkit.amis.sources import imported_for, is_known, needs_download
 from nomad_testkit.downloads.architecture import ON_EC2, SUPPORTED
+from nomad_testkit.downloads.source_images import catalogue
 from nomad_testkit.downloads.source_images.lookup import Lookup
+from nomad_testkit.downloads.source_images.proposal import Clues, propose
+from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.hcl.blocks import UNKNOWN, Block
 
 _DATA = re.compile(r"\$\{ *data\.(amazon-ami|amazon-parameterstore)\.([\w-]+)\.\w+ *\}")
@@ -29,9 +33,13 @@ class Effort(IntEnum):
 
     NONE = 0
     DOWNLOAD = 1
-    UNKNOWN = 2
-    IMPORT = 3
-    OTHER_MACHINE = 4
+    SETTING = 2
+    """A line of nomad_sources that `init` can propose."""
+    CGROUPS_V1 = 3
+    """This machine boots it, but CI may not."""
+    UNKNOWN = 4
+    DISK = 5
+    OTHER_MACHINE = 6
 
 
 @dataclass(frozen=True)
@@ -75,6 +83,22 @@ class ReadTemplate:
     def choices(self) -> dict[str, Effort]:
         """Return what it takes to start each build."""
         return {glob: self._effort(build) for glob, build in self.builds.items()}
+
+    def easiest(self) -> str:
+        """Return the glob of the build that takes the least."""
+        choices = self.choices()
+        return min(choices, key=choices.__getitem__)
+
+    def selected(self, only: str | None) -> list[Build]:
+        """List the builds that a night runs with this glob; none if the user still has to choose."""
+        builds = list(self.builds.values())
+        if only is None and len(builds) > 1:
+            only = BUILD
+        return [one for one in builds if only is None or one.may_match(only)]
+
+    def chosen(self, only: str | None) -> list[Build]:
+        """List the selected builds, or else the easiest one."""
+        return self.selected(only) or ([self.builds[self.easiest()]] if self.builds else [])
 
     def text(self, value: Any) -> str | None:
         """Return a value as text; None if only Packer can compute it."""
@@ -140,9 +164,19 @@ class ReadTemplate:
             return Effort.OTHER_MACHINE
         if (lookup := self.source(build)) is None:
             return Effort.UNKNOWN
-        if source_obstacle(lookup):
-            return Effort.IMPORT
-        return Effort.DOWNLOAD if source_note(lookup) else Effort.NONE
+        if imported_for(lookup):
+            return Effort.NONE
+        if wanted := catalogue.find(lookup):
+            release, effort = wanted.release, Effort.DOWNLOAD if needs_download(wanted.release) else Effort.NONE
+        elif is_known(lookup):
+            return Effort.NONE
+        elif proposal := propose(lookup, Clues(labels=" ".join(build.names), login=self.login(build))):
+            release, effort = catalogue.systems()[proposal.line.system], Effort.SETTING
+        else:
+            return Effort.DISK
+        if old_systemd.needs_cgroups_v1(release.old_systemd):
+            return Effort.CGROUPS_V1 if old_systemd.has_cgroups_v1() else Effort.OTHER_MACHINE
+        return effort
 
     def _filtered(self, block: Block) -> Lookup | None:
         filters = self.values.referred(block.value("filters"))
@@ -152,9 +186,11 @@ class ReadTemplate:
         names, image_id = self.texts(filters.get("name")), self.text(filters.get("image-id"))
         if None in (*owners, *names):
             return None
+        known = {name: [text] for name, value in filters.items() if (text := self.text(value))}
         return Lookup(
             owners=tuple(map(str, owners)),
             names=tuple(map(str, names)),
             image_id=image_id or "",
             architecture=self.text(filters.get("architecture")) or "",
+            others=Lookup.of_request((), known, (), ()).others,
         )

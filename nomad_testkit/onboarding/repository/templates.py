@@ -76,7 +76,7 @@ def find_templates(root: Path, near: Path) -> list[FoundTemplate]:
         steps, parts = Path(os.path.relpath(one.folder, near)).parts, one.path.relative_to(root).parts
         return (
             "nomad" not in f"{one.text} {' '.join(parts)}".lower(),
-            min(one.builds.values(), default=Effort.UNKNOWN) >= Effort.IMPORT,
+            min(one.builds.values(), default=Effort.UNKNOWN) >= Effort.DISK,
             environment_of(parts) == Environment.PRODUCTION,
             len(steps),
             len(one.path.name),

@@ -37,6 +37,8 @@ _LOOKUPS = ("aws_ami", "aws_ami_ids")
 
 def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_id: str, image: str = "") -> None:
     """Make the image under test, or `image`, the stand-in of a workspace whose modules are installed; not on AWS."""
+    from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
     modules = [folder for folder, _, _ in aws_providers(workspace.directory)] if target.own_image else []
     if not modules or _replaced(target, run_id) is None:
         return
@@ -44,6 +46,8 @@ def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_
         image_id = image or target.image(example)
     except DeployError:  # the configuration's own choice
         image_id = str(target.own_image)
+    if isinstance(target, EmbeddedTarget) and target.stand_in_for(image_id):  # another run has launched that choice
+        image_id = target.own_image
     write_private(workspace.folder / _IMAGE, image_id)
     for folder in modules:
         # A module with an absolute source is a link to the user's own folder.
@@ -79,8 +83,14 @@ def report_stand_in(workspace: Workspace, target: Target, run_id: str, progress:
     """Report what the image under test has stood in for."""
     for image in ((workspace.folder / _IMAGE).exists() and _replaced(target, run_id)) or ():
         what, image_id = image["Description"], image["ImageId"]
-        which = "the kit's minimal Debian 12" if image.get("Public") else "the image under test"
-        substitutions.state(f"{which}, {image_id}, stands in for {what}, which is not in the embedded EC2", progress)
+        rest = f"{image_id}, stands in for {what}, which is not in the embedded EC2"
+        if image.get("Public"):
+            line = substitutions.of_stand_in(f"the kit's minimal Debian 12, {rest}")
+        elif image_id == target.own_image:
+            line = substitutions.of_stand_in(f"the kit's minimal Debian 12 with Consul and Nomad, {rest}")
+        else:
+            line = f"the image under test, {rest}"
+        substitutions.state(line, progress)
 
 
 def report_unused_image(state: State, context: Context) -> None:

@@ -1,23 +1,29 @@
-"""The base image under the name, owner and login of an AMI that cannot be had."""
+"""The base image, or one of nomad_sources, under the name, owner and login of an AMI that cannot be had."""
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import re
 import shutil
 import stat
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images import catalogue
 from nomad_testkit.downloads.source_images.lookup import Lookup
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 
 _OWN_LOGIN = "admin"
 _ACCOUNTS = ("passwd", "shadow", "group", "gshadow", "subuid", "subgid")
 _CONFIG = "etc/cloud/cloud.cfg.d/91_stand_in_login.cfg"
+_MAPPED_CONFIG = "etc/cloud/cloud.cfg.d/zz_source_login.cfg"
+"""cloud-init reads it last, so it beats the image's own files."""
+_DEFAULT_USER = re.compile(r"""(?m)^ +default_user:.*\n(?:[ #].*\n|\n)*? +name: *["']?([a-z_][a-z0-9_-]*)""")
 _LISTS = "etc/cloud/cloud.cfg.d/92_stand_in_package_lists.cfg"
 _GET_LISTS = f"bootcmd: ['rm /{_LISTS}; timeout 120 apt-get -qq -o Acquire::Retries=0 update || true']\n"
 """Ubuntu's images come with package lists, so templates install without an update. This runs once, before SSH works."""
@@ -38,11 +44,54 @@ def stand_in_image(cache: Cache, below: LocalImage, lookup: Lookup, *, name: str
     )
 
 
+def mapped_image(cache: Cache, below: LocalImage, lookup: Lookup, *, name: str, login: str) -> LocalImage:
+    """Return a stored image as `stand_in_image` returns the base image. Raise CacheError."""
+    # useradd refuses a user whose group exists, as that of admin does in Ubuntu.
+    has_group = f"\n{login}:" in _read(below, "etc/group")
+    user = {"name": login, "primary_group": login} if has_group else {"name": login}
+    config: dict[str, object] = {"system_info": {"default_user": user}}
+    if login == "root":
+        config["disable_root"] = False
+
+    def fill(layer: Path) -> None:
+        file = layer / _MAPPED_CONFIG
+        file.parent.mkdir(parents=True)
+        file.write_text(json.dumps(config))
+        file.chmod(0o644)
+        for folder in Path(_MAPPED_CONFIG).parents:  # regardless of the umask
+            (layer / folder).chmod(0o755)
+
+    layers = (cache.get("source-login", user, fill), *below.layers)
+    identity = image_id({"base": below.image_id, "login": login, "lookup": str(lookup)})
+    return LocalImage(
+        *(identity, name, layers, below.description, below.architecture, catalogue.example_owner(lookup)),
+        attributes=catalogue.launch_attributes(lookup) or below.attributes,
+        listed=False,
+        placeholder=lookup.named_architecture != below.architecture,
+    )
+
+
+def default_login(image: LocalImage) -> str:
+    """Return the user whom a stored image's cloud-init gives the key pair; empty if its files do not show it."""
+    root = image.layers[0]
+    parts = sorted(str(file.relative_to(root)) for file in root.glob("etc/cloud/cloud.cfg.d/*.cfg"))
+    users = [user for name in ("etc/cloud/cloud.cfg", *parts) for user in _DEFAULT_USER.findall(_read(image, name))]
+    return users[-1] if users else ""
+
+
+def _read(image: LocalImage, name: str) -> str:
+    with suppress(OSError):
+        return ImageRoot(image.layers[0]).read(name) or ""
+    return ""
+
+
 def login_of(layers: Iterable[Path]) -> str | None:
     """Return the login of the stand-in among the layers of an image, if there is one."""
     for layer in layers:
         if layer.parent.parent.name == "stand-in-login":
             return (layer / _CONFIG).read_text().split('"')[1]
+        if layer.parent.parent.name == "source-login":
+            return str(json.loads((layer / _MAPPED_CONFIG).read_text())["system_info"]["default_user"]["name"])
     return None
 
 

@@ -17,11 +17,13 @@ from nomad_testkit.ec2.aws_proxy import aws_proxy
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.isolation import missing_isolation
 from nomad_testkit.ec2.machines.layers import LocalImage
+from nomad_testkit.ec2.stand_in import BOOTS
 from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError
 from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import EC2_OPTIONS, Settings
+from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import OnEc2, console_output, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, imported
 from nomad_testkit.targets.embedded.imported import home_of
@@ -83,8 +85,10 @@ class EmbeddedTarget(OnEc2):
         """
         from nomad_testkit.downloads.agents import get_agents
         from nomad_testkit.downloads.agents.mirror import RELEASES, release_mirror
+        from nomad_testkit.downloads.source_images.mapping import source_lines
         from nomad_testkit.targets.embedded import image_builder, trial
 
+        source_lines(settings)  # an unknown system is refused before anything starts
         cache = Cache()
         if settings.egress:
             with suppress(TestkitError):  # the preflight reports it, with all else that is missing
@@ -210,10 +214,19 @@ class EmbeddedTarget(OnEc2):
         image = imported.imported_image(image_id)
         if image is None and image_id and image_id != self.own_image:
             with suppress(Ec2Error):  # an unknown AMI, or a cloud of an earlier release
+                image_id = self.stand_in_for(image_id) or image_id
                 image = imported.imported_image(self.ec2.lowest_layer(image_id).parent.name)
-                if image is None:
-                    return login_of(self.ec2.layers(image_id))
+                if login := login_of(self.ec2.layers(image_id)):
+                    return login
         return (image.user or None) if image else None
+
+    def stand_in_for(self, image_id: str) -> str:
+        """Return the image that hosts have booted for the id of an AMI that only AWS has; empty for any other id."""
+        with suppress(*AWS_ERRORS):
+            location = str((find_image(self.client("ec2"), image_id) or {}).get("ImageLocation"))
+            if location.startswith(BOOTS):
+                return location.removeprefix(BOOTS)
+        return ""
 
     @contextmanager
     def without_built(self, image_id: str) -> Iterator[bool]:

@@ -1,4 +1,4 @@
-"""Download a vendor's image when a lookup asks for it, and store it as `ami import` does."""
+"""Download a vendor's image or a disk of nomad_sources when a lookup asks for it, and store it as `ami import` does."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images import PROGRAMS
 from nomad_testkit.downloads.source_images.catalogue import Release, Wanted
-from nomad_testkit.downloads.source_images.published import Build, downloaded, published
-from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
+from nomad_testkit.downloads.source_images.published import Build, SourceRefused, downloaded, published, verified
+from nomad_testkit.downloads.source_images.transfer import Site, SourceUnavailable
 from nomad_testkit.errors import PreflightError, TestkitError, UsageError
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.settings import NO_DOWNLOADS
+from nomad_testkit.settings.source_lines import KEY, SourceLine
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.imported import ImportedImage
 
@@ -64,6 +65,35 @@ def vendor_image(wanted: Wanted, mirror: str | None, progress: Progress) -> Vend
     return VendorImage(image, name, tuple(lines))
 
 
+def disk_image(line: SourceLine, mirror: str | None, progress: Progress) -> ImportedImage:
+    """Return the disk of a line of nomad_sources, which is downloaded once for each checksum.
+
+    Raise SourceUnavailable, or SourceRefused if the file has another checksum or is no image.
+    """
+    if image := stored_disk(line):
+        return image
+    if mirror == NO_DOWNLOADS and not line.url.startswith("file:"):
+        raise SourceUnavailable(f"the setting source_mirror is {NO_DOWNLOADS}")
+    name = line.url.rpartition("/")[2]
+    try:
+        with _download_folder("disks", "a disk", progress) as folder:
+            if image := stored_disk(line):
+                return image
+            _install_programs(name)
+            image = ImportedImage("", name, user="", source=line.url, build={"disk": line.checksum})
+            with verified(Site(), line.url, line.checksum, folder, progress, title=name, by=KEY) as file:
+                return imported.unpack_and_store(file, image, progress)
+    except UsageError as error:
+        raise SourceRefused(f"{KEY}: {line.url} cannot be used: {error}") from error
+    except (OSError, PreflightError) as error:
+        raise SourceUnavailable(f"{line.url} cannot be imported: {error}") from error
+
+
+def stored_disk(line: SourceLine) -> ImportedImage | None:
+    """Return the disk of a line if it has been downloaded."""
+    return next((image for image in imported.imported_images() if image.build.get("disk") == line.checksum), None)
+
+
 def stored(release: Release) -> list[ImportedImage]:
     """List the stored builds of a release, the newest one last."""
     builds = [image for image in imported.imported_images() if image.build.get("release") == release.latest]
@@ -82,7 +112,7 @@ def _current(wanted: Wanted, mirror: str | None, progress: Progress) -> Imported
     if not wanted.name_of(build.serial):
         raise SourceUnavailable(f"the lookup does not match the latest build of {release.title}, {build.serial}")
     try:
-        with _download_folder(release, progress) as folder:
+        with _download_folder(release.system, release.title, progress) as folder:
             builds = stored(release)
             if same := next((image for image in builds if image.build["checksum"] == build.checksum), None):
                 return same
@@ -97,10 +127,7 @@ def _current(wanted: Wanted, mirror: str | None, progress: Progress) -> Imported
 
 def _import(build: Build, folder: Path, facts: dict[str, object], progress: Progress) -> ImportedImage:
     release = build.release
-    try:
-        setup.install_programs(*PROGRAMS)
-    except TestkitError as error:
-        raise SourceUnavailable(f"the programs that import {release.title} cannot be installed: {error}") from error
+    _install_programs(release.title)
     facts = {"release": release.latest, "serial": build.serial, "checksum": build.checksum, **facts}
     name, vendor = release.names_of(build.serial)[0], release.vendor
     with downloaded(build, folder, progress) as file:
@@ -108,15 +135,22 @@ def _import(build: Build, folder: Path, facts: dict[str, object], progress: Prog
         return imported.unpack_and_store(file, image, progress)
 
 
+def _install_programs(title: str) -> None:
+    try:
+        setup.install_programs(*PROGRAMS)
+    except TestkitError as error:
+        raise SourceUnavailable(f"the programs that import {title} cannot be installed: {error}") from error
+
+
 @contextmanager
-def _download_folder(release: Release, progress: Progress) -> Iterator[Path]:
-    """Yield the folder for the downloads of a release, which one process uses at a time."""
-    folder = Cache().root / "source-images" / release.title.lower().replace(" ", "-")
+def _download_folder(name: str, title: str, progress: Progress) -> Iterator[Path]:
+    """Yield the folder for some downloads, which one process uses at a time."""
+    folder = Cache().root / "source-images" / name
     folder.mkdir(parents=True, exist_ok=True)
     lock = FileLock(folder, create=False)
     if not lock.try_acquire():
-        progress(f"waiting for another process to download {release.title}")
-        lock.acquire(f"another process to download {release.title}")
+        progress(f"waiting for another process to download {title}")
+        lock.acquire(f"another process to download {title}")
     try:
         yield folder
     finally:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO
 
-from nomad_testkit.ec2.machines import container_storage
+from nomad_testkit.ec2.machines import container_storage, old_systemd
 from nomad_testkit.ec2.machines.disk.layout import Layout, layout_of
 from nomad_testkit.ec2.machines.host_mounts import show_sysfs, unmount
 from nomad_testkit.ec2.machines.isolation import Isolation, mount_mapped, user_namespace
@@ -174,6 +174,8 @@ class NspawnGuest:
                     grace = Deadline(min(grace.at, Deadline.after(LEFTOVER_GRACE).at))
 
     def prepare(self) -> None:
+        if why := old_systemd.why_unbootable(self.spec.image_id, old_systemd.systemd_version(self.layers)):
+            raise MachineError(f"{why}; {old_systemd.REMEDY}")
         for name in ("disk", "root"):
             (self._folder / name).mkdir()
         size = f"size={self.spec.root_volume_gib}G,mode=755"
