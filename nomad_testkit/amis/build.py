@@ -118,6 +118,7 @@ def built(
         )
     simulated = Simulated(target, progress)
     with (
+        _cause_last(),
         new_run(settings, (), target=target, progress=progress, simulated=simulated) as run,
         _with_copies(run, settings, target, progress),
     ):
@@ -192,6 +193,17 @@ def _validated(
             raise PackerError(f"{error}\nA newer Packer may know this. {missing}") from None
     validate(newer)
     return newer
+
+
+@contextmanager
+def _cause_last() -> Iterator[None]:
+    """End the error of a build with its cause; Packer's last words and the teardown's notes are about the clean-up."""
+    try:
+        yield
+    except PackerError as error:
+        if error.log and error.cause and not full_message(error).endswith(error.cause):
+            error.add_note(error.cause)
+        raise
 
 
 def _is_kept(run: Run, settings: Settings) -> bool:

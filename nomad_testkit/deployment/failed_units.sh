@@ -17,7 +17,7 @@ closed_parts() {
 }
 
 troubled_units | awk '!seen[$0]++' | head -n "$most_units" | while read -r unit; do
-  for file in $(systemctl show -p FragmentPath,DropInPaths --value -- "$unit"); do
+  for file in $(systemctl show -p FragmentPath,DropInPaths -- "$unit" | cut -d= -f2-); do
     [ -f "$file" ] || continue
     printf '%s %s ' "$unit" "$file"
     if [ -n "$(closed_parts "$file")" ]; then

@@ -63,7 +63,7 @@ def report_of(night: Night) -> RunReport:
         began=began,
         seconds=time.time() - began,
         tests=(*report.tests, *steps),
-        notes=tuple(notes(night)),
+        notes=(*_stand_ins(night, report), *notes(night)),
         culprit=tuple(night.investigation.lines()) if night.investigation else (),
         differences=tuple(news.all_change_lines(night.verdict)) if night.verdict else (),
         news=tuple(news.news_lines(night.verdict, report, night.built)) if night.verdict and night.built else (),
@@ -124,6 +124,10 @@ def notes(night: Night) -> list[str]:
     if night.verdict and night.built:
         lines += [*news.unjudged_lines(night.verdict), *night.built.notes]
     return [*lines, *(f"warning: {text}" for text in (*night.warnings, *_unused_sources(night)))]
+
+
+def _stand_ins(night: Night, report: RunReport) -> list[str]:
+    return [] if night.passed or night.is_interrupted else stand_in_warnings(report.substitutions)
 
 
 def _unused_sources(night: Night) -> list[str]:
@@ -202,7 +206,7 @@ def outcome_line(night: Night) -> str:
 def last_lines(night: Night) -> list[str]:
     """Return the end of the terminal's output."""
     report = report_of(night)
-    lines = [*report.culprit, *report.news, outcome_line(night), *report.notes, f"report: {night.places.report}"]
+    lines = [*report.culprit, *report.news, outcome_line(night), *notes(night), f"report: {night.places.report}"]
     if night.places.packer_log.exists():
         lines.append(f"Packer's log: {night.places.packer_log}")
     if night.is_releasable and named_amis(night):
@@ -212,8 +216,7 @@ def last_lines(night: Night) -> list[str]:
         for name, new in night.built.amis.items():
             if old := night.built.start.amis.get(name):
                 lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
-    first = [] if night.passed or night.is_interrupted else stand_in_warnings(report.substitutions)
-    lines = [*first, *lines, *closing_lines(report.substitutions)]
+    lines = [*_stand_ins(night, report), *lines, *closing_lines(report.substitutions)]
     if any(isinstance(step.error, PackerError) for step in night.failed_steps):  # CI shows the end of a log
         lines.remove(outcome_line(night))
         lines.append(outcome_line(night))

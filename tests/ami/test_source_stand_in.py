@@ -23,5 +23,5 @@ def test_a_stand_in_has_the_templates_login(
         host_of_build(settings, tmp_path, owner="amazon", name="amzn2-ami-hvm-*", login="ec2-user") as host,
     ):
         assert host.run("id -u; ls /home; stat -c %U ~/.bashrc").stdout.split() == ["1000", "ec2-user", "ec2-user"]
-    assert any(line.startswith("Debian 12, with the login ec2-user, stands in for the lookup") for line in lines)
+    assert any("Debian 12, with the login ec2-user, stands in for the lookup" in line for line in lines)
     assert imported_images() == []

@@ -146,3 +146,45 @@ def test_the_next_configuration_gets_vendors_images_too(
             reapply(cluster, directory=second)
             found = [cluster.outputs["kept"], cluster.outputs["added"]]
     assert found == [f"debian-{number}-{ARCH}-20260210-2384" for number in (12, 13)]
+
+
+MAPPED = """
+data "aws_ami" "corp" {
+  for_each   = toset(["nomad", "bastion"])
+  owners     = ["111122223333"]
+  name_regex = "^corp-${each.key}"
+}
+
+resource "aws_launch_template" "nomad" {
+  image_id      = data.aws_ami.corp["nomad"].id
+  instance_type = "t3.micro"
+}
+
+resource "aws_launch_template" "bastion" {
+  image_id = data.aws_ami.corp["bastion"].id
+}
+
+resource "aws_autoscaling_group" "nodes" {
+  min_size           = 0
+  max_size           = 0
+  availability_zones = ["us-east-1a"]
+  launch_template {
+    id = aws_launch_template.nomad.id
+  }
+}
+
+output "found" { value = [data.aws_ami.corp["nomad"].id, data.aws_ami.corp["bastion"].id] }
+"""
+
+
+@pytest.mark.extensive
+def test_a_line_never_displaces_the_image_under_test(nomad_settings: Settings, tofu: Path, tmp_path: Path) -> None:
+    example = Example.load(write(tmp_path / "mine", main=MAPPED))
+    assert isinstance(example, TerraformExample)
+    mapped = replace(nomad_settings, terraform=tofu, source_mirror="off", source_images=("corp-* = debian-12",))
+    with open_target(nomad_settings, progress=log.info) as target:
+        for ami, expected in ((None, [False, False]), (target.own_image, [True, False])):
+            context = Context(run := Run.new(), "", target, {}, replace(mapped, ami=ami), log.info)
+            applied = apply_terraform(example, context, deadline=Deadline.after(900), progress=log.info)
+            destroy_terraform(run, target=target, progress=log.info)
+            assert [one == target.own_image for one in applied.outputs["found"]] == expected

@@ -341,8 +341,6 @@ def _refuse(said: _Said, what: str) -> None:
         words = said.own_words()
         remedies = [f"\n{remedy}" for sign, remedy in _REMEDIES.items() if sign in words]
         message = f"{what} (status {said.status}). Packer's own words:\n{words}{''.join(dict.fromkeys(remedies))}"
-        if any(map(_BUILD_ERRORED.match, said.errors)):  # Packer's own end is about its clean-up
-            message += f"\n{said.cause()}"
         error = said.error(message)
         error.cause = f"{what}: {said.cause()}"
         raise error

@@ -46,6 +46,8 @@ def is_mapped(ami: str, settings: Settings) -> bool:
 
 def matches(line: SourceLine, lookup: Lookup) -> bool:
     """Return whether a line's pattern matches a part of a lookup, as that is written."""
+    if lookup.is_own_parameter and line.ami.startswith("*"):  # most parameters hold something else than an AMI
+        return False
     return any(fnmatchcase(key, line.ami.replace("[", "[[]")) for key in _parts(lookup, line.ami.partition(":")[0]))
 
 

@@ -94,6 +94,11 @@ ExecStart=-/bin/sh -c 'for one in /sys/fs/cgroup/*; do \
 
 systemd-nspawn mounts /sys, which is the host's own tmpfs, and the cgroup controllers read-only.
 """
+_FOR_OLD_SYSTEMD = {
+    f"etc/systemd/system/{unit}.service.d/50-nomad-testkit-cloud.conf": "[Unit]\nConditionVirtualization=!container\n"
+    for unit in ("cloud-init-local", "network", "networking")
+}
+"""These units would wait for DHCP, and a systemd before 231 cannot hide the client. cloud-init's next stage works."""
 _BRIDGE = {
     "etc/systemd/system/embedded-ec2-bridge.service": """\
 [Unit]
@@ -122,6 +127,7 @@ INJECTED = (
     *trust.INJECTED,
     *_CLOUD_INIT,
     *_SETUP,
+    *_FOR_OLD_SYSTEMD,
     *_BRIDGE,
     _RESOLVED,
     _LINK_DNS,
@@ -150,6 +156,12 @@ def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: s
     for name, text in (_BRIDGE | _CLOUD_INIT | _SETUP if foreign else _BRIDGE).items():
         root.write(name, text)
     trust.trust(root, certificate)
+
+
+def inject_for_old_systemd(root: ImageRoot) -> None:
+    """Write what Amazon Linux 2 and Ubuntu 16.04 need in addition."""
+    for name, text in _FOR_OLD_SYSTEMD.items():
+        root.write(name, text)
 
 
 def image_id(key: Mapping[str, str]) -> str:

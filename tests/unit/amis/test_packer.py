@@ -9,6 +9,7 @@ import pytest
 from eventually import SECONDS, expired_once
 
 from nomad_testkit.amis.packer import program as packer
+from nomad_testkit.amis.packer.failure import provisioner_error
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.private_copy import written
 from nomad_testkit.amis.packer.program import Template
@@ -131,7 +132,7 @@ def test_the_cause_and_the_log_of_a_copy_name_the_users_files(fake: Fake, folder
     with pytest.raises(PackerError) as refused, written(Outline.read(folder / "web.pkr.hcl")) as copy:
         build(Template(copy))
     output = f"no-such-package in {folder / 'web.pkr.hcl'}"
-    assert refused.value.cause.endswith(f": Script exited with 7; its last output: {output}")
+    assert refused.value.cause.endswith(f": Script exited with 7: {output}")
     assert output in refused.value.log
 
 
@@ -176,3 +177,20 @@ def test_packer_gets_the_users_aws_settings_only_for_aws(monkeypatch: pytest.Mon
     assert own.items() <= embedded.items()
     assert embedded["AWS_ENDPOINT_URL"] == "http://127.31.255.1"
     assert embedded["PATH"] == os.environ["PATH"]
+
+
+@pytest.mark.parametrize(
+    ("output", "index"),
+    [
+        (["E: Unable to locate package nomad", "Reading state information...", ""], 0),
+        (["cp: cannot stat 'a'", "+ echo failed", "+ exit 1"], 0),
+        (["tar: invalid option -- 'q'", "Try 'tar --help' for more information."], 0),
+        (["fatal: [default]: FAILED! => {}", "PLAY RECAP ***", "default : ok=1 failed=1"], 0),
+        (["debconf: unable to initialize frontend", "Setting up libgpg-error-l10n", "the version is too old"], 2),
+        (["error: survived", *["working"] * 10, "giving up"], 11),
+        (["error: survived", "Provisioning with shell script: /tmp/b", ""], 2),
+    ],
+)
+def test_a_provisioners_error_is_found(output: list[str], index: int) -> None:
+    lines = ["Provisioning with shell script: /tmp/a", *output, "Provisioning step had errors", "Error deleting"]
+    assert provisioner_error([f"==> amazon-ebs.a: {line}".strip() for line in lines]) == output[index]

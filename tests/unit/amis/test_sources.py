@@ -1,7 +1,7 @@
 """What a build gets for the source AMI that it looks up; a client of the cloud's API plays Packer."""
 
-import shlex
-from collections.abc import Callable, Iterator
+import hashlib
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,17 +17,21 @@ from source_lab import mirror, target_of  # noqa: F401
 from vendor_mirror import ARCH
 
 from nomad_testkit import substitutions
-from nomad_testkit.amis.sources import SourceImages, source_note, source_obstacle
+from nomad_testkit.amis.sources import SourceImages
 from nomad_testkit.downloads import base_image
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images.lookup import CANONICAL, Lookup
+from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.downloads.source_images.published import SourceRefused
-from nomad_testkit.errors import PackerError
+from nomad_testkit.ec2.machines import old_systemd
+from nomad_testkit.errors import PackerError, SettingsError, headline
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.imported import imported_images
+from nomad_testkit.targets.embedded.stand_in_image import default_login, login_of, mapped_image
 
 BASE = replace(DEBIAN, name=base_image.NAME, layers=(Path(),), owner_id=base_image.OWNER_ID, imitation=True)
 NOBLE = f"ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{ARCH}-server-"
-BIONIC = f"ubuntu/images/hvm-ssd/ubuntu-bionic-18.04-{ARCH}-server-"
+DISCO = f"ubuntu/images/hvm-ssd/ubuntu-disco-19.04-{ARCH}-server-"
 Request = dict[str, Any]
 
 
@@ -39,8 +43,8 @@ def named(owner: str, name: str, **more: str) -> Request:
 UBUNTU = named(CANONICAL, f"{NOBLE}*", **{"block-device-mapping.volume-type": "gp3"})
 DEBIAN_12 = named(base_image.OWNER_ID, "debian-12-*")
 NOT_IN_CATALOGUE = [
-    named(CANONICAL, f"{BIONIC}*", **{"block-device-mapping.volume-type": "gp3"}),
-    named("amazon", "*amzn2-ami-hvm-*"),
+    named(CANONICAL, f"{DISCO}*", **{"block-device-mapping.volume-type": "gp3"}),
+    named("amazon", "*amzn2-ami-ecs-hvm-*"),
     named("self", "it's our base (*)"),
     {"Owners": ["111122223333"], "Filters": [{"Name": "tag:Role", "Values": ["base"]}]},
     {"ImageIds": ["ami-09730698a875f6abd"]},
@@ -62,10 +66,16 @@ class Builds:
         self.stated: list[str] = []
 
     def source(
-        self, request: Request, *, stand_in: bool = False, then: Callable[[Any], None] = print, **how: Any
+        self,
+        request: Request,
+        *,
+        stand_in: bool = False,
+        lines: Sequence[str] = (),
+        then: Callable[[Any], None] = print,
+        **how: Any,
     ) -> Any:
         """Return the description of the source AMI that a new build gets."""
-        settings = Settings(source_mirror=self.site.url, source_stand_in=stand_in)
+        settings = Settings(source_mirror=self.site.url, source_stand_in=stand_in, source_images=tuple(lines))
         sources = SourceImages(target_of(self.lab), settings, print, **how)
         agent = "".join(f"exec-env/{value}" for value in sources.environment.values())
         ec2, ssm = (self.lab.client(name, config=Config(user_agent_extra=agent, proxies={})) for name in ("ec2", "ssm"))
@@ -123,20 +133,23 @@ def test_the_base_image_serves_for_debian_12_without_the_site(builds: Builds, re
 
 
 @pytest.mark.parametrize("request_", [UBUNTU, *NOT_IN_CATALOGUE], ids=str)
-def test_a_stand_in_needs_the_option_and_the_errors_command_works(
+def test_a_stand_in_needs_the_option_and_the_errors_line_and_an_import_work(
     builds: Builds, request_: Request, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stand_in = builds.source(request_, stand_in=True, login=lambda: "ops")
     (line,) = builds.stated
-    assert line.startswith("Debian 12, with the login ops, stands in for ")
+    assert line.startswith("the kit's minimal Debian 12, with the login ops, stands in for ")
     assert imported_images() == []
     with pytest.raises(PackerError, match=r"(?s)--nomad-source-stand-in.*--nomad-source-mirror") as caught:
         builds.source(request_, login=lambda: "ops")
 
-    (command,) = (shlex.split(line) for line in str(caught.value).splitlines() if line.startswith("    nomad-testkit"))
+    key = next(line for line in str(caught.value).splitlines() if "sha256:" in line).partition(" = ")[0]
+    assert builds.source(request_, lines=[f"{key} = debian-12"])["Name"] == stand_in["Name"]
+
     monkeypatch.chdir(tmp_path)
-    Path(command[3]).write_text("disk")
-    assert call(*command[1:]).exit_code == 0
+    Path("disk").write_text("disk")
+    owner = ["--owner", stand_in["OwnerId"]] if stand_in["Public"] else []
+    assert call("ami", "import", "disk", "--name", stand_in["Name"], *owner, "--user", "ops").exit_code == 0
     (imported,) = imported_images()
     image = builds.source(request_)
     assert (image["ImageId"], imported.user, builds.stated) == (imported.ami_id, "ops", [])
@@ -164,13 +177,95 @@ def test_a_build_that_fails_otherwise_is_not_repeated(builds: Builds, words: str
     assert builds.stated == []
 
 
-@pytest.mark.usefixtures("builds")
-def test_obstacles_are_known_without_a_build() -> None:
-    noble, debian = Lookup((CANONICAL,), (f"{NOBLE}*",)), Lookup(("amazon",), ("debian-12-*",))
-    assert [source_obstacle(noble), source_obstacle(debian), source_note(debian)] == [""] * 3
-    assert source_note(noble).startswith("the first build downloads Ubuntu 24.04 from https://cloud-images.ubuntu.com/")
-    file = f"ubuntu-18.04-server-cloudimg-{ARCH}.img"
-    assert source_obstacle(Lookup((CANONICAL,), (f"{BIONIC}*",))).splitlines()[1:3] == [
-        f"Download https://cloud-images.ubuntu.com/releases/bionic/release/{file}, and import it:",
-        f"    nomad-testkit ami import {file} --name {BIONIC}0 --owner {CANONICAL} --user ubuntu",
-    ]
+BY_ID = {"ImageIds": ["ami-09730698a875f6abd"]}
+SUM = f"sha256:{hashlib.sha256(b'disk').hexdigest()}"
+MAPPED = [
+    ("ami-09730698a875f6abd", BY_ID),
+    ("corp-*", named("self", "corp-base-*")),
+    ("owner:111122223333", named("111122223333", "a")),
+    ("tag:Role=base", named("self", "a", **{"tag:Role": "base"})),
+    ("filter:product-code=x*", named("aws-marketplace", "a", **{"product-code": "xyz"})),
+    (r"regex:^corp-[0-9]+", {"ExecutableUsers": ["name_regex:^corp-[0-9]+"]}),
+    ("/aws/service/ecs/*", NOT_IN_CATALOGUE[-1]),
+    ("debian-12-*", DEBIAN_12),
+]
+
+
+@pytest.mark.parametrize(("key", "request_"), MAPPED, ids=[key for key, _ in MAPPED])
+def test_a_line_maps_a_lookup_to_a_disk_that_is_downloaded_once(builds: Builds, key: str, request_: Request) -> None:
+    builds.site.files, url = {"/a.img": b"disk"}, f"{builds.site.url}/a.img"
+    for _ in range(2):
+        image = builds.source(request_, lines=["* = debian-13", f"{key} = {url} {SUM}", "other = debian-13"])
+        assert image["Description"] == f"imported from {url}"
+    (line,) = builds.stated
+    assert (line.startswith(f"the disk {url} stands in"), len(builds.site.requests)) == (True, 1)
+    assert substitutions.stand_in_warnings([line]) == []
+
+
+def test_a_failure_on_a_guessed_system_says_so_first(builds: Builds) -> None:
+    def fail(ec2: Any) -> None:
+        raise PackerError("gpg: not found")
+
+    builds.site.files = vendor_mirror.debian(b"disk", number="13", code="trixie")
+    with pytest.raises(PackerError) as caught, substitutions.stand_ins_first():
+        builds.source(BY_ID, lines=["ami-09730698a875f6abd = debian-13 guess", "ami-* = ubuntu-24.04"], then=fail)
+    assert str(caught.value).startswith("this failed on a stand-in: a plain Debian 13, which is a guess, stands in")
+    assert headline(caught.value) == "gpg: not found"
+
+
+def test_a_disk_with_another_checksum_is_refused_and_deleted(builds: Builds) -> None:
+    builds.site.files = {"/a.img": b"forged"}
+    with pytest.raises(SourceRefused, match=r"has the checksum \w+; expected \w+ by nomad_sources"):
+        builds.source(BY_ID, lines=[f"ami-* = {builds.site.url}/a.img {SUM}"], stand_in=True)
+    assert (imported_images(), list(Cache().root.rglob("*.img"))) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("ami-1 ubuntu-22.04", "expected AMI = SYSTEM"),
+        ("ami-1 =", "expected AMI = SYSTEM"),
+        ("ami-1 = ubuntu 22.04", "expected AMI = SYSTEM"),
+        ("tags:a=b = debian-12", "tag:KEY=VALUE"),
+        ("ami-1 = ubuntu-2204", "did you mean ubuntu-22.04"),
+        ("ami-1 = https://example.com/a.img", "checksum after its URL"),
+        (f"ami-1 = s3://bucket/a.img {SUM}", "begins with https://"),
+        (f"ami-1 = https://me:hunter/2@example.com/a.img {SUM}", "netrc"),
+        (f"ami-1 = https://example.com/a.img?s=hunter {SUM}", "netrc"),
+    ],
+)
+def test_a_wrong_line_is_refused(line: str, words: str) -> None:
+    with pytest.raises(SettingsError, match=f"nomad_sources.*{words}") as caught:
+        source_lines(Settings.load(ini={"nomad_sources": [line]}))
+    assert "hunter" not in str(caught.value)
+
+
+def test_no_line_applies_on_aws() -> None:
+    assert source_lines(Settings(target="aws", source_images=("ami-* = debian-12",))) == []
+
+
+def test_an_old_systemd_is_refused_without_cgroups_v1(builds: Builds, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unpack(source: Path, folder: Path) -> str:
+        (folder / "lib/systemd").mkdir(parents=True)
+        (folder / "lib/systemd/systemd").write_bytes(b"\0systemd 229 running in %ssystem mode.\0")
+        return "x86_64"
+
+    monkeypatch.setattr("nomad_testkit.targets.embedded.imported.unpack_root", unpack)
+    monkeypatch.setattr(old_systemd, "has_cgroups_v1", lambda: False)
+    with pytest.raises(PackerError, match="cannot boot Amazon Linux 2: its systemd 219 needs cgroups v1"):
+        builds.source(named("amazon", "amzn2-ami-hvm-*"))
+    assert builds.site.requests == []
+    builds.site.files, lines = {"/a.img": b"disk"}, [f"ami-* = {builds.site.url}/a.img {SUM}"]
+    with pytest.raises(PackerError, match=r"its systemd 229 .*unified_cgroup_hierarchy=0"):
+        builds.source(BY_ID, lines=lines)
+    monkeypatch.setattr(old_systemd, "has_cgroups_v1", lambda: True)
+    builds.source(BY_ID, lines=lines)
+
+
+@pytest.mark.usefixtures("mirror")
+def test_a_mapped_disk_gets_another_login(tmp_path: Path) -> None:
+    (tmp_path / "etc/cloud").mkdir(parents=True)
+    (tmp_path / "etc/cloud/cloud.cfg").write_text("system_info:\n  default_user:\n    gecos: A\n    name: rocky\n")
+    disk = replace(BASE, layers=(tmp_path,))
+    image = mapped_image(Cache(), disk, Lookup(), name="a", login="ops")
+    assert (default_login(disk), login_of(image.layers)) == ("rocky", "ops")

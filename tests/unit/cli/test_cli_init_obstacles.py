@@ -23,15 +23,17 @@ from nomad_testkit.settings.ini_files import IniFiles
 
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 DEBIAN = 'source_ami_filter {\n owners = ["136693071363"]\n filters = { name = "debian-12-*" }\n}'
-BIONIC = DEBIAN.replace("136693071363", "099720109477").replace("debian-12", "ubuntu/images/*/ubuntu-bionic-18.04")
+DISCO = DEBIAN.replace("136693071363", "099720109477").replace("debian-12", "ubuntu/images/*/ubuntu-disco-19.04")
 CLEARS = "ssh_clear_authorized_keys = true"
 RESETS = 'provisioner "shell" { inline = ["sudo truncate -s 0 /etc/machine-id"] }'
+INSTALLS = '\nprovisioner "shell" { inline = ["sudo dpkg -i nomad.deb"] }'
 INI = "[pytest]\nnomad_template = a.pkr.hcl\n"
 OTHER_SIZE = "t3.small" if os.uname().machine == "aarch64" else "t4g.small"
 
 
 def template(steps: str = "", source: str = DEBIAN, head: str = "", *, clean: bool = True) -> dict[str, str]:
     source, steps = (f"{source}\n{CLEARS}", f"{steps}\n{RESETS}") if clean else (source, steps)
+    steps += INSTALLS if steps else ""
     text = f'{head}\nsource "amazon-ebs" "a" {{\n{source}\n}}\nbuild {{\n  sources = ["amazon-ebs.a"]\n{steps}\n}}\n'
     return {"a.pkr.hcl": text}
 
@@ -74,7 +76,7 @@ def kinds(answer: Any) -> list[str]:
 
 
 TWO = template()["a.pkr.hcl"].replace('"amazon-ebs.a"]', '"amazon-ebs.a", "amazon-ebs.b"]')
-TWO += f'source "amazon-ebs" "b" {{\n{BIONIC}\n}}\n'
+TWO += f'source "amazon-ebs" "b" {{\n{DISCO}\n}}\n'
 SECRETS = 'variable "admin_password" { sensitive = true }\nvariable "db-password" {}\n'
 SECRETS += 'variable "tokens" { type = list(string) }\n'
 STAGES = 'locals {\n regions = { prod = "us-west-2", dev = "eu-west-1" }\n}\n'
@@ -118,15 +120,16 @@ PASTED: dict[str, tuple[dict[str, str], str, str]] = {
         'terraform.workspace is "qa"',
     ),
     "legacy variables": (legacy(team=None, optional=""), "packer-variables", "1 variable: team"),
-    "source": (template(source=BIONIC), "source-image", "ubuntu-bionic-18.04"),
+    "source": (template(source=DISCO) | {"pytest.ini": INI}, "source-image", "ubuntu-disco-19.04"),
     "source by data": (
         template(
             source="source_ami = local.base",
-            head=BIONIC.replace("source_ami_filter", 'data "amazon-ami" "a"')
+            head=DISCO.replace("source_ami_filter", 'data "amazon-ami" "a"')
             + "\nlocals { base = data.amazon-ami.a.id }",
-        ),
+        )
+        | {"pytest.ini": INI},
         "source-image",
-        "ubuntu-bionic-18.04",
+        "ubuntu-disco-19.04",
     ),
     "several builds": ({"a.pkr.hcl": TWO, "pytest.ini": INI}, "packer-build", "*amazon-ebs.a, *amazon-ebs.b"),
     "no build": ({"a.pkr.hcl": TWO, "pytest.ini": INI + "nomad_template_only = c"}, "packer-build", "matches c"),
@@ -183,9 +186,9 @@ PASTED: dict[str, tuple[dict[str, str], str, str]] = {
         "eu-west-1",
     ),
     "source of another build": (
-        template(head=BIONIC.replace("source_ami_filter", 'data "amazon-ami" "other"')),
+        template(head=DISCO.replace("source_ami_filter", 'data "amazon-ami" "other"')) | {"pytest.ini": INI},
         "source-image",
-        "ubuntu-bionic-18.04",
+        "ubuntu-disco-19.04",
     ),
     "lookup": (terraform('data "aws_route53_zone" "a" { name = "corp.example" }'), "lookups", "corp.example"),
     "lookup by a variable": (
@@ -291,10 +294,10 @@ def test_the_bundled_template_and_example_have_none() -> None:
 
 def test_all_are_listed_at_once_and_again_without_writing(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(night, "missing_programs", lambda *_: [Requirement("slirp4netns", "", package="slirp4netns")])
-    files = template(upload("gone"), BIONIC, 'variable "a" {}', clean=False)
+    files = template(upload("gone"), DISCO, 'variable "a" {}', clean=False)
     files |= terraform('variable "b" {}\nresource "vault_token" "a" {}\ndata "aws_kms_alias" "a" { name = "alias/a" }')
     first = init(files)
-    expected = "packer-variables packer-paths source-image ami-suite terraform-variables lookups outside machine"
+    expected = "packer-variables packer-paths ami-suite terraform-variables lookups outside machine"
     assert kinds(first) == expected.split()
     before = {path: path.stat().st_mtime_ns for path in root.rglob("*")}
     again = init({})
@@ -327,8 +330,8 @@ def test_secrets_stay_out_of_files_and_output() -> None:
 @pytest.mark.parametrize("shell", ["sh", "bash"])
 def test_the_lines_of_all_obstacles_work_together(shell: str, monkeypatch: pytest.MonkeyPatch) -> None:
     ini = "[pytest]\nnomad_builds =\n  server a.pkr.hcl\n  client b.pkr.hcl\nnomad_example = .\n"
-    files = template("", BIONIC, 'variable "a" {}\nvariable "api_token" {}', clean=False)
-    files["b.pkr.hcl"] = template("", BIONIC.replace("18.04", "18"), 'variable "b" {}')["a.pkr.hcl"]
+    files = template("", DISCO, 'variable "a" {}\nvariable "api_token" {}', clean=False)
+    files["b.pkr.hcl"] = template("", DISCO.replace("18.04", "18"), 'variable "b" {}')["a.pkr.hcl"]
     files["main.tf"] = SECRETS + STAGES + 'variable "server_ami" {}\nvariable "client_ami" {}\n'
     for role in ("server", "client"):
         files["main.tf"] += f'resource "aws_instance" "{role}" {{ ami = var.{role}_ami }}\n'

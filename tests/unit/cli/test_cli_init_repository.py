@@ -97,7 +97,7 @@ def test_tfvars_tell_the_environment(tmp_path: Path) -> None:
 
 
 def test_a_build_whose_source_can_be_had_is_preferred(tmp_path: Path) -> None:
-    names = {"old": "ubuntu/images/hvm-ssd/ubuntu-bionic-18.04-*", "new": "ubuntu/images/hvm-ssd/ubuntu-jammy-22.04-*"}
+    names = {"old": "ubuntu/images/hvm-ssd/ubuntu-trusty-14.04-*", "new": "ubuntu/images/hvm-ssd/ubuntu-jammy-22.04-*"}
     builders = [
         {
             "type": "amazon-ebs",

@@ -61,8 +61,24 @@ def parameter(path: str) -> Lookup:
         (named(CANONICAL, "ubuntu/images/hvm-ssd/ubuntu-noble-24.04-amd64-server-*"), None),
         (named(DEBIAN, "ubuntu/images/*"), None),
         (named("self", "ubuntu/images/*"), None),
-        (named("amazon", "*18.04*"), None),
-        (named("amazon", "*amzn2-ami-hvm-*"), None),
+        (named("amazon", "*19.04*"), None),
+        (
+            named("amazon", "*18.04*"),
+            "https://cloud-images.ubuntu.com/releases/bionic/release/ubuntu-18.04-server-cloudimg-amd64.img",
+        ),
+        (
+            named("amazon", "*xenial*"),
+            "https://cloud-images.ubuntu.com/releases/xenial/release/ubuntu-16.04-server-cloudimg-amd64-disk1.img",
+        ),
+        (
+            named("amazon", "*amzn2-ami-hvm-*"),
+            "https://cdn.amazonlinux.com/os-images/latest/kvm/amzn2-kvm-*-x86_64.xfs.gpt.qcow2",
+        ),
+        (
+            named("amazon", "amzn2-ami-kernel-5.10-hvm-2.0.20230307.0-*"),
+            "https://cdn.amazonlinux.com/os-images/2.0.20230307.0/kvm/amzn2-kvm-*-x86_64.xfs.gpt.qcow2",
+        ),
+        (named("amazon", "amzn2-ami-ecs-hvm-*"), None),
         (named("amazon", "al2023-ami-ecs-hvm-*"), None),
         (Lookup((CANONICAL,)), None),
         (parameter("canonical/ubuntu/eks/22.04/1.29/stable/current/amd64/hvm/ebs-gp2/ami-id"), None),

@@ -62,7 +62,7 @@ def of_run(lab: Lab, stand_in: str, *names: str) -> Any:
         (AMAZON_LINUX, {**OF_NOBLE, "RootDeviceName": "/dev/xvda"}),
         ("al2023-ami-ecs-hvm-*", {"RootDeviceName": "/dev/xvda", "ImdsSupport": "v2.0"}),
         ("debian-12-amd64-*", {"RootDeviceName": "/dev/xvda"}),
-        ("amzn2-ami-hvm-*", {}),
+        ("amzn2-ami-hvm-*", {"RootDeviceName": "/dev/xvda"}),
     ],
 )
 def test_catalogue_has_the_vendors_attributes(name: str, expected: dict[str, str]) -> None:

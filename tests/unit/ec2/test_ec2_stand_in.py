@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 from api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
 from botocore.config import Config
+from source_lab import target_of
 
+from nomad_testkit.audit.facts import Cloud
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, StandIn
 
@@ -79,14 +81,24 @@ def test_the_same_foreign_id_boots_the_image_of_each_run(lab: Lab, way: str) -> 
         )
     assert [spec.image_id for spec in lab.machines.specs.values()] == [AMI, OTHER]
     assert {lab.instance(instance_id)["ImageId"] for instance_id in lab.machines.specs} == {FOREIGN}
+
+
+def test_a_foreign_id_exists_for_the_audit_while_a_host_has_it(lab: Lab) -> None:
+    stand_in = Config(user_agent_extra=StandIn(AMI, "run").product, proxies={})
+    assert not Cloud(lab.client).has_image(FOREIGN)
     refused("InvalidAMIID.NotFound", lab.run, ImageId=FOREIGN)
+    lab.client("ec2", config=stand_in).run_instances(ImageId=FOREIGN, MinCount=1, MaxCount=1)
+    assert Cloud(lab.client).has_image(FOREIGN)
+    assert [target_of(lab).stand_in_for(one) for one in (FOREIGN, AMI)] == [AMI, ""]
+    lab.run(ImageId=FOREIGN)  # as the boot suite does
+    assert [spec.image_id for spec in lab.machines.specs.values()] == [AMI, AMI]
 
 
 @pytest.mark.parametrize(
     ("lookup", "name", "owner"),
     [
         (UBUNTU, r"ubuntu/images/.*-server-0+", "099720109477"),
-        ({"Owners": ["amazon"], "Filters": [{"Name": "name", "Values": ["amzn2-*"]}]}, "amzn2-0", "137112412989"),
+        ({"Owners": ["amazon"], "Filters": [{"Name": "name", "Values": ["amzn-*"]}]}, "amzn-0", "137112412989"),
         ({"Owners": ["self"], "ExecutableUsers": [NAME_REGEX + r"^base-\d{4}$"]}, "base-0000", "123456789012"),
         ({"Owners": ["111122223333"]}, "nomad-1", "111122223333"),
     ],

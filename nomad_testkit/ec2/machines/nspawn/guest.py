@@ -20,7 +20,7 @@ from nomad_testkit.ec2.machines.kernel.host_kernel import HostKernel
 from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.kernel.tools import install_kernel_tools
-from nomad_testkit.ec2.machines.layers import ImageStore, inject
+from nomad_testkit.ec2.machines.layers import ImageStore, inject, inject_for_old_systemd
 from nomad_testkit.ec2.machines.nspawn.attachments import Attachments, unless_ended
 from nomad_testkit.ec2.machines.nspawn.boot_tools import describe_disk, install_boot_tools
 from nomad_testkit.ec2.machines.nspawn.container import Container
@@ -174,7 +174,8 @@ class NspawnGuest:
                     grace = Deadline(min(grace.at, Deadline.after(LEFTOVER_GRACE).at))
 
     def prepare(self) -> None:
-        if why := old_systemd.why_unbootable(self.spec.image_id, old_systemd.systemd_version(self.layers)):
+        systemd = old_systemd.systemd_version(self.layers)
+        if why := old_systemd.why_unbootable(self.spec.image_id, systemd):
             raise MachineError(f"{why}; {old_systemd.REMEDY}")
         for name in ("disk", "root"):
             (self._folder / name).mkdir()
@@ -200,6 +201,8 @@ class NspawnGuest:
         cloud = self._cloud
         certificate, domain = cloud.ca_pem, cloud.search_domain
         inject(root, self.spec.hostname, certificate=certificate, search_domain=domain, egress=cloud.egress)
+        if old_systemd.needs_cgroups_v1(systemd):
+            inject_for_old_systemd(root)
         install_kernel_tools(root)
         install_boot_tools(root)
         link_mount(root)
