@@ -132,7 +132,7 @@ class Change:
 
     def outdated(self, cluster: Cluster) -> list[Host]:
         """List the hosts to replace."""
-        if not self.pairs:
+        if self.after.from_example or not self.pairs:  # a new configuration may change any group, whatever its AMI
             return list(cluster.hosts)
         # An example may give a group an AMI of its own, such as one for GPUs.
         return [host for host in cluster.hosts if host.instance.image_id in dict(self.pairs)]

@@ -62,6 +62,11 @@ def test_a_host_that_keeps_its_old_ami_fails(tmp_path: Path, monkeypatch: pytest
         change.replace_hosts(cluster, cluster.hosts[:1])
 
 
+def test_a_new_configuration_also_replaces_a_group_with_its_own_ami(tmp_path: Path) -> None:
+    old, cluster = write(tmp_path / "old", main=MAIN), cluster_of("ami-1", "ami-gpu")
+    assert change_of(tmp_path, ami="ami-3", from_ami="ami-1", from_example=old).outdated(cluster) == cluster.hosts
+
+
 def test_a_new_variable_reaches_only_the_new_configuration(tmp_path: Path) -> None:
     old = write(tmp_path / "old", main=MAIN)
     change = change_of(tmp_path, MAIN + 'variable "size" {}\n', from_example=old, var={"size": "big"})
