@@ -26,6 +26,19 @@ def test_it_runs_systemd_and_cloud_init(box: Box) -> None:
     assert box.run("systemctl --failed --no-legend") == ""
 
 
+def test_scripts_may_change_all_local_programs(box: Box) -> None:
+    box.run("sudo touch /usr/local/bin/own")
+    for command in ("chmod +x", "chmod -R 755", "chown root:root", "chown -R root:root"):
+        box.run(f"sudo {command} /usr/local/bin/* /usr/local/sbin/*")
+    box.run("sudo rm /usr/local/bin/own")
+
+
+def test_a_stand_in_comes_and_goes_with_its_package(box: Box) -> None:
+    look = "sudo dpkg --configure -a && find /usr/local/bin -name dracut"
+    assert box.run(f"sudo mkdir /usr/lib/dracut && {look}") == "/usr/local/bin/dracut\n"
+    assert box.run(f"sudo rmdir /usr/lib/dracut && {look}") == ""
+
+
 def test_a_command_that_exits_before_the_end_of_its_input_keeps_the_connection(
     box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,9 @@ _SCRIPTS = {
 _APT = "etc/apt/apt.conf.d/00-embedded-ec2-boot"
 _APT_PATH = f'DPkg::Path "/{_FOLDER}/bin:/usr/sbin:/usr/bin:/sbin:/bin";\n'
 """apt gives the scripts of packages a PATH without /usr/local."""
+_DPKG = "etc/dpkg/dpkg.cfg.d/embedded-ec2-boot"
+_DPKG_HOOK = f"post-invoke=/{_TOOLS} 2>/dev/null || true\n"
+"""By its own name, the script does in a running host what `_link_installed` does before a boot."""
 _FOR_INITRAMFS = {REAL_MODPROBE: "/bin/kmod", f"{_FOLDER}/initramfs/uname": f"/{_TOOLS}"}
 _GRUBS = ("grub", "grub2")
 
@@ -55,11 +58,9 @@ def install_boot_tools(root: HostRoot) -> None:
         root.write_link(path, target)
     for name, installed in _programs(grub).items():
         root.write_link(f"{_FOLDER}/bin/{name}", f"{installed}/../../../{_TOOLS}")
-        local = f"usr/local/bin/{name}"
-        if not root.is_file(local) and not root.is_link(local):
-            root.write_link(local, f"/{_FOLDER}/bin/{name}")
     if root.is_file("usr/bin/apt-get"):
         root.write(_APT, _APT_PATH)
+        root.write(_DPKG, _DPKG_HOOK)
     # Only the host's own layer changes: without this file, its images have the real program again.
     for path in filter(root.is_file, _covered(grub)):
         root.remove(path)
@@ -81,6 +82,15 @@ def describe_disk(root: HostRoot, layout: Layout) -> None:
         "partitions": "\n".join(rows),
     }
     root.write(_FACTS, "".join(f"{name}={shlex.quote(value)}\n" for name, value in facts.items()))
+    _link_installed(root, grub)
+
+
+def _link_installed(root: HostRoot, grub: str) -> None:
+    """Put the stand-ins of the installed programs in PATH. A dangling link would fail `chmod +x /usr/local/bin/*`."""
+    for name in _programs(grub):
+        local = f"usr/local/bin/{name}"
+        if root.is_file(f"{_FOLDER}/bin/{name}") and not root.is_file(local) and not root.is_link(local):
+            root.write_link(local, f"/{_TOOLS}")
 
 
 def _grub_of(root: ImageRoot) -> str:
@@ -89,12 +99,12 @@ def _grub_of(root: ImageRoot) -> str:
 
 def remove_boot_tools(layer: ImageRoot) -> None:
     """Remove the stand-ins from the copy of a host's disk, except where the host has replaced them."""
-    own = [_APT, _FACTS, *_SCRIPTS, *_FOR_INITRAMFS]
+    own = [_APT, _DPKG, _FACTS, *_SCRIPTS, *_FOR_INITRAMFS]
     for grub in _GRUBS:
         own += [path for path in _covered(grub) if _MARK in (layer.start(path, 100) or b"")]
         for name in _programs(grub):
             own.append(f"{_FOLDER}/bin/{name}")
-            if layer.link(f"usr/local/bin/{name}") == f"/{_FOLDER}/bin/{name}":
+            if layer.link(f"usr/local/bin/{name}") == f"/{_TOOLS}":
                 own.append(f"usr/local/bin/{name}")
     for path in own:
         layer.remove(path)

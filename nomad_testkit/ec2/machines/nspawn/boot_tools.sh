@@ -182,7 +182,20 @@ dracut_of_image() {
         exec dracut "$@" --no-hostonly' sh $here "$@"
 }
 
+# Puts the stand-ins of the installed programs in PATH, and takes the others out.
+link_installed() {
+    for standin in $here/bin/*; do
+        link=/usr/local/bin/${standin##*/}
+        if [ -e "$standin" ]; then
+            [ -e "$link" ] || ln -s $here/tools "$link"
+        elif [ "$link" -ef $here/tools ]; then
+            rm "$link"
+        fi
+    done
+}
+
 case $program in
+    tools) link_installed ;;
     grub*-probe) make_devices; grub_probe "$@" ;;
     grub*-mkrelpath) grub_mkrelpath "$@" ;;
     grub*-mkconfig) grub_mkconfig "$@" ;;
