@@ -55,6 +55,12 @@ at_boot() {  # a unit: `graph`, or else the files that may start it
     grep -rlsE "^[^#]*(systemctl.* (start|--now).* ${1%.service}|service ${1%.service} start)" /etc/rc.local \
       /etc/crontab /etc/cron.d /var/spool/cron /var/lib/cloud/scripts/per-boot /etc/systemd/system /usr/local/*bin
 }
+conditions() {  # a unit: its conditions, without those that systemd ignores for their name or their section
+  systemctl cat -- "$1" | sed -nE '/^\s*\[/h; G; s/^\s*((Condition|Assert)\w*)\s*=\s*(.*)\n\s*\[Unit\]\s*$/\1=\3/p' |
+    grep -v % | while read -r one; do
+      systemd-analyze condition "$one" 2>&1 | grep -q '^Cannot parse' || printf '%s\n' "$one"
+    done
+}
 validate() {  # the configuration's paths
   flags=" $(tr '\0' ' ' < /proc/$pid/cmdline | sed -E 's/ --/ -/g; s/(-server|-client|-dev)=(true|1|t)\b/\1/g')"; json=
   case $flags in *-data-dir*|*\ -dev\ *) json='"data_dir": "/nonexistent",';; esac
@@ -89,8 +95,7 @@ agent() (  # name, unit, binary, data directory, process id, then the configurat
     shown=$(systemctl show -p "$properties" -- "$unit"); section $name.unit; echo "$shown"
     section $name.boot; at_boot "$unit"
     section $name.conditions
-    systemctl cat -- "$unit" | sed -nE 's/^\s*((Condition|Assert)\w+)\s*=\s*/\1=/p' | grep -v % |
-      xargs -r -d '\n' systemd-analyze condition 2>&1
+    conditions "$unit" | xargs -r -d '\n' systemd-analyze condition 2>&1
     section $name.required
     echo "$shown" | sed -nE 's/^(Requires|BindsTo)=//p' | tr ' ' '\n' | grep '\.service$' |
       xargs -r systemctl show -p Id,LoadState --

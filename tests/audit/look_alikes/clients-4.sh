@@ -14,7 +14,9 @@ join_by $(consul members | awk '$4 == "server" { print $2 }') "provider=aws tag_
 drop_in consul sound <<'END'
 [Unit]
 ConditionFileNotEmpty=/opt/consul/config/default.json
+ConditionalPathExists=/misspelt
 [Service]
+ConditionPathExists=/in-the-wrong-section
 ExecStart=
 ExecStart=/usr/bin/env /opt/consul/bin/consul agent -config-dir /opt/consul/config -data-dir /opt/consul/data
 ExecStartPost=+/bin/true
