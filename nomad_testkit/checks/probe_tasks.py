@@ -143,12 +143,13 @@ def _without_scheduler(cluster: Cluster, job: Job) -> Broken | None:
     if not waiting:
         return None
     with suppress(AgentApiError):
-        for server in cluster.nomad_servers:
-            workers = server.nomad.get("/v1/agent/schedulers/config")
-            if workers["num_schedulers"]:
-                waiting -= set(workers["enabled_schedulers"])
+        configs = [server.nomad.get("/v1/agent/schedulers/config") for server in cluster.nomad_servers]
+        working = [config for config in configs if config["num_schedulers"]]
+        waiting -= {kind for config in working for kind in config["enabled_schedulers"]}
         for kind in waiting:
             remedy = f"Remove enabled_schedulers from the servers' configuration, or add {kind} to it."
+            if not working:
+                remedy = "Remove num_schedulers = 0 from the servers' configuration."
             cause = Cause("scheduler-missing", kind, remedy=remedy)
             return Broken(f"its evaluation stays pending: no server runs a scheduler for {kind} jobs", cause)
     return None

@@ -90,3 +90,12 @@ def test_an_agent_may_stay_down_only_if_the_audits_rule_is_waived(project: Proje
     waiver = "nomad_audit_waivers=no-restart on clients: Intended."
     status, text = project.run(*SUITE, "-k", "restarts", "-o", waiver, within=SECONDS)
     assert (status, " 1 passed" in text) == (0, True), text
+
+
+def test_a_late_restart_is_blamed_on_its_setting(project: Project) -> None:
+    up(project)
+    for host in ("servers-0", "clients-0"):
+        plant(project, host, unit="RestartSec=120")
+    status, text = project.run(*SUITE, "-k", "restarts", within=SECONDS)
+    assert (status, "remedy: Lower RestartSec=120" in text, "Set KillMode" in text) == (1, True, False), text
+    call(project, "check")

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from nomad_testkit.agents.configuration import without_values
+from nomad_testkit.agents.time_spans import seconds as seconds
 from nomad_testkit.audit.facts import AgentFacts, HostFacts, known, per_agent
 from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
@@ -300,14 +301,3 @@ def docker_not_enabled(host: HostFacts) -> Iterator[Text]:
     if "nomad_clients" in host.roles and host.section("docker") == "active":
         state = host.unit_files().get("docker.service", "not installed")
         yield from _unless_it_boots(host.section("docker.boot"), f"docker.service runs, but is {state}")
-
-
-def seconds(span: str) -> float:
-    """Parse a time span of systemd or Go.
-
-    >>> seconds("1min 30s"), seconds("1h0m"), seconds("500ms"), seconds("infinity")
-    (90.0, 3600.0, 0.5, inf)
-    """
-    units = {"us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400, "w": 604800}
-    parts = re.findall(r"([\d.]+)(us|ms|min|[smhdw])", span)
-    return sum(float(number) * units[unit] for number, unit in parts) if parts else float("inf")

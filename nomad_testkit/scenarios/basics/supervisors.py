@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 
 from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.checks.probe_tasks import STARTS
 from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster
@@ -19,10 +20,10 @@ from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, Cause
 from nomad_testkit.faults import agents as faults
 from nomad_testkit.files.scripts import script
+from nomad_testkit.scenarios.basics import remedies
 from nomad_testkit.scenarios.basics.attempts import Stopped, until
 from nomad_testkit.wait import Broken, Ok, Pending
 
-_RESTARTS = "Set Restart=on-failure in its unit, or autorestart=true, and let a wrapper script `exec` the agent."
 _STARVED_SECONDS = 3.0
 
 
@@ -66,13 +67,13 @@ class Supervised:
     def kill(self, *, may_stay_down: bool) -> None:
         """Kill the agent with SIGKILL, and start it if its supervisor does not. Raises Stopped and FaultError."""
         self._reset_start_limit()
+        tolerated = until(self._tolerated_absence)
         with self._killed():
             until(self._has_exited)
-            state = until(self._is_respawned)
+            failures = until(lambda: self._respawn_failures(tolerated))
         until(self._is_back)
-        if state and not may_stay_down:
-            cause = Cause("agent-not-restarted", self.agent, remedy=_RESTARTS)
-            raise Stopped(Broken(f"nothing started it again: {state}", cause))
+        if failures and not may_stay_down:
+            raise Stopped(failures[0])
 
     def was_starved(self) -> bool:
         """Return whether the agent's new process has mostly waited for a CPU (sched-stats in the kernel's manual)."""
@@ -107,11 +108,38 @@ class Supervised:
         runs = self.host.run(f"test -d /proc/{self.pid}", sudo=True, check=False).status == 0
         return Pending("its old process still runs") if runs else None
 
-    def _is_respawned(self) -> str | Pending:
-        """Return the supervisor's state if it has given up, and nothing once there is a new process."""
-        if state := self._given_up():
-            return state
-        return "" if self.host.survey()[self.agent].pid else Pending("it has no new process")
+    def _tolerated_absence(self) -> float | None:
+        """Return the seconds after which the servers are certain to give up this client; None for another agent."""
+        servers = [host for host in self.cluster.nomad_servers if host != self.host]
+        if self.agent != "nomad" or self.host not in self.cluster.nomad_clients or not servers:
+            return None
+        if remedies.restart_delay(remedies.properties_of(self.host, self.unit)) < remedies.HEARTBEAT_SECONDS:
+            return None  # it does not matter then, and a server may be down at the same time
+        config = servers[-1].nomad.agent()["config"]["Server"]
+        ttl, grace = (
+            config.get(name, 0) / 1e9 or remedies.HEARTBEAT_SECONDS for name in ("MinHeartbeatTTL", "HeartbeatGrace")
+        )
+        return float(2 * ttl + grace)  # the servers add a random time of up to one TTL
+
+    def _respawn_failures(self, tolerated: float | None) -> list[Broken] | Pending:
+        """Return why the supervisor does not start the killed agent in time, and nothing once it is certain to."""
+        state = self._given_up()
+        unit = remedies.properties_of(self.host, self.unit)
+        if state:
+            cause = Cause("agent-not-restarted", self.agent, remedy=remedies.for_staying_down(unit))
+            return [Broken(f"nothing started it again: {state}", cause)]
+        delay = remedies.restart_delay(unit)
+        is_certain = delay >= min(tolerated or remedies.HEARTBEAT_SECONDS, STARTS)
+        if unit.get("SubState") == "auto-restart" and is_certain:
+            # systemd has scheduled the start, so waiting would show nothing new. `start` would wait for its timer.
+            self.host.run(f"systemctl restart --no-block {shlex.quote(self.unit)}", sudo=True)
+            if delay < (tolerated or STARTS):
+                return []
+            why = f"systemd would start it again only after {delay:g} s (RestartSec)"
+            if tolerated:
+                why += f", and the servers give up its tasks within {tolerated:g} s"
+            return [Broken(why, Cause("agent-restarted-late", self.agent, remedy=remedies.for_delay(unit)))]
+        return [] if self.host.survey()[self.agent].pid else Pending("it has no new process")
 
     def _given_up(self) -> str:
         if not self.unit:
@@ -121,8 +149,7 @@ class Supervised:
                 with suppress(Stopped):
                     return until(lambda: Pending("") if "EXITED" in self._supervisorctl("status") else "", 10)
             return f"supervisord lists {self.program} as {state[1]}" if state else ""
-        show = f"systemctl show -p ActiveState,Job,Restart,OnFailure,UpheldBy {shlex.quote(self.unit)}"
-        unit = dict(line.partition("=")[::2] for line in self.host.run(show, sudo=True).stdout.splitlines())
+        unit = remedies.properties_of(self.host, self.unit)
         is_due = unit.get("Job", "") not in ("", "0") or unit.get("OnFailure") or unit.get("UpheldBy")
         if unit["ActiveState"] in ("failed", "inactive") and not is_due:
             return f"{self.unit} is {unit['ActiveState']}, with Restart={unit['Restart']}"

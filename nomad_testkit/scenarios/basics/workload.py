@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from nomad_testkit.checks.probe_tasks import Client
@@ -15,6 +15,7 @@ from nomad_testkit.errors import AgentApiError, Cause, HostError
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import Probe, submit
 from nomad_testkit.scenarios.actions.results import Action
+from nomad_testkit.scenarios.basics import remedies
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import (
     SECOND,
@@ -28,12 +29,8 @@ from nomad_testkit.scenarios.basics.probing import (
 from nomad_testkit.wait import Broken, Deadline, Pending
 
 ORPHANED, RESTARTED, LOST = "task-orphaned", "task-restarted", "allocation-lost"
-_KEEP_STATE = "Keep the agents' data directories across a restart: see the unit's ExecStartPre, and wrapper scripts."
-_REMEDIES = {
-    ORPHANED: _KEEP_STATE,
-    RESTARTED: f"Set KillMode=process in Nomad's unit. {_KEEP_STATE}",
-    LOST: f"Let the agent return within the servers' heartbeat_grace: see RestartSec and ExecStartPre. {_KEEP_STATE}",
-}
+_REMEDIES = {ORPHANED: remedies.for_orphan, RESTARTED: remedies.for_ended_task, LOST: remedies.for_lost_task}
+_NOT_STOPPED = "Read in the client's log why it did not stop the task."
 _NOT_ADOPTED = re.compile(r"task not running|unknown allocation", re.IGNORECASE)
 _ADOPTION_SECONDS = 10.0
 """A client adopts its tasks before it serves its API, so this is only a margin."""
@@ -63,7 +60,7 @@ def fate(task: Running, status: str, pids: Sequence[int]) -> Broken | None:
 
 
 def _failure(kind: str, task: Running, what: str) -> Broken:
-    return Broken(f"the {task.driver} task {what}", Cause(kind, task.driver, remedy=_REMEDIES[kind]))
+    return Broken(f"the {task.driver} task {what}", Cause(kind, task.driver))
 
 
 class Workload:
@@ -115,7 +112,11 @@ class Workload:
         """Return what has happened to each task that was not adopted, by its group. Raises Stopped."""
         adoption = Deadline.after(_ADOPTION_SECONDS)
         fates = {group: until(partial(self._fate, task, adoption)) for group, task in self.tasks.items()}
-        return {group: failures[0] for group, failures in fates.items() if failures}
+        return {group: self._with_remedy(failures[0]) for group, failures in fates.items() if failures}
+
+    def _with_remedy(self, failure: Broken) -> Broken:
+        unit = remedies.properties_of(self.host, self.host.agent("nomad").unit)
+        return Broken(failure.reason, tuple(replace(one, remedy=_REMEDIES[one.kind](unit)) for one in failure.causes))
 
     def _fate(self, task: Running, adoption: Deadline) -> list[Broken] | Pending:
         # A client can signal a task only once it has adopted the process, or has started another.
@@ -130,7 +131,9 @@ class Workload:
             return [failure]
         if refusal:
             unknown = _failure(ORPHANED, task, f"is an orphan that its client cannot signal ({refusal})")
-            return [unknown] if is_late and _NOT_ADOPTED.search(refusal) else Pending(unknown.reason, unknown.cause)
+            if is_late and _NOT_ADOPTED.search(refusal):
+                return [unknown]
+            return Pending(unknown.reason, Cause(ORPHANED, task.driver, remedy=_STARTS))
         return []
 
     def forget(self, groups: Sequence[str]) -> None:
@@ -146,7 +149,7 @@ class Workload:
             left = {self._drivers.get(one.allocation, "probe") for one in processes_of(self.host, self.job)}
             if not left:
                 return "no process is left"
-            causes = tuple(Cause(ORPHANED, driver, remedy=_KEEP_STATE) for driver in sorted(left))
+            causes = tuple(Cause(ORPHANED, driver, remedy=_NOT_STOPPED) for driver in sorted(left))
             return Pending(f"an orphan of the {' and '.join(sorted(left))} task outlives {event}", causes)
 
         return until(look, within)

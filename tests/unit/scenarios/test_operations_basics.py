@@ -115,6 +115,7 @@ def test_a_job_fails_at_once_if_no_server_schedules_its_type(workers: list[tuple
     job = MagicMock(**{"evaluations.return_value": [{"Type": "sysbatch", "Status": "pending"}]})
     failure = probe_tasks._without_scheduler(cluster, job)
     assert (failure.causes[0].key if failure else None) == (("scheduler-missing", "sysbatch") if is_missing else None)
+    assert not failure or ("num_schedulers" in failure.causes[0].remedy) == (workers[0][0] == 0)
 
 
 def refusing(status: int) -> Callable[[], str]:
