@@ -78,6 +78,8 @@ class AgentFacts:
     """The certificate, in DER, that it presents on each of its TLS ports."""
     tokenless: Tokenless | NotChecked = field(default_factory=lambda: NotChecked("needs SSH"), repr=False)
     """What a Consul agent with ACLs allows a request without a token."""
+    is_token_accepted: bool | NotChecked = field(default_factory=lambda: NotChecked("needs SSH"), repr=False)
+    """Whether the servers accept the writes that a Consul agent with ACLs makes for itself."""
 
     @property
     def name(self) -> AgentName:

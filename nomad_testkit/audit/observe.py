@@ -19,6 +19,7 @@ from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.audit.script import Wanted, script, sections
 from nomad_testkit.audit.served import served_certificates
 from nomad_testkit.audit.tokenless import ANONYMOUS_ID, Tokenless, ask_tokenless
+from nomad_testkit.checks.agent_token import is_accepted
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
 from nomad_testkit.targets.base import as_target
@@ -121,6 +122,7 @@ def _query(cluster: Cluster, facts: HostFacts) -> None:
                 agent.served = served_certificates(agent) if has_shell else {}
                 if has_shell and name == "consul" and agent.setting("ACLsEnabled", False):
                     agent.tokenless = _attempt(partial(_tokenless, cluster, host))
+                    agent.is_token_accepted = _attempt(partial(is_accepted, host))
     if "nomad_clients" in facts.roles:
         nomad = facts.agents["nomad"]
         node_id = at(nomad.observed, "stats.client.node_id") or nomad.installed.node_id

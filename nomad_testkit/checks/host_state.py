@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.agents.inventory import facts_of
+from nomad_testkit.checks import agent_token
 from nomad_testkit.checks.per_agent import servers_of
-from nomad_testkit.cluster.agent_logs import logged
 from nomad_testkit.cluster.container_units import excuse, is_container, needs_a_machine
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import agents_on
@@ -27,11 +27,6 @@ _PLACEMENT = {"NodeClass": "class", "NodePool": "pool"}
 _UNITS = "systemctl show '*.service' '*.timer' -p Id,ActiveState,SubState,Type,Transient,TriggeredBy"
 _ON_DEMAND = re.compile(r"(user|user-runtime-dir|(serial-|container-)?getty|sshd?)@|systemd-")
 _ACCEPTED = "an agent token that Consul accepts"
-_TOKEN_USED = re.compile(r"Synced node info|Updated agent's ACL token|(Node info|Coordinate) update blocked by ACLs")
-_FIRST_SYNC_SECONDS = 15.0
-"""By then a Consul agent has used its token, though at the level ``warn`` it does not log a success."""
-_REFUSAL_SECONDS = 45.0
-"""An agent whose token is refused logs that more often: it sends its coordinate every 15 to 30 s."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,9 +83,33 @@ def abilities(cluster: Cluster, host: Host) -> set[str]:
     return found
 
 
-def required(cluster: Cluster, host: Host) -> set[str]:
-    """Describe the abilities that a host needs even if it lacks them now: a reload, too, drops a token of the API."""
-    return {_ACCEPTED} if cluster.has("consul") and _has_acls(host) else set()
+def abilities_before(cluster: Cluster, host: Host) -> set[str]:
+    """Describe the abilities that a host has to have again after an action. Raises AgentApiError and HostError."""
+    token = {_ACCEPTED} if note_agent_token(cluster, host) else set()
+    return abilities(cluster, host) - {_ACCEPTED} | token
+
+
+def note_agent_token(cluster: Cluster, host: Host) -> bool:
+    """Return whether a Consul agent has an accepted token, and remember it. Raises AgentApiError and HostError."""
+    has_token = cluster.has("consul") and _has_acls(host) and agent_token.is_accepted(host)
+    if has_token:
+        cluster.disturbances.had_agent_token.add(host.instance_id)
+    return has_token
+
+
+def lasting_abilities(cluster: Cluster, host: Host) -> set[str]:
+    """Describe the abilities that a host has to have after a boot. Raises AgentApiError and HostError.
+
+    They include a token from before an earlier reload or restart, whose loss shows only after that test has passed.
+    """
+    if host.instance_id in cluster.disturbances.had_agent_token:
+        return abilities(cluster, host) | {_ACCEPTED}
+    return abilities_before(cluster, host)
+
+
+def remedy_for_loss(lost: str) -> str:
+    """Return the remedy for the loss of an ability; empty if the loss alone does not suggest one."""
+    return agent_token.REMEDY if lost == _ACCEPTED else ""
 
 
 def node_of(cluster: Cluster, client: Host) -> Mapping[str, Any]:
@@ -128,7 +147,7 @@ def _of_consul(cluster: Cluster, host: Host) -> Iterator[str]:
     if cluster.consul.node(host.consul.agent()["Config"]["NodeName"]):
         yield "a node in Consul's catalog"
     if _has_acls(host):
-        if _has_agent_token(host):
+        if agent_token.is_accepted_now(host):
             yield _ACCEPTED
         with suppress(AgentApiError), closing(host.api_with("consul", None)) as anonymous:
             if "consul" in anonymous.get("/v1/catalog/services"):
@@ -137,12 +156,3 @@ def _of_consul(cluster: Cluster, host: Host) -> Iterator[str]:
 
 def _has_acls(host: Host) -> bool:
     return bool((host.consul.agent().get("DebugConfig") or {}).get("ACLsEnabled"))
-
-
-def _has_agent_token(host: Host) -> bool:
-    """Return whether the servers accepted Consul's own last write; no API tells."""
-    uses = [message for message in logged(host, "consul") if _TOKEN_USED.search(message.text)]
-    if not uses:
-        running = host.unit_state("consul").active_seconds
-        return running is None or running >= _FIRST_SYNC_SECONDS
-    return "blocked" not in uses[-1].text or float(host.run("date +%s").stdout) - uses[-1].at > _REFUSAL_SECONDS

@@ -83,6 +83,8 @@ def after(cluster: Cluster, before: Report) -> Report:
         consul acl token update -accessor-id {ANONYMOUS_ID} -policy-name open
         until consul kv put -token anonymous app/planted yes; do sleep 0.2; done
         consul keyring -remove "$(cat /etc/nomad-testkit/consul-gossip.key)"
+        consul acl set-agent-token agent anonymous
+        until journalctl -u consul --since -2s | grep 'update blocked by ACLs'; do sleep 0.5; done
     """
     plant(hosts["servers-1"], CONSUL + opening)
     plant(hosts["servers-2"], "chown root /opt/consul/tls/agent-key.pem")

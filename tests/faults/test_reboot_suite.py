@@ -94,3 +94,6 @@ def test_a_token_that_was_only_set_through_the_api_is_missed(project: Project) -
     assert "it is missing an agent token that Consul accepts" in text
     assert "blocked by ACLs" in text
     assert "clients-1 (" not in "".join(line for line in text.splitlines() if line.startswith("E "))
+    # Now it has no token to lose.
+    status, text = project.run(*SUITE, "-m", "reboot or audit", "-k", "clients_come or agent-token", within=SECONDS)
+    assert (status, " 1 failed, 1 passed" in text, "consul has no agent token" in text) == (1, True, True), text

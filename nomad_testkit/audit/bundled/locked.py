@@ -26,6 +26,7 @@ from nomad_testkit.audit.observe import ANONYMOUS, ANONYMOUS_TOKEN
 from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
 from nomad_testkit.audit.tokenless import written
+from nomad_testkit.checks import agent_token
 from nomad_testkit.modules.ports import Port
 
 rule = partial(any_rule, topic="Is locked")
@@ -121,6 +122,23 @@ def acls_disabled(agent: AgentFacts) -> Iterator[str]:
     """Every task and every host that reaches the API has full access."""
     if why := _without_acls(agent):
         yield f"{agent.name}: {why}"
+
+
+@rule(
+    "agent-token-missing",
+    "error",
+    remedy=agent_token.REMEDY,
+    proof="The agent keeps logging that ACLs block the updates of its own node.",
+)
+@per_agent
+def agent_token_missing(agent: AgentFacts) -> Iterator[str]:
+    """A Consul agent without a valid token cannot update its node, or remove stale services from the catalog."""
+    if agent.name != "consul" or not agent.setting("ACLsEnabled", False):
+        return
+    if not known(agent.is_token_accepted):
+        yield "consul has no agent token that its servers accept: ACLs block the updates of its node"
+    elif str(agent.setting("Logging.LogLevel", "")).lower().startswith("err"):
+        raise NotChecked("needs a Consul agent that logs warnings")
 
 
 @rule(

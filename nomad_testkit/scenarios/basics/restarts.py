@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from functools import partial
 
 from nomad_testkit.agents.agent import AgentName
-from nomad_testkit.checks.host_state import abilities, belongings, identity
+from nomad_testkit.checks.host_state import abilities, abilities_before, belongings, identity, remedy_for_loss
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.checks.probe_tasks import one_client_a_group, one_host_a_group
 from nomad_testkit.checks.retries import PATIENCE, once_started
@@ -40,7 +40,7 @@ _AFTER_A_FAILURE = 5.0
 """Seconds for a task's processes to end, if the test has failed anyway."""
 _KILL_MODE_WAIVED = NotLookedAt("KillMode=process, which the project has waived")
 _REMEDY = "Restart the agent by hand, and read its log."
-_KEEP_SETTINGS = "Write whatever user data sets up for the agent into its configuration files, before it starts."
+_FIND_SOURCE = "Find where the agent got it from: only its configuration and its data directory outlast a restart."
 
 
 def try_restarts(cluster: Cluster, *, is_waived: IsWaived = lambda *_: False) -> None:
@@ -94,7 +94,7 @@ class _Restarts:
 
     def run(self, hosts: Sequence[Host]) -> list[Action]:
         cluster = self._cluster
-        before = {host: once_started(partial(self._possessions, host)) for host in hosts}
+        before = {host: once_started(partial(self._possessions, host, abilities_before)) for host in hosts}
         results = at_once(self._workloads, Workload.start)
         for wave in waves(cluster, hosts):
             for verb, agent in _STEPS:
@@ -191,17 +191,19 @@ class _Restarts:
 
         at_once(self._cluster.nomad_clients, nudge)
 
-    def _possessions(self, host: Host) -> set[str]:
+    def _possessions(self, host: Host, able: Callable[[Cluster, Host], set[str]]) -> set[str]:
         """Describe what a host's agents have. The reboots would not miss what a restart has taken before them."""
         facts = {(agent, *fact) for agent in agents_on(self._cluster, host) for fact in identity(host, agent).items()}
         named = {f"{agent}'s {name} {value}" for agent, name, value in facts if value}
-        return named | abilities(self._cluster, host) | belongings(self._cluster, host)
+        return named | able(self._cluster, host) | belongings(self._cluster, host)
 
     def _has_all(self, host: Host, before: set[str]) -> str:
         def look() -> str | Pending:
-            if not (lost := sorted(before - self._possessions(host))):
+            if not (lost := sorted(before - self._possessions(host, abilities))):
                 return "they have what they had"
-            causes = tuple(Cause("lost-at-restart", stable(one), remedy=_KEEP_SETTINGS) for one in lost)
+            causes = tuple(
+                Cause("lost-at-restart", stable(one), remedy=remedy_for_loss(one) or _FIND_SOURCE) for one in lost
+            )
             return Pending(f"it is missing {'; '.join(lost)}", causes)
 
         return until(look)

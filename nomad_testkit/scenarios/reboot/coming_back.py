@@ -11,7 +11,17 @@ from typing import Any
 
 from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.checks import BatchCompleted
-from nomad_testkit.checks.host_state import Unit, abilities, belongings, has_booted, identity, node_of, required, units
+from nomad_testkit.checks.host_state import (
+    Unit,
+    abilities,
+    belongings,
+    has_booted,
+    identity,
+    lasting_abilities,
+    node_of,
+    remedy_for_loss,
+    units,
+)
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.agent_failure import AGENT_FAILED, AgentFailure
 from nomad_testkit.cluster.agent_logs import last_errors
@@ -45,10 +55,7 @@ class Expected:
 
         def look() -> Expected:
             identities = {agent: identity(host, agent) for agent in agents_on(cluster, host)}
-            able, own = (
-                frozenset(abilities(cluster, host) | required(cluster, host)),
-                frozenset(belongings(cluster, host)),
-            )
+            able, own = frozenset(lasting_abilities(cluster, host)), frozenset(belongings(cluster, host))
             return cls(able, identities, units(host), own, has_booted(host))
 
         return once_started(look)
@@ -102,7 +109,7 @@ def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pendin
     lost += sorted(expected.belongings - belongings(cluster, host)) if expected.belongings else []
     if not lost:
         return Ok(None)
-    causes = tuple(Cause("missing-after-boot", stable(what), host.name) for what in lost)
+    causes = tuple(Cause("missing-after-boot", stable(what), host.name, remedy_for_loss(what)) for what in lost)
     return Pending(f"it is missing {'; '.join(lost)}{_driver_reasons(cluster, host, lost)}", causes)
 
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from nomad_testkit.agents.agent import Agent, AgentName
-from nomad_testkit.checks.host_state import abilities, node_of, required
+from nomad_testkit.checks.host_state import lasting_abilities, node_of
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
@@ -145,7 +145,7 @@ def replace_client(cluster: Cluster, client: Host, *, within: float) -> None:
     """
     known, expected = set(cluster.hosts), Expected(frozenset())
     with suppress(AgentApiError, HostError):  # it may not have come back from its reboot
-        expected = Expected(frozenset(abilities(cluster, client) | required(cluster, client)))
+        expected = Expected(frozenset(lasting_abilities(cluster, client)))
     group, agents = group_with(cluster, client)["AutoScalingGroupName"], client.agents
     try:
         Replacer(cluster, drain=False, within=within, between=lambda _: None).replace(group, [client], 1)

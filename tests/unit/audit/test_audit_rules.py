@@ -249,3 +249,19 @@ def test_the_connections_grow_linearly():
     found = connections(ClusterFacts([*servers, *clients], Cloud()))
     assert {one.receiver for one in found} == {*servers, *clients}
     assert len(found) < 6 * len(clients)
+
+
+@pytest.mark.parametrize(
+    ("acls", "is_accepted", "level", "counts"),
+    [
+        (True, False, "INFO", (1, 0)),
+        (True, True, "warn", (0, 0)),
+        (True, True, "ERR", (0, 1)),
+        (False, False, "", (0, 0)),
+    ],
+)
+def test_an_agent_token_is_missing_only_if_consul_refuses_it(acls, is_accepted, level, counts):
+    facts = host(agent="consul", config={"ACLsEnabled": acls, "Logging": {"LogLevel": level}})
+    facts.agents["consul"].is_token_accepted = is_accepted
+    found = report("agent-token-missing", facts)
+    assert (len(found.findings), len(found.not_checked)) == counts
