@@ -17,7 +17,7 @@ def test_a_stand_in_has_the_templates_login(
     nomad_settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "state"))
-    settings = replace(nomad_settings, source_stand_in=True)
+    settings = replace(nomad_settings, source_stand_in=True, source_mirror="off")
     with (
         substitutions.collected() as lines,
         host_of_build(settings, tmp_path, owner="amazon", name="amzn2-ami-hvm-*", login="ec2-user") as host,

@@ -28,7 +28,9 @@ from nomad_testkit.settings.ini_files import IniFiles
 _INSTALLS_AGENT = re.compile(
     r"(releases|apt|rpm)\.hashicorp\.com|install[-_](nomad|consul)"
     r"|\b(apt|apt-get|yum|dnf|unzip|curl|wget)\b[^\n;|&]*[ /\"](nomad|consul)(?![./a-z])"
+    r"|\bpackages:\s*(\[.*|(-.*\n *)*- *)(nomad|consul)\b"
 )
+_BASE_IMAGE = re.compile(r"(?i)(?!.*(nomad|consul|hashi)).*(?<![a-z])(base|hardened|cis|minimal)(?![a-z])")
 _LOGIN = re.compile(r'(?:\b(?:ssh_)?user(?:name)?\s*=\s*"|/home/)([a-z][\w-]*)|\b(ubuntu|ec2-user)@')
 _COMMENT = re.compile(r"\s*(#|//|/?\*|\"_?comment)")
 _ID = re.compile(r"ami-[0-9a-f]{8}")
@@ -108,7 +110,7 @@ def _of_configuration(root: Path, settings: Settings, *, is_replaced: bool) -> I
         lookup = asked.lookup
         clues = Clues(_beside(lookup, files), " ".join(asked.places), login, commands)
         is_booted = bool(asked.users) and asked.is_for_agents and not is_replaced
-        is_plain = lookup.is_of_vendor or _INSTALLS_AGENT.search(commands)
+        is_plain = lookup.is_of_vendor or _BASE_IMAGE.match(str(lookup)) or _INSTALLS_AGENT.search(commands)
         yield FoundSource(lookup, tuple(asked.places), clues, is_booted, has_agents=not is_plain)
 
 

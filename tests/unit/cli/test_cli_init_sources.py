@@ -71,6 +71,11 @@ WRITTEN = {
     "regex": (terraform("data.aws_ami_ids.a.ids[0]", REGEX), "regex:^corp-debian-13 = debian-13"),
     "parameter": (terraform("data.aws_ssm_parameter.a.value", PARAMETER), "/corp/al2023 = amazon-linux-2023"),
     "with agents": (terraform(f'"{ID}" # jammy', run="systemctl start nomad"), ""),
+    "base image": (
+        terraform("data.aws_ssm_parameter.a.value", PARAMETER.replace("corp", "base"), run="true"),
+        "/base/al2023 = amazon-linux-2023",
+    ),
+    "cloud-config": (terraform(f'"{ID}" # jammy', run="packages: [jq, nomad]"), f"{ID} = ubuntu-22.04"),
     "bastion": (terraform(f'"{ID}"', name="bastion"), ""),
     "replaced by the build": (terraform(f'"{ID}"') | packer(looked_up("*jammy*", "amazon")), ""),
 }
