@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from nomad_testkit.agents.agent import AgentName, serf_status
@@ -171,6 +171,9 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
 
     wanted = "exactly the cluster's hosts as Consul members and its servers as Nomad members, all alive"
 
+    besides: frozenset[str] = field(default=frozenset(), repr=False, kw_only=True)
+    """Members that do not count, such as those that were no hosts of the cluster before an operation."""
+
     def observe_one(self, cluster: ClusterView, agent: AgentName) -> AgentView[dict[str, str]]:
         """Ask every server for its members (GET /v1/agent/members)."""
         expected = relied_on(cluster) if agent == "consul" else cluster.nomad_servers
@@ -196,7 +199,9 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
         hints = {"leaving": f" (if it stays so while it runs, `{join} SERVER` on it announces it again)"}
 
         def faults(members: dict[str, str]) -> list[str]:
-            present = {name: status for name, status in members.items() if status != "left"}
+            present = {
+                name: status for name, status in members.items() if status != "left" and name not in self.besides
+            }
             sick = {name: status for name, status in present.items() if status != "alive"}
             issues = [f"{name} is {status}{hints.get(status, '')}" for name, status in sick.items()]
             issues += [f"{expected[name]} is missing" for name in expected if name not in present]

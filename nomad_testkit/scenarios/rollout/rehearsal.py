@@ -22,6 +22,7 @@ from nomad_testkit.baseline.sources.findings import facts_of, finding_result, is
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
 from nomad_testkit.checks.probe_tasks import drivers_of
 from nomad_testkit.checks.retries import once_started
+from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.downloads.agents.versions import is_newer
@@ -221,6 +222,8 @@ class Baseline:
     report: Report = field(repr=False)
     record: Record | None = field(default=None, repr=False)
     """How its hosts and agents behaved."""
+    strangers: frozenset[str] = field(default=frozenset(), repr=False)
+    """The gossip members that were none of its hosts. The cluster suite reports them; a rollout is not to blame."""
 
     def verify(
         self,
@@ -303,8 +306,11 @@ class Baseline:
 
     def _settled(self) -> list[Check[Any]]:
         cluster = self.cluster
-        gone = sorted({*self.hosts, *cluster.former_hosts} - {host.instance_id for host in cluster.hosts})
-        checks = [*server_checks(cluster), HostsJoined(tuple(cluster.hosts)), NoFailedMembers(), *self.jobs]
+        gone = sorted(
+            {*self.hosts, *cluster.former_hosts} - self.strangers - {host.instance_id for host in cluster.hosts}
+        )
+        members = NoFailedMembers(besides=self.strangers - {host.instance_id for host in cluster.hosts})
+        checks = [*server_checks(cluster), HostsJoined(tuple(cluster.hosts)), members, *self.jobs]
         checks += [NodeGone(instance_id) for instance_id in gone if cluster.has("consul")]
         nodes = tuple(client.node for instance_id, client in self.clients.items() if instance_id in gone)
         return [*checks, *([NoStaleServices(nodes)] if nodes else [])]
@@ -403,7 +409,17 @@ def _baseline(cluster: Cluster, observer: Observer | None, without: Collection[t
         jobs=once_started(jobs) if cluster.has("nomad") else (),
         report=report,
         record=observer.record() if observer else None,
+        strangers=_strangers(cluster),
     )
+
+
+def _strangers(cluster: Cluster) -> frozenset[str]:
+    try:
+        views = NoFailedMembers().observe(cluster)
+    except (AgentApiError, Unanswered):  # then none is excused
+        return frozenset()
+    members = frozenset(name for view in views for answer in view.answers for name in answer.value)
+    return members - {host.instance_id for host in cluster.hosts}
 
 
 @contextmanager

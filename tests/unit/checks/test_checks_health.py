@@ -11,6 +11,7 @@ from verdicts import everyone, first, pending
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.checks import AutopilotHealthy, Check, HealthyServers, NoFailedMembers
 from nomad_testkit.checks.per_agent import AgentView
+from nomad_testkit.scenarios.rollout.rehearsal import _strangers
 from nomad_testkit.wait import Ok, Pending
 
 A, B, C = (f"i-0a00000000000000{n}" for n in (1, 2, 3))
@@ -128,3 +129,13 @@ def test_a_failed_server_counts_until_it_is_terminated_and_out_of_raft(agent: Ag
         cluster.with_answer(agent, path, peers)
     verdict = NoFailedMembers().verdict(cluster)
     assert isinstance(verdict, Ok) if fate == "terminated" else verdict == pending(f"{gone.instance_id} is failed")
+
+
+@pytest.mark.parametrize(("was_there", "kind"), [(True, Ok), (False, Pending)])
+def test_a_rollout_is_blamed_only_for_a_new_failed_member(was_there: bool, kind: type) -> None:
+    after = recorded("healthy")
+    listed = answer_of(A, after.answers["consul"]["/v1/agent/members"])["body"]
+    stranger = {**listed[0], "Name": "bastion", "Addr": "10.9.9.9", "Status": 4, "Tags": {"role": "node"}}
+    after.with_answer("consul", "/v1/agent/members", [*listed, stranger])
+    before: Any = after if was_there else recorded("healthy")
+    assert isinstance(NoFailedMembers(besides=_strangers(before)).verdict(after), kind)
