@@ -16,7 +16,10 @@ REMEDY = (
     "Give each Consul agent a token with its node identity, in acl.tokens.agent; "
     "`consul acl set-agent-token` lasts only with acl.enable_token_persistence."
 )
-_USED = re.compile(r"Synced node info|Updated agent's ACL token|(Node info|Coordinate) update blocked by ACLs")
+_REFUSED = re.compile(r"(Node info|Coordinate) update (blocked by ACLs|error.*ACL not found)")
+_PROMISING = re.compile(r"Synced node info|Updated agent's ACL token")
+"""Neither is proof: the servers need no token for an update that changes nothing."""
+_UNANSWERED = "Coordinate update error"
 _FIRST_SYNC_SECONDS = 15.0
 """By then an agent has used its token, though at the level ``warn`` it does not log a success."""
 _REFUSAL_SECONDS = 45.0
@@ -30,18 +33,22 @@ def judge_token(log: Sequence[Message], *, now: float, running: float | None, si
 
     The agent has been `running` for so many seconds. A refusal from before `since` may have been repaired silently.
     """
-    uses = [message for message in log if _USED.search(message.text)]
-    refusals = [message.at for message in takewhile(lambda use: "blocked" in use.text, reversed(uses))]
-    if uses and not refusals:
-        return True
-    if not refusals or now - refusals[0] > _REFUSAL_SECONDS:
-        return True if running is None or running >= _FIRST_SYNC_SECONDS else None
-    return False if refusals[0] > since or refusals[0] - refusals[-1] >= _LASTING_SECONDS else None
+    refusals = [message.at for message in takewhile(_is_refusal, reversed(_uses(log)))]
+    is_refused = refusals and now - refusals[0] <= _REFUSAL_SECONDS
+    if is_refused and (refusals[0] > since or refusals[0] - refusals[-1] >= _LASTING_SECONDS):
+        return False
+    ages = [now - message.at for message in log if _is_refusal(message) or _UNANSWERED in message.text]
+    if running is not None:
+        ages.append(running)
+    return True if all(age > _REFUSAL_SECONDS for age in ages) else None
 
 
-def is_accepted_now(host: Host) -> bool:
-    """Return whether the log shows by now that the agent's token is accepted. Raises HostError."""
-    return bool(_look(host, since=0.0))
+def seems_accepted(host: Host) -> bool:
+    """Return at once whether the last use of the agent's token has succeeded. Raises HostError."""
+    if not (uses := _uses(logged(host, "consul"))):
+        running = host.unit_state("consul").active_seconds
+        return running is None or running >= _FIRST_SYNC_SECONDS
+    return not _is_refusal(uses[-1]) or _clock(host) - uses[-1].at > _REFUSAL_SECONDS
 
 
 def is_accepted(host: Host) -> bool:
@@ -49,19 +56,23 @@ def is_accepted(host: Host) -> bool:
     since = _clock(host)
 
     def probe() -> Ok[bool] | Pending:
-        verdict = _look(host, since)
+        now, running = _clock(host), host.unit_state("consul").active_seconds
+        verdict = judge_token(logged(host, "consul"), now=now, running=running, since=since)
         return Pending("consul has not used its token again") if verdict is None else Ok(verdict)
 
-    deadline = Deadline.after(_REFUSAL_SECONDS + _FIRST_SYNC_SECONDS)
+    deadline = Deadline.after(2 * _REFUSAL_SECONDS)
     try:
         return wait_until("a use of Consul's agent token", probe, deadline=deadline, interval=2.0, longest=2.0)
     except WaitTimeout:
-        raise HostError(f"{host}: consul does not run long enough to use its token") from None
+        raise HostError(f"{host}: consul keeps restarting or gets no response, so its token is untested") from None
 
 
-def _look(host: Host, since: float) -> bool | None:
-    now, running = _clock(host), host.unit_state("consul").active_seconds
-    return judge_token(logged(host, "consul"), now=now, running=running, since=since)
+def _uses(log: Sequence[Message]) -> list[Message]:
+    return [message for message in log if _is_refusal(message) or _PROMISING.search(message.text)]
+
+
+def _is_refusal(message: Message) -> bool:
+    return bool(_REFUSED.search(message.text))
 
 
 def _clock(host: Host) -> float:

@@ -85,16 +85,21 @@ def abilities(cluster: Cluster, host: Host) -> set[str]:
 
 def abilities_before(cluster: Cluster, host: Host) -> set[str]:
     """Describe the abilities that a host has to have again after an action. Raises AgentApiError and HostError."""
-    token = {_ACCEPTED} if note_agent_token(cluster, host) else set()
-    return abilities(cluster, host) - {_ACCEPTED} | token
+    never_had = set() if had_agent_token(cluster, host) else {_ACCEPTED}
+    return abilities(cluster, host) - never_had
 
 
-def note_agent_token(cluster: Cluster, host: Host) -> bool:
-    """Return whether a Consul agent has an accepted token, and remember it. Raises AgentApiError and HostError."""
-    has_token = cluster.has("consul") and _has_acls(host) and agent_token.is_accepted(host)
-    if has_token:
-        cluster.disturbances.had_agent_token.add(host.instance_id)
-    return has_token
+def had_agent_token(cluster: Cluster, host: Host) -> bool:
+    """Return whether a Consul agent had an accepted token at the first call. Raises AgentApiError and HostError."""
+    known = cluster.disturbances.had_agent_token
+    if host.instance_id not in known:
+        known[host.instance_id] = cluster.has("consul") and _has_acls(host) and agent_token.is_accepted(host)
+    return known[host.instance_id]
+
+
+def lost_agent_token(cluster: Cluster, host: Host) -> list[str]:
+    """Wait for proof, and describe the token if the agent has lost it. Raises AgentApiError and HostError."""
+    return [_ACCEPTED] if had_agent_token(cluster, host) and not agent_token.is_accepted(host) else []
 
 
 def lasting_abilities(cluster: Cluster, host: Host) -> set[str]:
@@ -102,7 +107,7 @@ def lasting_abilities(cluster: Cluster, host: Host) -> set[str]:
 
     They include a token from before an earlier reload or restart, whose loss shows only after that test has passed.
     """
-    if host.instance_id in cluster.disturbances.had_agent_token:
+    if had_agent_token(cluster, host):
         return abilities(cluster, host) | {_ACCEPTED}
     return abilities_before(cluster, host)
 
@@ -147,7 +152,7 @@ def _of_consul(cluster: Cluster, host: Host) -> Iterator[str]:
     if cluster.consul.node(host.consul.agent()["Config"]["NodeName"]):
         yield "a node in Consul's catalog"
     if _has_acls(host):
-        if agent_token.is_accepted_now(host):
+        if agent_token.seems_accepted(host):
             yield _ACCEPTED
         with suppress(AgentApiError), closing(host.api_with("consul", None)) as anonymous:
             if "consul" in anonymous.get("/v1/catalog/services"):

@@ -19,8 +19,8 @@ class Disturbances:
         self._touched: dict[str, int] = {}
         self.reported: set[str] = set()
         """The ids of hosts whose failure has been reported; it must not count against the next server too."""
-        self.had_agent_token: set[str] = set()
-        """The ids of hosts whose Consul agent had an accepted token before an action."""
+        self.had_agent_token: dict[str, bool] = {}
+        """By the id of its host, whether a Consul agent had an accepted token before the first action."""
 
     def touch(self, hosts: Iterable[Host]) -> None:
         """Record that what the servers know of some hosts may be out of date."""

@@ -191,9 +191,10 @@ def test_services_run_on_every_client(nomad_cluster: Cluster) -> None:
                 AllocationsRunning(job),
                 Spread(job, clients=job.count),
                 ServiceHealthy(job.name, job.count),
-                ServiceResolves(job.name),
                 within=STARTS,
             )
+            # DNS reads the catalog, in which every server has the service by now.
+            nomad_cluster.require(ServiceResolves(job.name), within=30)
             assert MESSAGE in _page(nomad_cluster, job)
     nomad_cluster.require(*(ServiceGone(job.name) for job in jobs))
 

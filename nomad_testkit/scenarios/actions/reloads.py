@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import without_values
-from nomad_testkit.checks.host_state import note_agent_token
+from nomad_testkit.checks.host_state import had_agent_token
 from nomad_testkit.checks.retries import PATIENCE, settled
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
@@ -53,7 +53,7 @@ def try_reloads(cluster: Cluster, *, signal_seconds: float = SIGNAL_SECONDS) -> 
         if (host.instance.group, agent) not in stopped:
             if agent == "consul":  # a reload drops a token that was only set through the API
                 with suppress(AgentApiError, HostError):  # the attempt reports an agent that does not respond
-                    note_agent_token(cluster, host)
+                    had_agent_token(cluster, host)
             outcome, survived = _try_at(host, agent, signal_seconds)
             stopped.update([] if survived else [(host.instance.group, agent)])
         return [Action(host, f"reload of {agent}", outcome)]

@@ -18,11 +18,12 @@ from nomad_testkit.checks.host_state import (
     has_booted,
     identity,
     lasting_abilities,
+    lost_agent_token,
     node_of,
     remedy_for_loss,
     units,
 )
-from nomad_testkit.checks.retries import once_started
+from nomad_testkit.checks.retries import once_started, settled
 from nomad_testkit.cluster.agent_failure import AGENT_FAILED, AgentFailure
 from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.cluster import Cluster
@@ -107,8 +108,21 @@ def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pendin
         f"the unit {name}" for name in active if expected.units[name].stays and now.get(name, absent).active != "active"
     ]
     lost += sorted(expected.belongings - belongings(cluster, host)) if expected.belongings else []
-    if not lost:
-        return Ok(None)
+    return _missing(cluster, host, lost) if lost else Ok(None)
+
+
+def token_failure(cluster: Cluster, host: Host, within: float) -> Broken | None:
+    """Wait for proof that a host has its agent token again. That takes longer than all of `failure_of`."""
+
+    def look() -> Pending | None:
+        lost = lost_agent_token(cluster, host)
+        return _missing(cluster, host, lost) if lost else None
+
+    wrong = settled(look, within)
+    return None if wrong is None else _with_errors(cluster, host, Broken(wrong.seen, wrong.causes))
+
+
+def _missing(cluster: Cluster, host: Host, lost: list[str]) -> Pending:
     causes = tuple(Cause("missing-after-boot", stable(what), host.name, remedy_for_loss(what)) for what in lost)
     return Pending(f"it is missing {'; '.join(lost)}{_driver_reasons(cluster, host, lost)}", causes)
 

@@ -21,7 +21,7 @@ from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.faults.scaling import group_with
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
-from nomad_testkit.scenarios.reboot.coming_back import Expected, failure_of
+from nomad_testkit.scenarios.reboot.coming_back import Expected, failure_of, token_failure
 from nomad_testkit.wait import Broken, Ok, causes_in
 
 CLIENTS_A_GROUP = 2
@@ -77,6 +77,7 @@ def reboot_servers(cluster: Cluster, servers: Sequence[Host], *, within: float) 
             if left:
                 error.add_note(f"not rebooted, to keep the quorum: {', '.join(host.name for host in left)}")
             raise
+    _require_tokens(cluster, servers, within)
 
 
 def reboot_clients(cluster: Cluster, clients: Sequence[Host], *, within: float) -> None:
@@ -84,6 +85,12 @@ def reboot_clients(cluster: Cluster, clients: Sequence[Host], *, within: float) 
     cluster.require(*server_checks(cluster), within=within)
     for hosts in [clients] if cluster.has("dedicated") else [[host] for host in clients]:
         _reboot(cluster, hosts, within)
+        _require_tokens(cluster, hosts, within)
+
+
+def _require_tokens(cluster: Cluster, hosts: Sequence[Host], within: float) -> None:
+    for host in hosts:
+        _raise({f"{host} did not come back from a reboot": token_failure(cluster, host, within)})
 
 
 def _reboot(cluster: Cluster, hosts: Sequence[Host], within: float) -> None:

@@ -14,9 +14,11 @@ REFUSED, SYNCED = "[WARN] agent: Coordinate update blocked by ACLs", "[INFO] age
 @pytest.mark.parametrize(
     ("lines", "running", "verdict"),
     [
-        ({}, 5, None),
-        ({}, 20, True),
-        ({980: REFUSED, 985: SYNCED}, 20, True),
+        ({}, 20, None),
+        ({}, 50, True),
+        ({980: REFUSED, 985: SYNCED}, 60, None),
+        ({950: REFUSED, 975: "[ERROR] agent: Coordinate update error: No cluster leader"}, 60, None),
+        ({995: "[ERROR] agent: Coordinate update error: ACL not found"}, 60, False),
         ({980: REFUSED}, 20, None),
         ({950: REFUSED}, 60, True),
         ({950: REFUSED}, 5, None),
@@ -31,11 +33,12 @@ def test_only_a_new_or_lasting_refusal_counts(lines: dict[int, str], running: in
 
 
 @pytest.mark.parametrize("before_reload", [False, True])
-@pytest.mark.parametrize("before_reboot", [False, True])
+@pytest.mark.parametrize("after_reboot", [False, True])
 def test_a_boot_has_to_restore_only_a_token_that_the_agent_had(
-    before_reload: bool, before_reboot: bool, monkeypatch: pytest.MonkeyPatch
+    before_reload: bool, after_reboot: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, host = MagicMock(disturbances=Disturbances()), MagicMock()
-    monkeypatch.setattr(agent_token, "is_accepted", MagicMock(side_effect=[before_reload, before_reboot]))
-    host_state.note_agent_token(cluster, host)
-    assert bool(host_state.lasting_abilities(cluster, host)) == (before_reload or before_reboot)
+    monkeypatch.setattr(agent_token, "is_accepted", MagicMock(side_effect=[before_reload, after_reboot]))
+    host_state.had_agent_token(cluster, host)
+    assert bool(host_state.lasting_abilities(cluster, host)) == before_reload
+    assert bool(host_state.lost_agent_token(cluster, host)) == (before_reload and not after_reboot)
