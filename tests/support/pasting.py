@@ -42,7 +42,7 @@ def _run(lines: Sequence[str], shell: str, monkeypatch: pytest.MonkeyPatch) -> N
 
 def _edit(file: Path, verb: str, key: str | None, remedy: Any) -> None:
     assert file.exists() != (verb == "create"), remedy
-    file.parent.mkdir(exist_ok=True)
+    file.parent.mkdir(parents=True, exist_ok=True)
     old, new = file.read_text().splitlines() if file.exists() else [], remedy["lines"]
     if "by now" in remedy["action"] and any(line.startswith(f"{new[0].split()[0]} =") for line in old):
         key = new[0].split()[0]

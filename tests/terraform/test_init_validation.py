@@ -71,11 +71,57 @@ def test_terraforms_errors_are_obstacles(files: dict[str, str], kind: str, named
     assert named in what
 
 
+HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" {\n ami = var.ami\n instance_type = "t3.small"\n}\n'
+REQUIRES = 'terraform {{\n required_providers {{\n aws = {{ version = "{}" }}\n}}\n}}\n'.format
+ONLY_IN_A_PLAN = """
+variable "file" { default = "gone" }
+variable "zones" { default = [] }
+output "a" { value = file(var.file) }
+output "b" { value = filemd5(var.file) }
+output "c" { value = element(var.zones, 0) }
+output "d" { value = element(var.zones, 0) }
+data "aws_iam_role" "a" { name = md5("a") }
+"""
+UPLOAD = 'resource "aws_s3_object" "a" {\n bucket = aws_instance.nomad.id\n key = "a"\n source = "gone"\n}'
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (
+            {"a": ONLY_IN_A_PLAN},
+            {"terraform-paths": "1 missing path", "terraform-plan": "also on a.tf line", "lookups": "0cc175b9c0f1"},
+        ),
+        ({"a": UPLOAD}, {"terraform-paths": "./gone (aws_s3_object.a)"}),
+        ({"a": 'terraform { required_version = ">= 1.99" }'}, {"terraform-syntax": ">= 1.99"}),
+        (
+            {"a": REQUIRES("~> 4.0") + 'module "m" { source = "./m" }', "m/a.tf": REQUIRES(">= 6.0")},
+            {"provider-conflict": "~> 4.0 (the root module)\n- >= 6.0 (module.m)"},
+        ),
+    ],
+    ids=["plan", "upload", "newer version", "conflict"],
+)
+def test_each_obstacle_is_listed_once(files: dict[str, str], expected: dict[str, str]) -> None:
+    obstacles = init(CLUSTER, {"main": HOSTS, **files})["obstacles"]
+    assert [one["kind"] for one in obstacles] == list(expected), obstacles
+    assert all(expected[one["kind"]] in one["what"] for one in obstacles), obstacles
+
+
+@pytest.mark.parametrize(("place", "is_planned"), [("a", True), ("low/a.tf", False)])
+def test_a_plan_backs_the_claim_and_runs_no_command(root: Path, place: str, is_planned: bool) -> None:
+    command = f'resource "terraform_data" "a" {{\n provisioner "local-exec" {{ command = "touch {root}/ran" }}\n}}'
+    main = HOSTS + 'data "terraform_remote_state" "low" { backend = "remote" }'
+    ini = CLUSTER + "nomad_remote_states = low low\nnomad_allow_outside = local-exec\n"
+    answer = init(ini, {"main": main, "low/main.tf": 'output "a" { value = 1 }', place: command})
+    assert (answer["obstacles"], "plan` succeeds" in answer["validated"][-1]) == ([], is_planned)
+    assert ("does not run local-exec" in str(answer["not_validated"])) != is_planned
+
+
 @pytest.mark.parametrize("shell", ["sh", "bash"])
 def test_pasted_lines_make_a_configuration_valid(shell: str, monkeypatch: pytest.MonkeyPatch) -> None:
     main = 'locals {\n key = file("team\'s keys/a.pub")\n size = { blue = 1 }[terraform.workspace]\n}\n'
     answer = init(CLUSTER, {"main": main + 'variable "admin_password" {}\n'})
-    expected = ["workspace", "terraform-variables", "terraform-paths", "ami-unused"]
+    expected = ["workspace", "terraform-paths", "terraform-variables", "ami-unused"]
     assert ([one["kind"] for one in answer["obstacles"]], answer["validated"]) == (expected, [])
     for obstacle in answer["obstacles"]:
         paste(obstacle, monkeypatch, shell)

@@ -15,6 +15,7 @@ from configurations import write
 from nomad_testkit import substitutions
 from nomad_testkit.deployment.teardown import destroy
 from nomad_testkit.errors import DeployError, ExampleError, SettingsError, TeardownError, TerraformError, full_message
+from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.provision.base import Request
 from nomad_testkit.provision.terraform.changes.second_plan import changes_in
 from nomad_testkit.provision.terraform.deploy import running_again
@@ -23,6 +24,7 @@ from nomad_testkit.provision.terraform.provisioner import Terraform
 from nomad_testkit.provision.terraform.workspace import Workspace, saved_plan
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
+from nomad_testkit.settings.root_lines import REMOTE_STATE
 from nomad_testkit.targets.base import Target
 from nomad_testkit.wait import Deadline
 
@@ -99,6 +101,65 @@ def test_runs_share_a_setup_until_the_last_one_ends(cloud: Cloud, tmp_path: Path
     cloud.down()
     last = file.read_text().split()[7:]
     assert (last[0], sorted(last[1:])) == ("-host", ["-key", "-zone"])
+
+
+def remote(name: str, backend: str, more: str = "") -> str:
+    config = 'config = { address = "127.0.0.1:1" }'
+    return (
+        f'data "terraform_remote_state" "{name}" {{\n backend = "{backend}"\n workspace = "prod"\n {config}\n{more}}}\n'
+    )
+
+
+def test_lower_roots_answer_any_backend(cloud: Cloud, tmp_path: Path) -> None:
+    file, state = tmp_path / "order", "data.terraform_remote_state"
+    write(tmp_path / "dns", main='variable "a" {}\noutput "zones" { value = [var.a] }' + logged("zone", file, "var.a"))
+    passed_on = f'output "id" {{ value = join("", [for one in {state}.dns : one.outputs.zones[0]]) }}'
+    write(
+        tmp_path / "net", main=remote("dns", "http", 'for_each = toset(["x", "y"])\n') + passed_on + logged("net", file)
+    )
+    write(tmp_path / "mine/m", main=remote("net", "consul") + logged("host", file, f"{state}.net.outputs.id"))
+    example = write(tmp_path / "mine", main='module "m" { source = "./m" }')
+    lines = ["net net", "dns[x] dns var=a=1", "dns[y] dns var=a=2"]
+    cloud.apply(example, remote_states=tuple(REMOTE_STATE(line, tmp_path) for line in lines))
+    cloud.down()
+    assert file.read_text().split() == ["+zone1", "+zone2", "+net", "+host12", "-host", "-net", "-zone", "-zone"]
+
+
+def test_the_copy_gets_a_version_and_a_key(cloud: Cloud, tmp_path: Path) -> None:
+    file, pin = tmp_path / "order", 'terraform { required_version = "~> 0.13.0" }\n'
+    key = 'trimspace(file(pathexpand("~/.ssh/${var.name}.pub")))'
+    write(tmp_path / "elsewhere", main=pin + 'variable "name" {}' + logged("key", file, key))
+    call = f'module "m" {{\n source = "{tmp_path}/elsewhere"\n name = "of-nobody"\n}}'
+    example, before = write(tmp_path / "mine", main=pin + call), (tmp_path / "elsewhere/main.tf").read_text()
+    with substitutions.collected() as lines:
+        cloud.apply(example)
+    assert file.read_text().strip() == f"+key{public_line(cloud.runs[0].key_path)}"
+    replaced = ["the required_version ~> 0.13.0 in mine, module.m", "~/.ssh/of-nobody.pub"]
+    assert [line.partition(" stands in for ")[2] for line in lines] == replaced
+    assert [one.read_text() for one in (tmp_path / "elsewhere").iterdir()] == [before]
+
+
+REFUSED = """
+resource "aws_api_gateway_rest_api" "known" {
+  count = 2
+  name  = "hooks"
+}
+resource "aws_lightsail_static_ip" "learned" { name = "a" }
+resource "aws_ssm_parameter" "stays" {
+  name       = "stays"
+  type       = "String"
+  value      = "${join(",", aws_api_gateway_rest_api.known[*].id)} ${aws_lightsail_static_ip.learned.ip_address}"
+  depends_on = [aws_api_gateway_rest_api.known, aws_lightsail_static_ip.learned]
+}
+"""
+
+
+@pytest.mark.extensive
+def test_refused_resources_are_left_out(cloud: Cloud, tmp_path: Path) -> None:
+    with substitutions.collected() as lines:
+        cloud.apply(write(tmp_path / "mine", main=REFUSED))
+    assert [line.split()[-1] for line in lines] == ["aws_api_gateway_rest_api.known", "aws_lightsail_static_ip.learned"]
+    assert '"left-out left-out"' in next(cloud.runs[0].folder.glob("terraform/source/terraform.tfstate")).read_text()
 
 
 def test_a_half_applied_setup_is_destroyed(cloud: Cloud, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import TestkitError, full_message
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.hcl.evaluation import Evaluator
 from nomad_testkit.hcl.syntax import expression_tree, source_of, subtrees, word
@@ -171,7 +171,7 @@ class Review:
         try:
             yield
         except TestkitError as error:
-            self.add(kind, full_message(error))
+            self.add(kind, str(error))
         except Exception as error:  # any file may be in a repository
             logger.debug("%s was not checked", subject, exc_info=True)
             self.note(f"not checked: {subject} ({type(error).__name__})")

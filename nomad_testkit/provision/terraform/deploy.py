@@ -218,7 +218,7 @@ def guarded_copy(
 
     workspace, needs_key_pair = prepare(example, tool, context, init)
     choose_stand_in(workspace, example, target, run_id, stand_in)
-    changes = give_home_keys(workspace, example.variables, context.public_key, key_path or context.run.key_path)
+    changes = give_home_keys(workspace, example.variables, key_path or context.run.key_path)
     if not is_real_account(target):
         changes += leave_out_refused(workspace, example.variables).substitutions()
     for line in changes:

@@ -174,7 +174,8 @@ def _override_like_a_run(workspace: Workspace, values: Values) -> None:
         guard_proxy(workspace.directory)
         answer_remote_states(workspace, values.root, values.settings, {})
     key = workspace.folder / "key"
-    substitutions.record(give_home_keys(workspace, values.example.variables, write_key_pair(key), key))
+    write_key_pair(key)
+    substitutions.record(give_home_keys(workspace, values.example.variables, key))
     folders: dict[Path, dict[str, dict[str, dict[str, str]]]] = {}
     for use in values.without_image_variable():
         # A module with an absolute source is a link to the user's own folder.

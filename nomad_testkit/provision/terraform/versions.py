@@ -18,6 +18,7 @@ from nomad_testkit.provision.terraform.tool import LOCK_FILE
 PROVIDER, MODULE = "provider ", "module "
 """How the names of versions begin."""
 _LOCKED = re.compile(r'provider "([^"]+)" \{\s*version\s*=\s*"([^"]+)".*?\n\}\n?', re.DOTALL)
+_OVERRIDE = f"{GENERATED}modules_override.tf.json"
 _COMMIT = re.compile("[0-9a-f]{40}")
 
 
@@ -54,7 +55,13 @@ def pin_versions(directory: Path, versions: Mapping[str, str]) -> None:
             if pinned := versions.get(MODULE + key):
                 calls[name] = _pinned_call(unquoted(str(module.merged("module", name).get("source"))), pinned)
         if calls:
-            replace_private(module.folder / f"{GENERATED}modules_override.tf.json", json.dumps({"module": calls}))
+            replace_private(module.folder / _OVERRIDE, json.dumps({"module": calls}))
+
+
+def pinned_source(folder: Path, name: str) -> str:
+    """Return the source that `pin_versions` has given a call in a module; empty if it has not."""
+    calls = json.loads((folder / _OVERRIDE).read_text())["module"] if (folder / _OVERRIDE).exists() else {}
+    return str(calls.get(name, {}).get("source", ""))
 
 
 def _pinned_call(source: str, version: str) -> dict[str, str]:

@@ -102,7 +102,7 @@ def with_lower_roots(
         return example
     # A stored copy has other paths. Two lines may have one directory, with different variables.
     paths = [os.path.relpath(root.values.example.folder, example.folder) for root in roots]
-    keys = [f"{digest(path)}{paths[:number].count(path)}" for number, path in enumerate(paths)]
+    keys = [digest(f"{path} {paths[:number].count(path)}") for number, path in enumerate(paths)]
     answers: dict[str, Any] = {}
     with _held(context, deadline, f"This is a lower root, from {context.settings.source('remote_states')}.") as home:
         replace_private(home / _ORDER, "\n".join(dict.fromkeys([*keys, *_order(home)])))
@@ -176,7 +176,9 @@ def _apply(setup: Values, home: Path, context: Context, deadline: Deadline, step
     if earlier is None:
         shutil.rmtree(home / FOLDER, ignore_errors=True)
     if not (private_folder(home) / _ID).exists():
-        replace_private(home / _ID, f"set{home.name.removeprefix(HOME)}-{context.run.run_id.removeprefix('nt-')}")
+        # It ends like the run's id, so that variables such as cluster_name get the same value in every root.
+        prefix = "set" if home.name == HOME else home.name
+        replace_private(home / _ID, f"{prefix}-{context.run.run_id.removeprefix('nt-')}")
     owner = _owner(home)
     folder = Path(tempfile.mkdtemp(prefix="apply-", dir=home / FOLDER)) if earlier else home
     workspace, needs_key_pair = guarded_copy(

@@ -11,7 +11,7 @@ from nomad_testkit.provision.terraform.config.module_tree import Module
 Node = tuple[Module, str]
 """A module, and the name by which its expressions refer to something, such as ``local.zones``."""
 
-_REFERENCE = re.compile(r"(?<![\w.-])(?:resource\.)?((?:data\.)?[A-Za-z_][\w-]*\.[\w-]+)(?:\[[^\]]*\])?(?:\.([\w-]+))?")
+_REFERENCE = re.compile(r"(?<![\w.-])(?:resource\.)?((?:data\.)?[A-Za-z_][\w-]*\.[\w-]+)(?=(?:\[[^\]]*\])?\.([\w-]+)|)")
 _OF_ALL_BLOCKS = ("count", "for_each", "depends_on")
 """The arguments of a call on which every block of the module depends."""
 

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.hcl.scanning import Statement, code_of, first_argument, rewritten
@@ -28,7 +29,7 @@ _GUARDED = re.compile(r"\b(try|can|fileexists)\(")
 _OF_CONNECTIONS = ("private_key", "bastion_private_key")
 
 
-def give_home_keys(workspace: Workspace, variables: Mapping[str, Any], public_key: str, key_path: Path) -> list[str]:
+def give_home_keys(workspace: Workspace, variables: Mapping[str, Any], key_path: Path) -> list[str]:
     """Rewrite the calls of `file` in a copy whose modules are installed, and return the substitution, if any."""
     replaced: list[str] = []
     own = {module.folder for module in own_modules(workspace)}
@@ -44,7 +45,7 @@ def give_home_keys(workspace: Workspace, variables: Mapping[str, Any], public_ke
             path = _missing_in_a_home(scope, argument)
             if path.endswith(".pub") or (path and statement.name in _OF_CONNECTIONS):
                 file = workspace.folder / (PUBLIC_KEY if path.endswith(".pub") else _PRIVATE_KEY)
-                write_private(file, f"{public_key}\n" if path.endswith(".pub") else key_path.read_text())
+                write_private(file, f"{public_line(key_path)}\n" if path.endswith(".pub") else key_path.read_text())
                 instead = source_of(os.path.relpath(file, workspace.directory))
                 text = text[: call.end()] + text[call.end() :].replace(argument, instead, 1)
                 replaced.append(path)
