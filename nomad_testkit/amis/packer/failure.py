@@ -13,9 +13,10 @@ _TRACE = re.compile(r"\++ ")
 _ERROR = re.compile(
     r"^(E:|curl: \(\d+\)|No package )|\w(Error|Exception):"
     r"|(?i:(?<![\w./-])(error|fatal|failed|cannot|can't|could not|unable to|not found|no such|denied|unbound variable"
-    r"|invalid|does not exist)(?![\w=/-]))"
+    r"|invalid|unrecognized|does not exist)(?![\w=/-]))"
 )
 _HARMLESS = re.compile(r"(?i)(debconf|dpkg-preconfigure|w|warning):|sudo: unable to resolve host")
+_AFTERWORD = re.compile(r"(?i)(try|see|run) .*(help|details)|\++ exit\b")
 _NEAR_THE_END = 10
 """The script has probably survived an error that is further from its end."""
 
@@ -35,6 +36,7 @@ def provisioner_error(texts: Sequence[str]) -> str:
             lines += filter(None, (_PREFIX.sub("", one).strip() for one in _COLOUR.sub("", text).splitlines()))
     else:
         return ""
+    lines = [line for line in lines if not _AFTERWORD.match(line)] or lines
     own = [line for line in lines[-_NEAR_THE_END:] if not (_TRACE.match(line) or _HARMLESS.match(line))]
     errors = list(filter(_ERROR.search, own))
     return (errors or lines or [""])[-1]

@@ -184,7 +184,8 @@ def test_packer_gets_the_users_aws_settings_only_for_aws(monkeypatch: pytest.Mon
     [
         (["E: Unable to locate package nomad", "Reading state information...", ""], 0),
         (["cp: cannot stat 'a'", "+ echo failed", "+ exit 1"], 0),
-        (["tar: invalid option -- 'q'", "Try 'tar --help' for more information."], 0),
+        (["tar: You must specify one of the options", "Try 'tar --help' for more information."], 0),
+        (["the version is too old", "+ exit 1"], 0),
         (["fatal: [default]: FAILED! => {}", "PLAY RECAP ***", "default : ok=1 failed=1"], 0),
         (["debconf: unable to initialize frontend", "Setting up libgpg-error-l10n", "the version is too old"], 2),
         (["error: survived", *["working"] * 10, "giving up"], 11),
