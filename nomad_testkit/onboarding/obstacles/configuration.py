@@ -154,7 +154,8 @@ def _check_variables(review: Review, values: Values) -> None:
     zones = [f"{values.settings.region}{letter}" for letter in "abc"]
     for_zones = variables_of(uses(values.root, ZONE))
     known = {name: zones[0] if () in paths else zones for name, paths in for_zones.items() if paths in ([()], [(ANY,)])}
-    known |= dict.fromkeys(variables_of(uses(values.root, Kind("aws_key_pair", "public_key"))), DISCARDED_KEY)
+    for_keys = variables_of(uses(values.root, Kind("aws_key_pair", "public_key")))
+    known |= {name: DISCARDED_KEY for name, paths in for_keys.items() if paths == [()]}
     add_missing(review, values.example.folder, missing, _VARIABLES, known)
     note_placeholders(review, values.example.folder, values.example.variables)
 

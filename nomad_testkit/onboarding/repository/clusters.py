@@ -59,7 +59,11 @@ def is_a_cluster(folder: Path, root: Path) -> bool:
     """Return whether a directory of `find_clusters` is meant to be applied by itself, and starts machines."""
     if _NO_ROOTS & set(folder.relative_to(root).parts):
         return False
-    return not (source_files(folder) and is_without_hosts(Module.read(folder), root))
+    if not source_files(folder):
+        return True
+    blocks = [block for module in Module.read(folder).walk() for block in module.blocks]
+    has_own = any(_HOSTS.match(block.address) for block in blocks)
+    return has_own or any(_HOST_MODULES.search(str(block.body.get("source"))) for block in blocks)
 
 
 def environment_of_cluster(folder: Path, root: Path) -> Environment:

@@ -169,6 +169,12 @@ class RepositorySettings:
             why = "seems to be for a small environment" if is_small else "sets variables that are declared there"
             self.notes.append(f"{key} is {self._path(file)}, which {why}")
         self._suggest(key, [one for one in files if one not in chosen])
+        pattern = var_files.TERRAFORM if key == "nomad_var_file" else var_files.PACKER
+        for file in filter(var_files.is_example, var_files.files_near(folder, self.root, pattern)):
+            if names := [name for name in var_files.values_in(file, declared) if name in declared]:
+                self.notes.append(
+                    f"{self._path(file)} is only an example; if a night needs its {_some(names)}, set them"
+                )
 
     def _suggest(self, key: str, paths: Sequence[Path]) -> None:
         """Add alternatives as comments."""
