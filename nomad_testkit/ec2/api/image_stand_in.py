@@ -16,6 +16,7 @@ from typing import Any
 import flask
 from moto.core.responses import ActionResult
 from moto.core.utils import utcnow
+from moto.ec2.exceptions import EC2ClientError
 
 from nomad_testkit.downloads.source_images.catalogue import example_name, example_owner, launch_attributes
 from nomad_testkit.downloads.source_images.lookup import ALIASES, AMAZON, Lookup, regex_matches
@@ -145,6 +146,16 @@ class StandIns(Ec2Part):
         return stand_in.image_id
 
     def with_stand_in(self, image_id: str) -> str:
+        """Return `resolved` for a launch, or for a template of launches. Raise EC2ClientError if it cannot boot here.
+
+        An auto scaling group would replace such hosts until the deployment times out.
+        """
+        image_id = self.resolved(image_id)
+        if why := self.unbootable.get(bootable(image_id)):
+            raise EC2ClientError("UnsupportedOperation", why)
+        return image_id
+
+    def resolved(self, image_id: str) -> str:
         """Return an id from the current request; with its stand-in if the cloud has never had this AMI."""
         known = image_id in self.amis or image_id in self.deleted_amis
         if known or not _AMI_ID.fullmatch(image_id):
@@ -185,7 +196,7 @@ class StandInResponses(Ec2Requests):
         return super().call_action()
 
     def copy_image(self) -> ActionResult:
-        source = self.ec2_backend.with_stand_in(self._get_param("SourceImageId"))
+        source = self.ec2_backend.resolved(self._get_param("SourceImageId"))
         if not isinstance(source, ForeignImageId):
             return super().copy_image()
         self.params |= {"SourceImageId": source.stand_in, "SourceRegion": self.region}
@@ -209,7 +220,7 @@ class StandInResponses(Ec2Requests):
         lookup = Lookup.of_request(self._get_param("Owners", []), filters, by_id, patterns)
         if answer := backend.answer(lookup):
             return ActionResult({"Images": [answer]})
-        named = [backend.with_stand_in(image_id) for image_id in by_id or filters.get("image-id", ())]
+        named = [backend.resolved(image_id) for image_id in by_id or filters.get("image-id", ())]
         if any(isinstance(image_id, ForeignImageId) for image_id in named):
             return ActionResult({"Images": [backend.shown(one) for one in named if bootable(one) in backend.amis]})
         if by_id and lookup.image_id not in backend.amis and build_of(_user_agent()):

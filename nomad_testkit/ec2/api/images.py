@@ -21,6 +21,7 @@ from moto.s3.models import s3_backends
 from nomad_testkit.downloads.source_images.lookup import AMAZON
 from nomad_testkit.ec2.api.parts import Ec2Part
 from nomad_testkit.ec2.api.resources import CloudAmi
+from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.ec2.machines.layers import ROOT_DEVICE, LocalImage
 from nomad_testkit.errors import TestkitError
 
@@ -61,6 +62,8 @@ class CloudImages(Ec2Part):
         """The ids of the images that `LocalImage` describes so."""
         self.placeholders: set[str] = set()
         """Likewise."""
+        self.unbootable: dict[str, str] = {}
+        """Why this machine cannot boot an image, by its id."""
         super().__init__(region_name, account_id)
 
     def include_image(self, record: LocalImage) -> None:
@@ -97,6 +100,8 @@ class CloudImages(Ec2Part):
         if tags := attributes.get("Tags"):
             image.add_tags({tag["Key"]: tag["Value"] for tag in tags})
         self.hardware.machines.include_image(record, contents)
+        if why := old_systemd.why_unbootable(image.id, old_systemd.systemd_version(record.layers)):
+            self.unbootable[image.id] = f"{why}; {old_systemd.REMEDY}"
         if not record.listed:
             self.unlisted.add(image.id)
         if record.imitation:

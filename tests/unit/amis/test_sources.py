@@ -258,6 +258,10 @@ def test_an_old_systemd_is_refused_without_cgroups_v1(builds: Builds, monkeypatc
     builds.site.files, lines = {"/a.img": b"disk"}, [f"ami-* = {builds.site.url}/a.img {SUM}"]
     with pytest.raises(PackerError, match=r"its systemd 229 .*unified_cgroup_hierarchy=0"):
         builds.source(BY_ID, lines=lines)
+    (stored,) = imported_images()
+    target_of(builds.lab).ec2.add_image(stored.local())
+    with pytest.raises(ClientError, match="its systemd 229"):
+        builds.lab.ec2.create_launch_template(LaunchTemplateName="a", LaunchTemplateData={"ImageId": stored.ami_id})
     monkeypatch.setattr(old_systemd, "has_cgroups_v1", lambda: True)
     builds.source(BY_ID, lines=lines)
 
