@@ -192,7 +192,10 @@ class StandInResponses(Ec2Requests):
             self.ec2_backend.take_lookups(build_of(_user_agent()))
             for part in (self.params, self.params.get("LaunchTemplateData"), self.params.get("LaunchSpecification")):
                 if part and part.get("ImageId"):
-                    part["ImageId"] = self.ec2_backend.with_stand_in(part["ImageId"])
+                    try:
+                        part["ImageId"] = self.ec2_backend.with_stand_in(part["ImageId"])
+                    except EC2ClientError as error:  # outside an action, it would be a server error that clients retry
+                        return self.serialized(ActionResult(error))
         return super().call_action()
 
     def copy_image(self) -> ActionResult:
