@@ -178,7 +178,10 @@ output "found" { value = [data.aws_ami.corp["nomad"].id, data.aws_ami.corp["bast
 
 
 @pytest.mark.extensive
-def test_a_line_never_displaces_the_image_under_test(nomad_settings: Settings, tofu: Path, tmp_path: Path) -> None:
+def test_a_line_never_displaces_the_image_under_test(
+    nomad_settings: Settings, tofu: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "state"))
     example = Example.load(write(tmp_path / "mine", main=MAPPED))
     assert isinstance(example, TerraformExample)
     mapped = replace(nomad_settings, terraform=tofu, source_mirror="off", source_images=("corp-* = debian-12",))
