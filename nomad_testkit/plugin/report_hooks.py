@@ -26,7 +26,7 @@ from nomad_testkit.plugin.hidden_values import hide_in, keep_private
 from nomad_testkit.plugin.planning import planned_tests, subject_of
 from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, is_night, redacted
 from nomad_testkit.settings import Settings
-from nomad_testkit.substitutions import closing_lines
+from nomad_testkit.substitutions import closing_lines, stand_in_warnings
 
 if TYPE_CHECKING:
     from nomad_testkit.report.collector import Collector, EventLog, Facts, PhaseFacts
@@ -230,6 +230,8 @@ class Reporter:
             terminalreporter.write_line(f"nomad_testkit: {line}")
         if self._causes:
             terminalreporter.write_sep("=", "what failed", red=True, bold=True)
+            for line in stand_in_warnings(substitutions_of(self._config)):
+                terminalreporter.write_line(line)
         # `nightly` prints them itself, after its own verdict.
         substituted = [] if self._config.option.nomad_substitutions else closing_lines(substitutions_of(self._config))
         for line in (*self._causes, *substituted, *(f"nomad_testkit: {line}" for line in self._said)):

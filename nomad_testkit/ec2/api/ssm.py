@@ -83,11 +83,21 @@ class CloudParameters(ParameterDict):
             self[name] = [self._of_image(name, image_id)]
 
     def __contains__(self, name: Any) -> bool:
-        return self._image(name) is not None if _AMI.fullmatch(name or "") else super().__contains__(name)
+        if _AMI.fullmatch(name or ""):
+            return self._image(name) is not None
+        return super().__contains__(name) or self._mapped(name) is not None
 
     def __getitem__(self, name: str) -> Any:
-        image_id = self._image(name) if _AMI.fullmatch(name) else None
+        image_id = self._image(name) if _AMI.fullmatch(name) else self._mapped(name)
         return [self._of_image(name, image_id)] if image_id else super().__getitem__(name)
+
+    def _mapped(self, name: str | None) -> str | None:
+        """Return the AMI that nomad_sources gives the current request for a parameter that the account lacks."""
+        if not name or name.startswith(_PREFIX) or super().__contains__(name):
+            return None
+        ec2: Any = ec2_backends[self.account_id][self.region_name]
+        image_id: str | None = ec2.own_parameter(name)
+        return image_id
 
     def _image(self, name: str) -> str | None:
         """Return the AMI of a public parameter for the current request; other runs and builds get other images."""

@@ -402,7 +402,8 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
             substitutions.record([f"{what} stands in for the value of {', '.join(replaced)} in {example.folder.name}"])
     if settings.source_required and not values.chosen_image and chosen[image]:
         names = ", ".join(chosen[image])
-        substitutions.record([f"the kit's Debian 12 with Consul and Nomad stands in for the AMI in {names}"])
+        line = f"the kit's Debian 12 with Consul and Nomad stands in for the AMI in {names}"
+        substitutions.record([substitutions.of_stand_in(line)])
     _replace_network(workspace, values, context)
     if settings.amis:
         given = give_amis(values, given, workspace.folder, target, context.progress)

@@ -180,6 +180,7 @@ def test_a_build_that_fails_otherwise_is_not_repeated(builds: Builds, words: str
 BY_ID = {"ImageIds": ["ami-09730698a875f6abd"]}
 SUM = f"sha256:{hashlib.sha256(b'disk').hexdigest()}"
 MAPPED = [
+    ("/corp/base", {"Name": "/corp/base"}),
     ("ami-09730698a875f6abd", BY_ID),
     ("corp-*", named("self", "corp-base-*")),
     ("owner:111122223333", named("111122223333", "a")),

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any
 
+from nomad_testkit.downloads.source_images.mapping import is_mapped
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.hcl.syntax import expression
 from nomad_testkit.provision.terraform.account import remote_states
@@ -197,6 +198,8 @@ class _Search:
             found = list(self._looked_up(instance) if is_data else self._named(instance))
             unique = sorted(self.inputs.used & self.values.chosen_by_run(_UNIQUE))
             for wanted in found:
+                if wanted.type == "aws_ssm_parameter" and is_mapped(f"resolve:ssm:{wanted.name}", self.settings):
+                    continue
                 yield from self._judge(instance, wanted, unique)
 
     def _has_failed(self, instance: Instance) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.downloads.source_images.mapping import is_mapped
 from nomad_testkit.provision.terraform.config.origins import ANY, UNKNOWN, Path
 from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.targets.base import Target, find_image
@@ -113,7 +114,9 @@ class Values:
     def images(self, target: Target) -> dict[str, Any]:
         """Return the values that give the hosts the image under test."""
         image = self.chosen_image or target.own_image
-        exists = functools.cache(lambda old: not self.embedded or _has_image(target, old))
+        exists = functools.cache(
+            lambda old: not self.embedded or is_mapped(old, self.settings) or _has_image(target, old)
+        )
         # With another origin, an empty value selects a lookup.
         beside_lookup = inputs.variables_of([use for use in self.image_uses if UNKNOWN in use.origins])
         wants_lookups = self.settings.source_required and not self.chosen_image

@@ -22,6 +22,7 @@ from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.redaction import redact
 from nomad_testkit.settings import Settings
+from nomad_testkit.substitutions import of_stand_in
 from nomad_testkit.targets.network import Network, Subnet
 
 OWN, IMPORTED, CHOSEN, FOREIGN = (f"ami-0000000{number}" for number in range(4))
@@ -131,7 +132,12 @@ def test_the_kits_image_does_not_bypass_the_lookup_of_a_required_source(given: P
     main += variable("fixed", f'default = "{FOREIGN}"') + host("b", "ami = var.fixed")
     with substitutions.collected() as lines:
         assert given(main, source_required="true") == {"fixed": OWN}
-    assert lines == ["the kit's Debian 12 with Consul and Nomad stands in for the AMI in fixed"]
+    assert lines == [of_stand_in("the kit's Debian 12 with Consul and Nomad stands in for the AMI in fixed")]
+
+
+def test_an_id_of_nomad_sources_stays_in_its_variable(given: Preparing) -> None:
+    main = 'variable "a" { default = "ami-0123abcd" }\nresource "aws_instance" "a" { ami = var.a }\n'
+    assert given(main, sources="ami-*=debian-12") == {}
 
 
 def test_a_chosen_image_replaces_a_lookup_but_not_a_bastions(given: Preparing) -> None:
