@@ -38,10 +38,10 @@ boots() (  # a unit, and those that it was reached from: whether systemd's graph
     /run/systemd/generator*/*.*/"$1"; do
     [ -L "$link" ] && other=${link%.*/*} && boots "${other##*/}" "$2 $1" && exit 0
   done
-  for other in $(systemctl show -p WantedBy,RequiredBy,UpheldBy,BoundBy --value -- "$1"); do
+  for other in $(systemctl show -p WantedBy,RequiredBy,UpheldBy,BoundBy -- "$1" | cut -d= -f2-); do
     systemctl cat -- "$other" | grep -qF "${1%@*}" && boots "$other" "$2 $1" && exit 0
   done
-  for other in $(systemctl show -p TriggeredBy --value -- "$1"); do boots "$other" "$2 $1" && exit 0; done
+  for other in $(systemctl show -p TriggeredBy -- "$1" | cut -d= -f2-); do boots "$other" "$2 $1" && exit 0; done
   exit 1
 )
 with_scripts() {  # the commands on standard input and the scripts that they name, without comments
@@ -84,7 +84,7 @@ scheduled() {  # the commands of the timers and cron jobs that did not come with
     case $timer in
       apt-*|dnf*|dpkg-*|e2scrub*|fstrim*|fwupd*|logrotate*|man-db*|motd*|sysstat*|systemd-*) continue;;
     esac
-    systemctl show -p ExecStart,ExecStartPost --value -- "$(systemctl show -p Unit --value -- "$timer")"
+    systemctl show -p ExecStart,ExecStartPost -- "$(systemctl show -p Unit -- "$timer" | cut -d= -f2-)" | cut -d= -f2-
   done
   grep -rhsE '^\s*[0-9*@]' /etc/cron.d /var/spool/cron /etc/crontab | grep -vE 'e2scrub|run-parts|debian-sa1'
   grep -rlsiE 'cert|\.pem' /etc/cron.hourly /etc/cron.daily /etc/cron.weekly
@@ -101,7 +101,7 @@ agent() (  # name, unit, binary, data directory, process id, then the configurat
       xargs -r systemctl show -p Id,LoadState --
     section $name.after  # what the units before it are ordered after
     echo "$shown" | sed -n 's/^After=//p' | tr ' ' '\n' | grep -E '\.(service|target)$' |
-      xargs -r systemctl show -p After --value --
+      xargs -r systemctl show -p After -- | cut -d= -f2-
     section $name.stop
     echo "$shown" | sed -nE 's/^ExecStop=.*argv\[\]=(.*) ; ignore_errors.*/\1/p' | with_scripts |
       grep -oE "$stopping" | sort -u
@@ -166,7 +166,8 @@ agent() (  # name, unit, binary, data directory, process id, then the configurat
   [ -z "$certificates" ] || scheduled | with_scripts | grep -oF "$certificates" | sort -u
   section $name.watched  # those that another running service names
   [ -z "$certificates" ] || systemctl list-units --type=service --state=running --plain --no-legend | cut -d ' ' -f 1 |
-    grep -vxF "$unit" | xargs -r systemctl show -p ExecStart --value -- | with_scripts | grep -oF "$certificates"
+    grep -vxF "$unit" | xargs -r systemctl show -p ExecStart -- | cut -d= -f2- | with_scripts |
+      grep -oF "$certificates"
   if [ -d "$data" ]; then
     for one in "$data/raft" "$data/server/raft" "$data/client"; do  # a link or a mount may lead the state elsewhere
       [ ! -d "$one" ] || [ "$(stat -Lc %m "$one/")" = "$(stat -Lc %m "$data/")" ] || data=$one

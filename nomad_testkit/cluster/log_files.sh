@@ -8,7 +8,7 @@ redirected_by_unit() {
 }
 
 open_as_output() {
-  [ -n "$pid" ] || pid=$(systemctl show -p MainPID --value -- "$unit")
+  [ -n "$pid" ] || pid=$(systemctl show -p MainPID -- "$unit" | cut -d= -f2-)
   readlink "/proc/$pid/fd/1" "/proc/$pid/fd/2"
 }
 

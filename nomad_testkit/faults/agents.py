@@ -111,7 +111,7 @@ def _with_pid(host: Host, unit: str, command: str) -> str:
     name = next((name for name, known in host.known_agents.items() if known.unit == unit), unit)
     agent = parse(host.run(SCRIPT, sudo=True, check=False).stdout).process(name, unit)
     is_own = agent and agent.unit in ("", unit, f"{unit}.service")  # `su` moves it out of the unit's cgroup
-    pid = agent.pid if agent and is_own else '$(systemctl show -p MainPID --value "$unit")'
+    pid = agent.pid if agent and is_own else '$(systemctl show -p MainPID "$unit" | cut -d= -f2-)'
     check = '[ "$pid" -gt 0 ] || { echo "$unit has no process" >&2; exit 1; }'
     return f"unit={shlex.quote(unit)}; pid={pid}; {check}; {command}"
 
@@ -181,7 +181,8 @@ def _crashes(state: UnitState) -> int:
 
 def _has_job(host: Host, unit: str) -> bool:
     """Return whether a unit waits for another one, as Nomad's start does for Consul's: it has no new state yet."""
-    return host.run(f"systemctl show -p Job --value {shlex.join(host.units(unit))}").stdout.strip() not in ("", "0")
+    shown = host.run(f"systemctl show -p Job {shlex.join(host.units(unit))}").stdout
+    return shown.replace("Job=", "").strip() not in ("", "0")
 
 
 def _is_booting(host: Host) -> bool:

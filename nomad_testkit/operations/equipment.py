@@ -143,7 +143,7 @@ class _Equipper:
         files = {host.instance_id: (unit, path)}
         self._repairs.plan(f"remove {path} from {host.instance_id}", remove_config, self._cluster, [host], files=files)
         host.put(self._text, path, sudo=True)
-        pid = host.run(f"systemctl show -p MainPID --value {shlex.quote(unit)}", sudo=True).stdout.strip()
+        pid = host.run(f"systemctl show -p MainPID {shlex.quote(unit)} | cut -d= -f2-", sudo=True).stdout.strip()
         return Ok(path if pid == "0" else "")
 
     def _after_start(self, host: Host, early: str) -> Ok[str] | Pending:

@@ -46,7 +46,7 @@ properties=Id,LoadState,ActiveState,SubState,UnitFileState,FragmentPath,Transien
 properties=$properties,Triggers,TriggeredBy,BusName,WantedBy
 # shellcheck disable=SC2086
 shown=$(systemctl show -p $properties -- $units); echo "$shown"
-section default-tasks; systemctl show -p DefaultTasksMax --value
+section default-tasks; systemctl show -p DefaultTasksMax | cut -d= -f2-
 for pid in 1 $(echo "$shown" | sed -n 's/^MainPID=\([1-9]\)/\1/p') $agents; do
   section "process $pid"; process "$pid"
 done

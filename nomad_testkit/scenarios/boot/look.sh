@@ -61,7 +61,7 @@ modprobe -b pci:v00001D0Fd0000EC20sv00000000sd00000000bc02sc00i00
 
 section failed-units
 for unit in $(systemctl list-units --state=failed,auto-restart --plain --no-legend | cut -d' ' -f1); do
-    echo "$unit:$(systemctl show --value -p SourcePath -p FragmentPath -- "$unit" | grep -v '^/run/' | grep -m1 .)"
+    echo "$unit:$(systemctl show -p SourcePath,FragmentPath -- "$unit" | cut -d= -f2- | grep -v '^/run/' | grep -m1 .)"
     journalctl -b -q -o cat -n 40 -u "$unit" | grep -vE '^(Start|Mounting|Activating| +dmesg)' | tail -n 4 | sed 's/^/    /'
 done
 section jobs
