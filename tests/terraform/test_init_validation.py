@@ -140,6 +140,12 @@ def test_packers_errors_are_obstacles(text: str, named: str) -> None:
     assert f"on {named}" in what
 
 
+@pytest.mark.parametrize("values", ['team = "a"', '{"team": "a"}'])
+def test_packer_takes_a_var_file_of_any_name(values: str) -> None:
+    files = {"a.pkr.hcl": TEMPLATE + 'variable "team" {}', "ours.conf": values}
+    assert init(IMAGE + "nomad_template_var_file = ours.conf", files)["validated"]
+
+
 def test_what_a_build_replaces_is_not_judged() -> None:
     own = 'ssh_keypair_name = "team"\nssh_private_key_file = "gone.pem"'
     plugins = (

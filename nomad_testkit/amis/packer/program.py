@@ -12,7 +12,7 @@ import subprocess
 import textwrap
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,8 @@ from nomad_testkit.amis.packer.failure import provisioner_error
 from nomad_testkit.errors import PackerError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import terminated_if_orphaned
+from nomad_testkit.files.scratch import scratch_folder
+from nomad_testkit.hcl import var_files
 from nomad_testkit.redaction import KnownSecrets, redact
 from nomad_testkit.wait import Deadline
 
@@ -198,9 +200,23 @@ def _ask(path: Path, *arguments: str, seconds: float = VALIDATE_SECONDS) -> _Sai
 
 def validate(binary: Binary, template: Template, environment: Mapping[str, str]) -> None:
     """Validate a template. Raises PackerError with Packer's output, or if the template does not exist."""
-    command = ["validate", *template.options(), str(template.argument(binary.version))]
-    said = _run(binary.path, command, environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
+    with _with_suffixes(template) as given:
+        command = ["validate", *given.options(), str(template.argument(binary.version))]
+        said = _run(binary.path, command, environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
     _refuse(said, f"Packer refuses {template.path}")
+
+
+@contextlib.contextmanager
+def _with_suffixes(template: Template) -> Iterator[Template]:
+    """Yield a template whose var files have the suffixes by which Packer tells their syntax."""
+    with scratch_folder() as folder:
+        files = list(template.var_files)
+        for number, file in enumerate(files):
+            if file.suffix not in (".hcl", ".json") and file.is_file():
+                suffix = "json" if var_files.is_json(file, var_files.read_text(file)) else "hcl"
+                files[number] = folder / f"{number}-{file.name}.{suffix}"
+                files[number].symlink_to(file.absolute())
+        yield replace(template, var_files=files)
 
 
 def inspect(binary: Binary, template: Template, environment: Mapping[str, str]) -> Declarations:
@@ -253,8 +269,9 @@ def build(
     if the build fails.
     """
     argument = template.argument(binary.version)
-    command = ["build", "-color=false", *template.options(), str(argument)]
-    done = _run(binary.path, command, environment, deadline, progress, template.secrets, made)
+    with _with_suffixes(template) as given:
+        command = ["build", "-color=false", *given.options(), str(argument)]
+        done = _run(binary.path, command, environment, deadline, progress, template.secrets, made)
     _refuse(done, f"Packer could not build {template.path}")
     images = [ami for ami, where in done.made.images.items() if region in (None, where)]
     if done.made.images and not images:

@@ -18,8 +18,9 @@ from nomad_testkit.provision.terraform.guards.preflight import outside_of
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.trial_plan import TrialPlan, trial_plan
 from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.settings import NO_DOWNLOADS
 from nomad_testkit.ssh.keys import write_key_pair
-from nomad_testkit.substitutions import collected
+from nomad_testkit.substitutions import collected, stand_in_warnings
 from nomad_testkit.targets import open_target
 from nomad_testkit.wait import Deadline
 
@@ -48,7 +49,8 @@ def plan_configuration(
         review.unvalidated.append(f"the plan of {name}: the embedded EC2 cannot run here: {headline(error)}")
         return None
     for line in substituted:
-        review.note_substitution(line)
+        if not stand_in_warnings([line]):  # a night downloads the images
+            review.note_substitution(line)
     if plan.missing_files and "local-exec" not in outside_of(values):  # which may write them
         review.add_paths("terraform-paths", folder, {folder / path: one for path, one in plan.missing_files.items()})
     command = f"`{tool.path.name} plan`"
@@ -86,6 +88,8 @@ def _planned(values: Values, tool: Tool, progress: Progress) -> TrialPlan:
             egress=False,
             cached_releases=False,
             keep=False,
+            source_mirror=NO_DOWNLOADS,
+            source_stand_in=True,
             ami=None,
             amis={},
         )

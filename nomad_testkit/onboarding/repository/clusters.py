@@ -62,7 +62,7 @@ def is_a_cluster(folder: Path, root: Path) -> bool:
     if not source_files(folder):
         return True
     blocks = [block for module in Module.read(folder).walk() for block in module.blocks]
-    has_own = any(_HOSTS.match(block.address) for block in blocks)
+    has_own = any(_HOSTS.match(f"{block.kind} {block.address}") for block in blocks)
     return has_own or any(_HOST_MODULES.search(str(block.body.get("source"))) for block in blocks)
 
 

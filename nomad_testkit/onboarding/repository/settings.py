@@ -171,10 +171,9 @@ class RepositorySettings:
         self._suggest(key, [one for one in files if one not in chosen])
         pattern = var_files.TERRAFORM if key == "nomad_var_file" else var_files.PACKER
         for file in filter(var_files.is_example, var_files.files_near(folder, self.root, pattern)):
-            if names := [name for name in var_files.values_in(file, declared) if name in declared]:
-                self.notes.append(
-                    f"{self._path(file)} is only an example; if a night needs its {_some(names)}, set them"
-                )
+            note = f"{self._path(file)} is an example, and not used; copy the values that a night needs into a var file"
+            if var_files.values_in(file, declared) and note not in self.notes:
+                self.notes.append(note)
 
     def _suggest(self, key: str, paths: Sequence[Path]) -> None:
         """Add alternatives as comments."""

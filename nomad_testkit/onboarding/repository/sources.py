@@ -21,6 +21,7 @@ from nomad_testkit.onboarding.repository.reading import ReadTemplate
 from nomad_testkit.provision.terraform.asked_images import asked_images
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.settings import settings_of_line
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
@@ -67,6 +68,8 @@ def find_sources(root: Path, ini: IniFiles, settings: Settings) -> list[FoundSou
             found += _of_template(recipe, root, is_booted=not is_given)
     with suppress(TestkitError, OSError):
         found += _of_configuration(root, settings, is_replaced=is_given or bool(recipes))
+        for line in settings.more_examples:
+            found += _of_configuration(root, settings_of_line(settings, line), is_replaced=is_given or bool(recipes))
     merged: dict[tuple[Lookup, bool], FoundSource] = {}
     for one in found:
         first = merged.setdefault((one.lookup, one.is_booted), one)

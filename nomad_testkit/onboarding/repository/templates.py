@@ -12,6 +12,7 @@ from functools import cached_property
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.hcl.scanning import statements
 from nomad_testkit.onboarding.repository.environments import Environment, environment_of
 from nomad_testkit.onboarding.repository.files import LARGEST, folders, text_of
 from nomad_testkit.onboarding.repository.reading import Effort, ReadTemplate
@@ -89,6 +90,8 @@ def find_templates(root: Path, near: Path) -> list[FoundTemplate]:
 def _templates(folder: Path) -> Iterator[FoundTemplate]:
     files = sorted(path for path in folder.iterdir() if path.is_file())
     texts = {path: text_of(path) for path in files if path.name.endswith(_HCL)}
+    # Packer refuses a directory with a file of values that is named like a template.
+    texts = {path: text for path, text in texts.items() if path.suffix == ".json" or not _has_only_values(text)}
     building = [path for path, text in texts.items() if re.search(r'(?m)^[ \t]*build\s*\{|"build"\s*:', text)]
     # Packer reads variables from other files only if it gets the folder.
     whole = len(building) == 1 and (len(texts) > 1 or any(".auto.pkrvars." in path.name for path in files))
@@ -101,6 +104,10 @@ def _templates(folder: Path) -> Iterator[FoundTemplate]:
         may_be = path.suffix == ".json" and path not in texts and path.stat().st_size <= LARGEST
         if may_be and _builds_amis(text := text_of(path)):
             yield FoundTemplate(path, text)
+
+
+def _has_only_values(text: str) -> bool:
+    return {statement.is_block for statement in statements(text)} == {False}
 
 
 def _builds_amis(text: str) -> bool:

@@ -17,6 +17,7 @@ from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.overrides import original_names
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.tool import Tool
+from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_images
 from nomad_testkit.provision.terraform.workspace import PLAN, Workspace, apply_plan, saved_plan
 from nomad_testkit.wait import Deadline
 
@@ -42,6 +43,8 @@ def trial_plan(example: TerraformExample, tool: Tool, context: Context, deadline
         apply(key_pair, target.client, run.journal, deadline=deadline)
     plan = None
     with running_again(workspace, run.run_id, target, {}) as runner:
+        fetch_looked_up_images(workspace, runner, example, context, deadline)
+    with running_again(workspace, run.run_id, target, {}) as runner:  # without the errors of that search
         planning = partial(saved_plan, workspace, runner, workspace.folder / PLAN, deadline)
         try:
             if settings.apply_first and planning(settings.apply_first):

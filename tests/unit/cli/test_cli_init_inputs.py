@@ -1,3 +1,4 @@
+# mypy: allow-untyped-defs, allow-untyped-calls
 """`init` uses what a repository has: files of values, lower roots and further examples."""
 
 from pathlib import Path
@@ -56,6 +57,11 @@ def test_a_file_of_values_is_known_by_its_keys(key, code, files, chosen):
     git(Path(), "init", "-q")
     init(code | files)
     assert setting(key) == [f"./{name}" for name in chosen]
+
+
+def test_values_may_be_named_like_a_template():
+    init({"p/a.pkr.hcl": PACKER + VARIABLES, "p/variables.pkr.hcl": 'team = "a"'})
+    assert setting("template") + setting("template_var_file") == ["./p/a.pkr.hcl", "./p/variables.pkr.hcl"]
 
 
 def test_an_example_file_fills_the_lines_but_no_secret():

@@ -25,7 +25,7 @@ PUBLIC_KEY, _PRIVATE_KEY = "operator.pub", "operator"
 
 _CALL = re.compile(r"(?<![\w.])file\(")
 _IN_A_HOME = re.compile(r"~|/(root|home|Users)/|[A-Za-z]:[/\\]Users")
-_GUARDED = re.compile(r"\b(try|can|fileexists)\(")
+_GUARDED = re.compile(r"\b(try|can)\(")
 _OF_CONNECTIONS = ("private_key", "bastion_private_key")
 
 
@@ -42,7 +42,7 @@ def give_home_keys(workspace: Workspace, variables: Mapping[str, Any], key_path:
         text, code = statement.inner, code_of(statement.inner)
         for call in reversed([] if _GUARDED.search(code) else list(_CALL.finditer(code))):
             argument = first_argument(text[call.end() :])
-            path = _missing_in_a_home(scope, argument)
+            path = "" if f"fileexists({argument})" in text else _missing_in_a_home(scope, argument)
             if path.endswith(".pub") or (path and statement.name in _OF_CONNECTIONS):
                 file = workspace.folder / (PUBLIC_KEY if path.endswith(".pub") else _PRIVATE_KEY)
                 write_private(file, f"{public_line(key_path)}\n" if path.endswith(".pub") else key_path.read_text())

@@ -1,3 +1,4 @@
+# mypy: allow-untyped-defs, allow-untyped-calls
 """What may be left out of a copy, which constraints conflict, and which states a run may read."""
 
 import pytest
