@@ -53,7 +53,10 @@ def accept(
     verdict = verdict or _artifacts() / "night.json"
     file = accepted_file(Path.cwd())
     added = add_accepted(file, chosen_failures(verdict, ids, reason, last_day))
-    lines = [f"accepted {one.id}: {one.subject}: {'; '.join(one.values or ())}" for one in added]
+    lines = []
+    for one in added:
+        where = f" in {one.example}" if one.example else ""
+        lines.append(f"accepted {one.id}{where}: {one.subject}: {'; '.join(one.values or ())}")
     lines.append(
         f"wrote {file}; review and commit it" if added else f"{verdict} has no failure that is not accepted yet"
     )

@@ -12,15 +12,16 @@ from nomad_testkit.errors import TestkitError, UsageError, full_message
 from nomad_testkit.redaction import redact
 from nomad_testkit.settings import JOBS, table
 
+_EXAMPLES = ("example", "more_examples")
 _REFUSED = ("attach", "keep")
 """A night deploys and destroys its clusters."""
-_OTHER_SETTINGS = [setting.name for setting in table() if setting.name not in ("example", *JOBS, *_REFUSED)]
+_OTHER_SETTINGS = [setting.name for setting in table() if setting.name not in (*_EXAMPLES, *JOBS, *_REFUSED)]
 """The help lists them after those that say what is tested."""
 
 
 @main.command(short_help="Build the AMI, test it, and rehearse its rollout.")
 @click.argument("pytest_options", nargs=-1, metavar="[-- PYTEST_OPTION...]")
-@settings_options("example", every_aws=False)
+@settings_options(*_EXAMPLES, every_aws=False)
 @template_options
 @settings_options(*JOBS, every_aws=False)
 @click.option("--name", help="The name under which AMIs are kept (default: the current directory's name).")
@@ -61,7 +62,7 @@ def nightly(
     last night that passed; the first night has none. Only that night's AMIs and tonight's are kept. With --ami, nothing
     is built, kept or deleted.
     """
-    from nomad_testkit.nightly import summary
+    from nomad_testkit.nightly import all_examples
     from nomad_testkit.nightly.request import Request
     from nomad_testkit.nightly.steps import run_night
 
@@ -70,7 +71,7 @@ def nightly(
     errors = [step.error for step in night.failed_steps if isinstance(step.error, TestkitError)]
     for error in errors:
         say(f"Error: {redact(with_own_options(full_message(error)))}")
-    answer(summary.facts(night), "\n".join(summary.last_lines(night)), as_json=as_json)
+    answer(all_examples.facts(night), "\n".join(all_examples.last_lines(night)), as_json=as_json)
 
     context = click.get_current_context()
     if night.is_interrupted:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import date
 from pathlib import Path
+from typing import Any
 
 from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.results.acceptances import Accepted
@@ -13,29 +14,27 @@ from nomad_testkit.results.result import FAILED, Result
 
 
 def chosen_failures(verdict: Path, ids: Sequence[str], reason: str, until: date | None) -> list[Accepted]:
-    """Return an acceptance for each id, or without ids for every failure in a night.json. Raise UsageError."""
-    failures = {one.id: one for one in _read_failures(verdict)}
+    """Return acceptances for some ids, or else for all failures in a night.json, in each example that has them.
+
+    Raise UsageError.
+    """
+    failures = _read_failures(verdict)
+    known = [one.id for _, one in failures]
     for id in ids:
-        if id not in failures:
-            raise UsageError(f"{verdict} has no failure {id}; {near_miss(id, failures)}")
-    chosen = [failures[id] for id in dict.fromkeys(ids or failures)]
-    for one in chosen:
+        if id not in known:
+            raise UsageError(f"{verdict} has no failure {id}; {near_miss(id, known)}")
+    chosen = [(example, one) for example, one in dict.fromkeys(failures) if one.id in (ids or known)]
+    for _, one in chosen:
         if one.is_fatal:
             raise UsageError(f"{one.id} cannot be accepted, since it keeps the night from judging: {one.cause}")
-    return [Accepted(one.id, one.values, reason, until, one.subject) for one in chosen]
+    return [Accepted(one.id, one.values, reason, until, one.subject, example) for example, one in chosen]
 
 
-def _read_failures(file: Path) -> list[Result]:
+def _read_failures(file: Path) -> list[tuple[str, Result]]:
+    """List each with the name of its example."""
     try:
         return [
-            Result(
-                str(one["kind"]),
-                str(one["subject"]),
-                FAILED,
-                str(failure["cause"]),
-                values=tuple(map(str, one["values"])),
-                is_fatal=not failure["accept"],
-            )
+            (str(failure.get("example", "")), _result(one, failure))
             for failure in json.loads(file.read_bytes())["failures"]
             for one in failure["results"]
         ]
@@ -45,3 +44,14 @@ def _read_failures(file: Path) -> list[Result]:
     except (KeyError, TypeError, ValueError, RecursionError) as error:
         found = f"no {error}" if isinstance(error, KeyError) else error
         raise UsageError(f"{file}: expected the night.json of release 0.7 or later, found {found}") from error
+
+
+def _result(one: Mapping[str, Any], failure: Mapping[str, Any]) -> Result:
+    return Result(
+        str(one["kind"]),
+        str(one["subject"]),
+        FAILED,
+        str(failure["cause"]),
+        values=tuple(map(str, one["values"])),
+        is_fatal=not failure["accept"],
+    )

@@ -35,11 +35,14 @@ class Stored:
     """
 
     name: str
+    within: Path | None = None
+    """The directory of a further example; None for the state directory."""
 
     @classmethod
     def of(cls, project: Project) -> Stored:
         """Return those of a project's night on its target."""
-        return cls(stored_name(project.name, project.settings.target))
+        within = project.storage_of_rows / project.row if project.row else None
+        return cls(stored_name(project.name, project.settings.target), within)
 
     def find(self, subject: str) -> Path | None:
         """Return the file with the record of a subject."""
@@ -61,7 +64,7 @@ class Stored:
 
     @property
     def _folder(self) -> Path:
-        return state_path() / "baselines"
+        return (self.within or state_path()) / "baselines"
 
     def _file(self, subject: str) -> Path:
         return self._folder / f"{self.name}-{checksum(subject, 16)}.json"

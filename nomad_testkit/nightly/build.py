@@ -12,7 +12,6 @@ from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
-from nomad_testkit.nightly.configurations import Configurations
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.untracked import changed_untracked
@@ -76,7 +75,7 @@ def build(project: Project, plan: Plan, progress: Progress) -> Built:
     if plan.boots_vendor_images:
         assert plan.example is not None
         progress("no build: there is no nomad_template, so the hosts boot the images that the configuration asks for")
-        configurations = Configurations.of(project.name, settings.target)
+        configurations = project.configurations
         start, notes = _given_start(project), []
         if not start and (stored := configurations.last_good()):
             folder, changed = configurations.deployable(stored, plan.example.folder, night)
@@ -119,7 +118,7 @@ def discarded_on_error(project: Project, built: Built, progress: Progress) -> It
             for ami in built.new:
                 NightlyAmis.of(project.settings, project.name, progress).delete(ami)
             if built.copy:
-                Configurations.of(project.name, project.settings.target).discard(built.copy)
+                project.configurations.discard(built.copy)
         raise
 
 

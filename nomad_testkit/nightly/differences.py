@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -12,16 +13,19 @@ from nomad_testkit.amis.mix import changes
 from nomad_testkit.amis.mix.listing import lasting_changes
 from nomad_testkit.amis.mix.shown import described_change
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import THE_AMI, Value
+from nomad_testkit.baseline.record import CONFIGURATION, THE_AMI, Value
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.events import Progress
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.untracked import files_in
 from nomad_testkit.provision.terraform.config.interface import compare_interfaces
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.provision.terraform.stored import Inputs, project_top
+from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.redaction import redact
+from nomad_testkit.results.values import digest
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.imported import ROOT, imported_image
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -32,9 +36,10 @@ def with_differences(project: Project, plan: Plan, built: Built, progress: Progr
     found, not_compared = [], []
     if (old := built.start.example) and isinstance(plan.example, TerraformExample) and not project.overrides_example:
         found += interface_differences(old, plan.example.folder)
+        found += _of_lower_roots(old, built.copy) if built.copy else []
     if built.baseline and not project.places.baseline.exists():
         not_compared.append("the cluster and its resources: tonight has no record of them")
-    for role, new in built.amis.items():
+    for role, new in () if project.row else built.amis.items():  # the first example has those of the AMIs
         group = f"{THE_AMI} {role}".strip()
         earlier = built.start.amis.get(role) or built.start.amis.get("")
         try:
@@ -51,6 +56,30 @@ def interface_differences(old: Path, new: Path) -> list[Difference]:
         return list(compare_interfaces(old, project_top(old), new, project_top(new)))
     # Of any other copy, only the root module is known to have the same place in its repository.
     return list(compare_interfaces(old, old.resolve(), new, new.resolve()))
+
+
+def _of_lower_roots(old: Path, new: Path) -> list[Difference]:
+    """List the changed files of two copies' lower roots, whose resources no record has."""
+    before, now = _lower_files(old), _lower_files(new)
+    return [
+        Difference(
+            CONFIGURATION, "files of lower roots", printable(name), before.get(name), now.get(name), is_loss=False
+        )
+        for name in sorted({*before, *now})
+        if before.get(name) != now.get(name)
+    ]
+
+
+def _lower_files(directory: Path) -> dict[str, str]:
+    """Return a checksum of each; the untracked ones are links, and get a note of their own."""
+    inputs = Inputs.read(directory)
+    if inputs is None:
+        return {}
+    top, parts = inputs.top(directory), []
+    for lower, *var_files in inputs.remote_states.values():
+        parts += [*(module.folder for module in Module.read(top / lower).walk()), *(top / name for name in var_files)]
+    files = [file for part in parts for file in files_in(part) if not (file.is_symlink() or file.name == NOTE)]
+    return {os.path.relpath(file, top): digest(file.read_bytes().decode("latin-1")) for file in files}
 
 
 def _of_amis(project: Project, plan: Plan, old: str, new: str, progress: Progress) -> Sequence[Change | FileChange]:

@@ -15,10 +15,7 @@ _NOT_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 def add_failures(file: Path, failures: Sequence[TestRecord]) -> None:
     """Add a suite with these failed tests to pytest's file, or create one. Raise OSError."""
-    try:
-        suites = ET.parse(file).getroot()  # noqa: S314 - this night's session wrote it
-    except (FileNotFoundError, ET.ParseError):
-        suites = ET.Element("testsuites")
+    suites = _read(file)
     count = str(len(failures))
     suite = ET.SubElement(suites, "testsuite", name="nightly", tests=count, failures=count, errors="0", skipped="0")
     for test in failures:
@@ -38,6 +35,24 @@ def mark_accepted(file: Path) -> None:
             failure.set("message", f"accepted: {failure.get('message', '')}")
         suite.attrib |= {"failures": "0", "errors": "0", "skipped": str(len(list(suite.iter("skipped"))))}
     _write(file, suites)
+
+
+def add_example(file: Path, own: Path, name: str) -> None:
+    """Add the suites in a further example's own file, under its name. Raise OSError."""
+    suites = _read(file)
+    for suite in _read(own).iter("testsuite"):
+        suite.set("name", name)
+        for case in suite.iter("testcase"):
+            case.set("classname", f"{name}.{case.get('classname')}")
+        suites.append(suite)
+    _write(file, suites)
+
+
+def _read(file: Path) -> ET.Element:
+    try:
+        return ET.parse(file).getroot()  # noqa: S314 - this night's session wrote it
+    except (FileNotFoundError, ET.ParseError):
+        return ET.Element("testsuites")
 
 
 def _write(file: Path, suites: ET.Element) -> None:

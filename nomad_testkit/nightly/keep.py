@@ -6,9 +6,9 @@ all of it: the tag on its last AMI or, without AMIs, the pointer to its configur
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import shutil
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
@@ -19,21 +19,12 @@ from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.baselines import Stored, own_file, subject_of
-from nomad_testkit.nightly.build import Built
-from nomad_testkit.nightly.configurations import Configurations, stored_name
+from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.last_configuration import commit_of
+from nomad_testkit.nightly.night import Kept, Night
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.suite_record import as_text, with_suites
+from nomad_testkit.nightly.suite_record import as_text, suite_record, with_suites
 from nomad_testkit.provision.terraform.stored import Inputs
-from nomad_testkit.results.verdict import Verdict
-
-
-@dataclass(frozen=True)
-class Kept:
-    """What became of tonight's AMIs or configuration."""
-
-    outcome: str
-    """In words, for the verdict."""
 
 
 @contextmanager
@@ -65,19 +56,20 @@ def complete_record(project: Project, suites: Record) -> Record | None:
     return record
 
 
-def commit_night(project: Project, built: Built, suites: Record, git_commit: str, progress: Progress) -> None:
+def commit_night(night: Night, progress: Progress) -> None:
     """Make tonight the last good night, unless its AMIs were given. After a TestkitError the old one stays."""
-    record = complete_record(project, suites)
-    if record and (built.new or built.configuration):
-        Stored.of(project).write(record, subject_of(built.amis, built.configuration), git_commit)
-    if built.configuration:
-        Configurations.of(project.name, project.settings.target).mark_good(built.configuration)
-    elif built.new:
+    project, _, built = night.subject
+    rows = {name: _store(row, {}) for name, row in night.rows.items()}
+    text, commit = _store(night, rows)
+    # Each example has its own pointer. All have passed, so each is sound even if the next one is never written.
+    for its_project, _, its_built in (one.subject for one in reversed(night.examples)):
+        if its_built.configuration:
+            its_project.configurations.mark_good(its_built.configuration)
+    if built.new:
         store = NightlyAmis.of(project.settings, project.name, progress)
-        inputs = Inputs.read(built.copy) if built.copy else None
-        if inputs:
-            store.note_commit(built.new[0], commit_of(Path(str(project.settings.example)), inputs))
-        if not store.attach(built.new[0], as_text(suites, inputs)):
+        if commit:
+            store.note_commit(built.new[0], commit)
+        if not store.attach(built.new[0], text):
             progress("the results do not fit into the AMI's tags, so a runner without state will test it again")
         # The lock does not reach other machines that use the account.
         if newer := _ids(last_good(store.every())) - _ids(last_good(built.earlier)):
@@ -87,8 +79,20 @@ def commit_night(project: Project, built: Built, suites: Record, git_commit: str
         store.mark_good(*built.new)
 
 
-def update_own_baseline(project: Project, verdict: Verdict, progress: Progress) -> None:
+def _store(example: Night, rows: Mapping[str, tuple[str, str]]) -> tuple[str, str]:
+    """Store the record of one example; return its text for the AMI's tags, and the commit of its configuration."""
+    (project, _, built), (report, verdict) = example.subject, example.judged
+    suites = suite_record(report, verdict.remembered)
+    record = complete_record(project, suites)
+    if record and (built.new or built.configuration):
+        Stored.of(project).write(record, subject_of(built.amis, built.configuration), report.origin.commit)
+    inputs = Inputs.read(built.copy) if built.copy and built.new else None
+    return as_text(suites, inputs, rows), commit_of(Path(str(project.settings.example)), inputs) if inputs else ""
+
+
+def update_own_baseline(example: Night, progress: Progress) -> None:
     """Write a good night's record to the repository's file. Raise TestkitError."""
+    (project, _, _), (_, verdict) = example.subject, example.judged
     file = own_file(project)
     if not (file and project.places.baseline.exists()):
         return
@@ -101,36 +105,49 @@ def update_own_baseline(project: Project, verdict: Verdict, progress: Progress) 
         progress(f"wrote the baseline {file}; review and commit it")
 
 
-def delete_earlier(project: Project, built: Built, verdict: Verdict, progress: Progress) -> None:
+def delete_earlier(night: Night, progress: Progress) -> None:
     """Delete all but the last good night, tonight's AMIs, and tonight's inputs. Raise TestkitError and OSError."""
-    settings = project.settings
-    configurations = Configurations.of(project.name, settings.target)
-    if not (built.new or built.configuration):
-        if built.copy:
-            configurations.discard(built.copy)
-        return
-    if verdict.is_releasable:
-        Stored.of(project).prune(subject_of(built.amis, built.configuration), project.places.inputs)
-    if built.configuration:
-        configurations.prune(settings.from_example)
-        return
-    needed = {settings.from_ami, *settings.from_amis.values(), *settings.var.values()}
-    store = NightlyAmis.of(settings, project.name, progress)
-    if not verdict.is_releasable:
+    project, _, built = night.subject
+    settings, store = project.settings, NightlyAmis.of(project.settings, project.name, progress)
+    needed = {settings.from_ami, *settings.from_amis.values()}
+    needed |= {text for one in night.examples for text in one.subject[0].settings.var.values()}
+    if built.new and not night.is_releasable:
         needed |= _ids(last_good(built.earlier)) | _ids(last_good(store.every()))
-    elif not settings.from_example:
-        configurations.forget()  # from before the project had a template
-    kept = [configurations.of_amis([ami.ami_id]) for ami in built.earlier if ami.ami_id in needed]
-    configurations.prune(settings.from_example, built.copy if verdict.is_releasable else None, *kept)
-    for ami in built.earlier:
+    for example in night.examples:
+        _prune(example, needed, is_good=night.is_releasable)
+    if night.is_releasable and (built.new or built.configuration):
+        for folder in project.storage_of_rows.glob("*"):
+            if folder.name not in night.rows:
+                shutil.rmtree(folder)
+    for ami in built.earlier if built.new else ():
         if ami.ami_id not in needed:
             store.delete(ami)
 
 
-def what_is_kept(project: Project, built: Built, verdict: Verdict) -> Kept:
+def _prune(example: Night, needed: Collection[str | None], *, is_good: bool) -> None:
+    """Delete the records and copies of one example, but for those of the `needed` AMIs."""
+    project, _, built = example.subject
+    configurations, given = project.configurations, project.settings.from_example
+    if not (built.new or built.configuration):
+        if built.copy:
+            configurations.discard(built.copy)
+        return
+    if is_good:
+        Stored.of(project).prune(subject_of(built.amis, built.configuration), project.places.inputs)
+    if built.configuration:
+        configurations.prune(given)
+        return
+    if is_good and not given:
+        configurations.forget()  # from before the project had a template
+    kept = [configurations.of_amis([ami.ami_id]) for ami in built.earlier if ami.ami_id in needed]
+    configurations.prune(given, built.copy if is_good else None, *kept)
+
+
+def what_is_kept(night: Night) -> Kept:
     """Describe what becomes of tonight's AMIs or configuration."""
-    why = ", since only some tests ran" if verdict.passed else ""
-    if built.configuration and verdict.is_releasable:
+    project, _, built = night.subject
+    why = ", since only some tests ran" if night.passed else ""
+    if built.configuration and night.is_releasable:
         return Kept(f"tonight's configuration is the last good one of {project.name!r}")
     if built.configuration:
         return Kept(f"tonight's configuration is not kept{why}")
@@ -138,7 +155,7 @@ def what_is_kept(project: Project, built: Built, verdict: Verdict) -> Kept:
         return Kept(", ".join(built.amis.values()))
     names = " and ".join(f"{ami.ami_id} ({ami.role})" if ami.role else ami.ami_id for ami in built.new)
     verb, noun = ("are", "AMIs") if len(built.new) > 1 else ("is", "AMI")
-    if verdict.is_releasable:
+    if night.is_releasable:
         return Kept(f"{names} {verb} the last good {noun} of {project.name!r}")
     return Kept(f"{names} {verb} kept until the next night{why}")
 

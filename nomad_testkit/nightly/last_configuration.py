@@ -13,7 +13,7 @@ from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.baselines import Stored, subject_of
 from nomad_testkit.nightly.build import Built
-from nomad_testkit.nightly.configurations import Configurations, copy_name, parts_of
+from nomad_testkit.nightly.configurations import copy_name, parts_of
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.suite_record import inputs_in
@@ -31,7 +31,7 @@ def with_copy(project: Project, plan: Plan, built: Built) -> Built:
     if built.copy or project.overrides_example or not isinstance(plan.example, TerraformExample):
         return built
     name = copy_name(built.amis.values()) if built.new else secrets.token_hex(6)
-    configurations = Configurations.of(project.name, project.settings.target)
+    configurations = project.configurations
     return replace(built, copy=configurations.store(plan.example.folder, name, project.settings))
 
 
@@ -41,7 +41,7 @@ def with_last_configuration(project: Project, plan: Plan, built: Built) -> Built
     passed = [ami for ami in built.earlier if ami.ami_id in amis.values() and ami.passed]
     if built.start.example or not (built.copy and plan.example and passed):
         return built
-    configurations, today = Configurations.of(project.name, project.settings.target), plan.example.folder
+    configurations, today = project.configurations, plan.example.folder
     subject = subject_of(amis, None)
     tagged = next((ami for ami in passed if ami.commit), None)
     commit = tagged.commit if tagged else _commit_in_record(project, subject)
@@ -98,4 +98,4 @@ def note_versions(project: Project, plan: Plan, built: Built) -> None:
         for group in read_record(project.places.baseline).views.get(CONFIGURATION, {}).values():
             versions = {name: str(version) for name, version in group.sections[VERSIONS].items()}
     if built.copy:
-        Configurations.of(project.name, project.settings.target).add_versions(built.copy, versions)
+        project.configurations.add_versions(built.copy, versions)

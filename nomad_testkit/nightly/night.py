@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from nomad_testkit.errors import headline
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.culprit import Investigation
-from nomad_testkit.nightly.keep import Kept
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.request import Places
+from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.nightly.session import Tested
 from nomad_testkit.redaction import redact
+from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.verdict import Verdict
 
 
@@ -29,10 +29,19 @@ class Step:
     error: BaseException | None = None
 
 
+@dataclass(frozen=True)
+class Kept:
+    """What became of tonight's AMIs or configuration."""
+
+    outcome: str
+    """In words, for the verdict."""
+
+
 @dataclass
 class Night:
-    """A result is None if its step has failed or has not run."""
+    """A result is None if its step has failed or has not run. Those of the first example are its own."""
 
+    request: Request
     places: Places
     steps: list[Step] = field(default_factory=list)
     project: Project | None = None
@@ -49,6 +58,28 @@ class Night:
     """Whether another night of its name still runs, whose outputs it has to leave alone."""
     is_history_lost: bool = False
     warnings: list[str] = field(default_factory=list)
+    rows: dict[str, Night] = field(default_factory=dict)
+    """The further examples, by name. They share the build, and are kept with this night or not at all."""
+
+    @property
+    def examples(self) -> list[Night]:
+        """It and its rows."""
+        return [self, *self.rows.values()]
+
+    @property
+    def subject(self) -> tuple[Project, Plan, Built]:
+        """What it tests, once the build is done."""
+        assert self.project is not None
+        assert self.plan is not None
+        assert self.built is not None
+        return self.project, self.plan, self.built
+
+    @property
+    def judged(self) -> tuple[RunReport, Verdict]:
+        """What its suites have shown, once there is a verdict."""
+        assert self.tested is not None
+        assert self.verdict is not None
+        return self.tested.require_verdict(), self.verdict
 
     @contextmanager
     def only_warning(self, what: str) -> Iterator[None]:
@@ -74,19 +105,19 @@ class Night:
     @property
     def failed_steps(self) -> list[Step]:
         """The steps with an error. A failed test is a result of its step, and no error."""
-        return [step for step in self.steps if step.error is not None]
+        return [step for one in self.examples for step in one.steps if step.error is not None]
 
     @property
     def is_interrupted(self) -> bool:
         """Whether Ctrl-C or a signal has ended it."""
-        return any(isinstance(step.error, KeyboardInterrupt) for step in self.steps)
+        return any(isinstance(step.error, KeyboardInterrupt) for step in self.failed_steps)
 
     @property
     def passed(self) -> bool:
         """Whether all steps and tests have passed."""
-        return self.verdict is not None and self.verdict.passed and not self.failed_steps
+        return all(one.verdict and one.verdict.passed for one in self.examples) and not self.failed_steps
 
     @property
     def is_releasable(self) -> bool:
         """Whether it has passed with all of its tests."""
-        return self.passed and self.verdict is not None and self.verdict.is_releasable
+        return self.passed and all(one.verdict and one.verdict.is_releasable for one in self.examples)

@@ -12,7 +12,7 @@ from pathlib import Path
 from nomad_testkit.errors import PackerError, TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.nightly import junit, release, summary
+from nomad_testkit.nightly import all_examples, junit, release, summary
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.request import Places
 from nomad_testkit.redaction import redact
@@ -27,6 +27,7 @@ def clear_verdict(places: Places) -> None:
     files = (places.report, places.junit, places.facts, places.var_file, places.dotenv, places.packer_log)
     inputs = [file for file in files if file.resolve() in places.inputs]
     _delete(file for file in files if file not in inputs)
+    _delete(file for name in ("report.html", "junit.xml") for file in places.of_rows.glob(f"*/{name}"))
     forget_substitutions(places.artifacts)
     if inputs:
         raise UsageError(f"{inputs[0]} is an input of the night, and also one of its outputs; use a copy of it")
@@ -86,18 +87,25 @@ def _write_release(night: Night) -> None:
 
 
 def _write_report(night: Night) -> None:
-    page.write(summary.report_of(night), page.prepare(night.places.report))
+    page.write(all_examples.report_of(night), page.prepare(night.places.report))
+    for row in night.rows.values():
+        if row.verdict or row.failed_steps:
+            _write_report(row)
 
 
 def _write_junit(night: Night) -> None:
     if failed := _failed_steps(summary.report_of(night)):
         junit.add_failures(night.places.junit, failed)
-    elif night.passed and night.tested and night.tested.status:
+    elif night.verdict and night.verdict.passed and night.tested and night.tested.status:
         junit.mark_accepted(night.places.junit)
+    for name, row in night.rows.items():
+        if row.verdict:
+            _write_junit(row)
+            junit.add_example(night.places.junit, row.places.junit, name)
 
 
 def _write_facts(night: Night) -> None:
-    _write(night.places.facts, json.dumps(summary.facts(night), indent=2) + "\n")
+    _write(night.places.facts, json.dumps(all_examples.facts(night), indent=2) + "\n")
 
 
 def _failed_steps(report: RunReport) -> list[TestRecord]:
@@ -108,7 +116,7 @@ def _tell_github(night: Night, progress: Progress) -> None:
     """Annotate the failed steps, as the session has done with its tests, and write the job's summary."""
     if os.environ.get("GITHUB_ACTIONS") != "true":
         return
-    report = summary.report_of(night)
+    report = all_examples.report_of(night)
     for step in _failed_steps(report):
         progress(github.annotation(github.Failure(step.nodeid, "", 0, step.headline)))
     if night.is_history_lost:
@@ -129,7 +137,7 @@ def _job_summary(night: Night, report: RunReport) -> str:
     return "".join(
         [
             github.heading(f"Night {summary.outcome_line(night)}"),
-            github.verbatim([*report.culprit, *report.news]),
+            github.verbatim([*all_examples.table_lines(report.examples), *report.culprit, *report.news]),
             github.paragraphs(report.notes),
             github.summary(counts, failures),
             github.audit_summary(page.findings(report)),

@@ -14,9 +14,11 @@ from typing import Any
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import SettingsError, UsageError
+from nomad_testkit.nightly.configurations import Configurations, stored_name
 from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import acceptances_in
+from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import Settings
 
 SUITE = "nomad_testkit.suite"
@@ -38,6 +40,20 @@ class Project:
     mistakes: Sequence[str] = ()
     """What the ini files and the command line say in vain."""
     acceptances: Sequence[Accepted] = ()
+    row: str = ""
+    """The name of the further example that these settings are for; empty for the first."""
+
+    @property
+    def storage_of_rows(self) -> Path:
+        """The directory in which each further example has one for what it keeps."""
+        return state_path() / "nights" / f"{stored_name(self.name, self.settings.target)}-examples"
+
+    @property
+    def configurations(self) -> Configurations:
+        """The stored copies of its example."""
+        if self.row:
+            return Configurations(self.storage_of_rows / self.row / "configurations")
+        return Configurations.of(self.name, self.settings.target)
 
     @property
     def has_template(self) -> bool:
@@ -51,7 +67,7 @@ def read_project(request: Request) -> Project:
     config = _configuration(request)
     # After pytest has loaded them as plugins.
     from nomad_testkit.plugin.audit_hooks import waivers_of
-    from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings
+    from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings, row_of
     from nomad_testkit.plugin.usage_hooks import mistyped_suites
 
     settings = load_settings(config)
@@ -74,7 +90,8 @@ def read_project(request: Request) -> Project:
         places=replace(places, inputs=frozenset(file.resolve() for file in inputs)),
         recipes=recipes,
         overrides_example=any(hasattr(conftest, "nomad_example") for conftest in conftests),
-        acceptances=acceptances_in(Path.cwd(), settings),
+        acceptances=acceptances_in(Path.cwd(), settings, row_of(config)),
+        row=row_of(config),
         allows_workers=_allows_workers(config, settings),
         mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config), *_misplaced_paths(request)],
     )

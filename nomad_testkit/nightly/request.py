@@ -88,6 +88,11 @@ class Places:
         return self.artifacts / "night.json"
 
     @property
+    def of_rows(self) -> Path:
+        """The directory in which each further example has one for its report and evidence."""
+        return self.artifacts / "examples"
+
+    @property
     def baseline(self) -> Path:
         """The record of tonight's cluster."""
         return self._unless_input("baseline.json")

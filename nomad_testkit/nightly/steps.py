@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from dataclasses import replace
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.baselines import find_baseline
@@ -15,10 +16,10 @@ from nomad_testkit.nightly.keep import commit_night, delete_earlier, locked_name
 from nomad_testkit.nightly.last_configuration import note_versions, with_copy, with_last_configuration
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.outputs import clear_records, clear_verdict, write_files, write_outputs
-from nomad_testkit.nightly.preflight import preflight
-from nomad_testkit.nightly.project import read_project
+from nomad_testkit.nightly.preflight import Plan, preflight
+from nomad_testkit.nightly.project import Project, read_project
 from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.suite_record import suite_record
+from nomad_testkit.nightly.rows import new_row, row_built, row_plan, with_rows
 from nomad_testkit.nightly.suites import run_suites
 from nomad_testkit.nightly.verdict import judge_night, why_no_rollout
 from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
@@ -26,10 +27,10 @@ from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
 
 def run_night(request: Request, progress: Progress) -> Night:
     """Run a night and write its outputs, however it ends. An error or Ctrl-C ends it, and is recorded in its step."""
-    night = Night(Places.without_settings(request))
+    night = Night(request, Places.without_settings(request))
     with ExitStack() as lock:
         try:
-            _run_steps(night, request, lock, progress)
+            _run_steps(night, lock, progress)
         except (TestkitError, KeyboardInterrupt):
             if not (night.failed_steps or night.kept):  # it came between two steps
                 raise
@@ -40,14 +41,38 @@ def run_night(request: Request, progress: Progress) -> Night:
     return night
 
 
-def _run_steps(night: Night, request: Request, lock: ExitStack, progress: Progress) -> None:
+def _run_steps(night: Night, lock: ExitStack, progress: Progress) -> None:
+    project, plan = _preflight(night, lock, progress)
+    with night.step("build"):
+        built = night.built = build(project, plan, progress)
+        with discarded_on_error(project, built, progress):
+            built = night.built = with_rows(with_copy(project, plan, built), night.rows)
+    with ExitStack() as unjudged:
+        unjudged.enter_context(discarded_on_error(project, built, progress))
+        _test(night, progress)
+        for name, row in night.rows.items():
+            assert row.project is not None
+            assert row.plan is not None
+            progress(f"testing the example {name}")
+            with row.step("build"):
+                row.built = with_copy(row.project, row.plan, row_built(row.project, row.plan, built, progress))
+            unjudged.enter_context(discarded_on_error(row.project, replace(row.built, new=()), progress))
+            _test(row, progress)
+    for example in night.examples:
+        _judge(example, progress)
+    _search(night, progress)
+    _keep(night, progress)
+
+
+def _preflight(night: Night, lock: ExitStack, progress: Progress) -> tuple[Project, Plan]:
     def waiting(line: str) -> None:
         night.is_waiting = True
         progress(line)
 
+    suites = night.request.suites
     with night.step("preflight"):
         try:
-            project = night.project = read_project(request)
+            project = night.project = read_project(night.request)
             night.places = project.places
             lock.enter_context(locked_name(project, waiting))
             night.is_waiting = False
@@ -55,36 +80,67 @@ def _run_steps(night: Night, request: Request, lock: ExitStack, progress: Progre
             if not night.is_waiting:
                 clear_verdict(night.places)
         clear_records(night.places)
+        if project.row:  # it would release an AMI that only this example has tested
+            raise UsageError("--nomad-row: a night tests all examples; use it with pytest")
+        if project.settings.more_examples and not project.settings.example:
+            raise UsageError("found nomad_more_examples without a first example; name that in nomad_infrastructure")
         if project.settings.accept_losses:
             night.warnings.append(EVERY_LOSS_WARNING)
-        plan = night.plan = preflight(project, request.suites, progress)
-    with night.step("build"):
-        built = night.built = build(project, plan, progress)
-        with discarded_on_error(project, built, progress):
-            built = night.built = with_copy(project, plan, built)
-    with night.step("baseline"), discarded_on_error(project, built, progress):
-        built = night.built = with_last_configuration(project, plan, built)
-        built = night.built = find_baseline(request, project, plan, built, progress)
-    with night.step("suites"), discarded_on_error(project, built, progress):
-        tested = night.tested = run_suites(request, project, plan, built, progress)
-        report = tested.require_verdict()
-    with night.step("verdict"):
+        plan = night.plan = preflight(project, suites, progress)
+    if set(suites) != {"ami"}:  # which needs no example, and releases nothing
+        night.rows = {line.name: new_row(night, project, line) for line in project.settings.more_examples}
+    for row in night.rows.values():
+        with row.step("preflight"):
+            row.project = read_project(row.request)
+            row.places = row.project.places
+            clear_verdict(row.places)
+            clear_records(row.places)
+            row.plan = row_plan(row.project, plan, suites, progress)
+    return project, plan
+
+
+def _test(example: Night, progress: Progress) -> None:
+    project, plan, built = example.subject
+    with example.step("baseline"):
+        built = example.built = with_last_configuration(project, plan, built)
+        built = example.built = find_baseline(example.request, project, plan, built, progress)
+    with example.step("suites"):
+        example.tested = run_suites(example.request, project, plan, built, progress)
+        example.tested.require_verdict()
+
+
+def _judge(example: Night, progress: Progress) -> None:
+    assert example.tested is not None
+    (project, plan, built), report = example.subject, example.tested.require_verdict()
+    with example.step("verdict"):
         note_versions(project, plan, built)
-        built = night.built = with_differences(project, plan, built, progress)
-        verdict = night.verdict = judge_night(project, plan, built, report)
-        night.no_rollout = why_no_rollout(request, project, plan, built, report)
-        night.is_history_lost = bool(night.no_rollout) and request.expect_last_good and not built.start
-    if not verdict.passed and built.start:
+        built = example.built = with_differences(project, plan, built, progress)
+        example.verdict = judge_night(project, plan, built, report)
+        example.no_rollout = why_no_rollout(example.request, project, plan, built, report)
+        example.is_history_lost = bool(example.no_rollout) and example.request.expect_last_good and not built.start
+
+
+def _search(night: Night, progress: Progress) -> None:
+    """Search for the culprit in the first red example that allows it; the time limit is the whole night's."""
+    for example in night.examples:
+        (project, plan, built), (report, verdict) = example.subject, example.judged
+        if verdict.passed or not built.start:
+            continue
         # The search takes minutes, and a CI job that is killed meanwhile should have its verdict.
         write_files(night)
-        with night.step("culprit"):
-            night.investigation = investigate(request, project, plan, built, report, progress)
+        with example.step("culprit"):
+            example.investigation = investigate(example.request, project, plan, built, report, progress)
+        if example.investigation:
+            return
+
+
+def _keep(night: Night, progress: Progress) -> None:
     with deferred(progress, "the verdict is being stored"), night.step("keep"):
-        if verdict.is_releasable:
-            commit_night(project, built, suite_record(report, verdict.remembered), report.origin.commit, progress)
-        night.kept = what_is_kept(project, built, verdict)
-        if verdict.is_releasable:
+        if night.is_releasable:
+            commit_night(night, progress)
+        night.kept = what_is_kept(night)
+        for example in night.examples if night.is_releasable else ():
             with night.only_warning("the repository's baseline is not updated"):
-                update_own_baseline(project, verdict, progress)
+                update_own_baseline(example, progress)
         with night.only_warning("earlier nights are not all deleted"):
-            delete_earlier(project, built, verdict, progress)
+            delete_earlier(night, progress)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 
 from nomad_testkit.baseline.record import FINDINGS, JOBS, REACH, SUITES, TIMERS, Group, Record, Value
@@ -44,9 +44,23 @@ def suites_in(record: Record) -> Record | None:
     return Record({SUITES: Group({**sections, JOBS: pages})}, results=(*record.results, *jobs))
 
 
-def as_text(suites: Record, inputs: Inputs | None = None) -> str:
-    """Return it for the tags of an AMI, with what git does not know of its configuration."""
-    return json.dumps(numbered({**suites.describe(), "inputs": inputs and asdict(inputs)}), separators=(",", ":"))
+def as_text(suites: Record, inputs: Inputs | None = None, rows: Mapping[str, tuple[str, str]] | None = None) -> str:
+    """Return it for the tags of an AMI, with what git does not know of its configuration.
+
+    `rows` has such a text and the commit for each further example.
+    """
+    facts = {**suites.describe(), "inputs": inputs and asdict(inputs)}
+    facts["rows"] = {name: [json.loads(text), commit] for name, (text, commit) in (rows or {}).items()}
+    return json.dumps(numbered(facts), separators=(",", ":"))
+
+
+def row_in(text: str, name: str) -> tuple[str, str]:
+    """Read one of the rows in the result of `as_text`; both parts are empty without it."""
+    try:
+        facts, commit = json.loads(text)["rows"][name]
+    except (KeyError, TypeError, ValueError):
+        return "", ""
+    return json.dumps(facts), str(commit)
 
 
 def inputs_in(text: str) -> Inputs | None:

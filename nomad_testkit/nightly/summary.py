@@ -31,7 +31,7 @@ SINGLE = "default"
 """The name in the outputs of an AMI that is no part of a set."""
 OF_A_STEP = "nightly::"
 """Begins the id of a failed step among the tests."""
-_COMMAND = "nomad-testkit nightly"
+COMMAND = "nomad-testkit nightly"
 
 
 def report_of(night: Night) -> RunReport:
@@ -81,7 +81,7 @@ def _with_verdict(report: RunReport, verdict: Verdict) -> RunReport:
         return replace(report, failures=failures)
     message = "\n".join(line for one in own for line in (one.cause, accept_command([one])) if line)
     began = report.began + report.seconds
-    test = TestRecord(nodeid, "failed", began, finished=True, headline=own[0].cause, message=message, command=_COMMAND)
+    test = TestRecord(nodeid, "failed", began, finished=True, headline=own[0].cause, message=message, command=COMMAND)
     return replace(report, failures=failures, tests=(*report.tests, test))
 
 
@@ -110,7 +110,7 @@ def _as_test(step: Step, night: Night) -> TestRecord:
         message=redact(message),
         evidence=redact(message) if message != cause else "",
         artifacts=str(night.places.packer_log.parent.absolute()) if has_log else "",
-        command=_COMMAND,
+        command=COMMAND,
     )
 
 
@@ -132,9 +132,11 @@ def _stand_ins(night: Night, report: RunReport) -> list[str]:
 
 def _unused_sources(night: Night) -> list[str]:
     """Report the lines of nomad_sources that no build and no deployment has used."""
-    if not (night.project and night.tested and night.tested.report):
+    reports = [one.tested.report for one in night.examples if one.tested and one.tested.report]
+    if not night.project or night.project.row or len(reports) < len(night.examples):
         return []
-    stated = "\n".join([*night.tested.report.substitutions, *stored_substitutions(night.places.artifacts)])
+    of_sessions = [line for report in reports for line in report.substitutions]
+    stated = "\n".join([*of_sessions, *stored_substitutions(night.places.artifacts)])
     unused = [line for line in source_lines(night.project.settings) if redact(cited(line)) not in stated]
     return [f"the line {line.ami} of nomad_sources was not used tonight" for line in unused]
 
@@ -203,20 +205,21 @@ def outcome_line(night: Night) -> str:
     return f"failed in the step {step.name}: {_as_test(step, night).headline}"
 
 
-def last_lines(night: Night) -> list[str]:
+def last_lines(night: Night, report: RunReport) -> list[str]:
     """Return the end of the terminal's output."""
-    report = report_of(night)
-    lines = [*report.culprit, *report.news, outcome_line(night), *notes(night), f"report: {night.places.report}"]
+    stand_ins = _stand_ins(night, report)
+    other_notes = [note for note in report.notes if note not in stand_ins]
+    lines = [*report.culprit, *report.news, outcome_line(night), *other_notes, f"report: {night.places.report}"]
     if night.places.packer_log.exists():
         lines.append(f"Packer's log: {night.places.packer_log}")
     if night.is_releasable and named_amis(night):
         lines.append(f"var file: {night.places.var_file}")
-    has_culprit = night.investigation is not None and night.investigation.culprits
+    has_culprit = any(one.investigation and one.investigation.culprits for one in night.examples)
     if night.built and night.kept and not (night.passed or has_culprit):
         for name, new in night.built.amis.items():
             if old := night.built.start.amis.get(name):
                 lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
-    lines = [*_stand_ins(night, report), *lines, *closing_lines(report.substitutions)]
+    lines = [*stand_ins, *lines, *closing_lines(report.substitutions)]
     if any(isinstance(step.error, PackerError) for step in night.failed_steps):  # CI shows the end of a log
         lines.remove(outcome_line(night))
         lines.append(outcome_line(night))

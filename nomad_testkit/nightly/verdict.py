@@ -66,6 +66,8 @@ def why_no_rollout(request: Request, project: Project, plan: Plan, built: Built,
     """Return why no rollout was rehearsed; empty if one was, or if none was planned."""
     if "rollout" not in plan.suites:
         return ""
+    if project.row and not built.start:
+        return "no earlier night has passed with this example"
     if request.expect_last_good and not built.start:
         return f"earlier nights of {project.name!r} have passed, but what they kept is lost, as with an evicted cache"
     if not built.start:

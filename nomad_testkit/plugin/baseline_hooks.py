@@ -10,7 +10,7 @@ import pytest
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.session import SETTINGS, is_night
+from nomad_testkit.plugin.session import SETTINGS, is_night, row_of
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import values as read
 
@@ -55,7 +55,8 @@ def acceptances_of(config: pytest.Config) -> list[Accepted]:
     if _ACCEPTANCES not in config.stash:
         settings = config.stash[SETTINGS]
         folder = config.invocation_params.dir
-        config.stash[_ACCEPTANCES] = acceptances_in(folder, settings) if isinstance(settings, Settings) else []
+        found = acceptances_in(folder, settings, row_of(config)) if isinstance(settings, Settings) else []
+        config.stash[_ACCEPTANCES] = found
     return config.stash[_ACCEPTANCES]
 
 

@@ -8,13 +8,14 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
 import pytest
 
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import ExampleError, SettingsError, near_miss
 from nomad_testkit.settings import Settings, table
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
 from nomad_testkit.settings.template_options import with_template_options
@@ -73,6 +74,8 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
     """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
     ini = ini_files_of(config, with_own=with_own)
     settings = ini.settings(_options_of(config), environ)
+    if row := row_of(config):
+        settings = _of_row(settings, row)
     if settings.amis or settings.from_amis:
         from nomad_testkit.amis.sets import with_ami_labels
 
@@ -83,6 +86,24 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
 
         return with_region(with_sensitive(as_stored(settings, Path(settings.example))))
     return settings
+
+
+def row_of(config: pytest.Config) -> str:
+    """Return the name of the further example that a night's session tests; empty for any other session."""
+    return str(config.getoption("nomad_row", ""))
+
+
+def _of_row(settings: Settings, name: str) -> Settings:
+    """The night gives the directory as an option, since it may be an earlier version of the line's."""
+    from nomad_testkit.provision.terraform.settings import settings_of_line
+
+    lines = {line.name: line for line in settings.more_examples}
+    if name not in lines:
+        raise SettingsError(f"--nomad-row: nomad_more_examples has no line {name}; {near_miss(name, lines)}")
+    try:
+        return replace(settings_of_line(settings, lines[name]), example=settings.example)
+    except ExampleError as error:
+        raise SettingsError(f"{settings.source('more_examples')}: {error}") from error
 
 
 def _options_of(config: pytest.Config) -> dict[str, Any]:

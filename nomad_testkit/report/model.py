@@ -171,6 +171,19 @@ class Origin:
 
 
 @dataclass(frozen=True)
+class ExampleRow:
+    """One of the examples of a night."""
+
+    name: str
+    infrastructure: str
+    outcome: Literal["passed", "failed", "not judged"]
+    cause: str
+    seconds: float
+    report: str
+    """The path of its page; empty without one."""
+
+
+@dataclass(frozen=True)
 class RunReport:
     """One run of tests."""
 
@@ -205,6 +218,8 @@ class RunReport:
     """Those of a night's verdict; None outside a night."""
     differences: tuple[str, ...] = ()
     """All that has changed since the last good night, and does not fail."""
+    examples: tuple[ExampleRow, ...] = ()
+    """Those of a night with several; the first is the one of this report."""
 
     def count(self, *outcomes: Outcome) -> int:
         """Return the number of tests with these outcomes."""

@@ -101,6 +101,7 @@ def render(report: RunReport, folder: Path) -> str:
         host_names=host_names,
         verdict=verdict(report),
         files=lambda place: evidence_files(Path(place), folder) if place else None,
+        href=lambda path: _link(Path(path), folder),
         linked=linked,
         places=places,
         hosts=names,
@@ -144,6 +145,10 @@ def verdict(report: RunReport) -> Verdict:
     if report.outcome == "interrupted":
         after = f"Interrupted after {tests}" if total else "Interrupted before the first test ended"
         return Verdict("amber", "warn", "Interrupted", after + (f", {bad} of them failed" if bad else ""))
+    if report.examples and report.outcome == "passed":
+        return Verdict("green", "pass", "Green", f"All {len(report.examples)} examples passed")
+    if red := sum(row.outcome == "failed" for row in report.examples):
+        return Verdict("red", "fail", "Red", f"{red} of {len(report.examples)} examples failed")
     if report.outcome == "failed":
         problems = len(report.problems)
         counted = "The test failed" if total == 1 else f"{bad} of {tests} failed"
@@ -252,14 +257,15 @@ class Evidence:
 def evidence_files(place: Path, folder: Path) -> Evidence:
     """List a folder of evidence, with links relative to the page's folder."""
 
-    def link(path: Path) -> str:
-        # The dots keep a name from looking like the scheme of a URL.
-        relative = os.path.relpath(path, folder)
-        return quote(relative if relative.startswith("..") else f"./{relative}")
-
     paths = sorted(path for path in place.rglob("*") if path.is_file()) if place.is_dir() else []
-    files = tuple((str(path.relative_to(place)), link(path)) for path in paths[:_MOST_FILES])
-    return Evidence(os.path.relpath(place, folder), link(place) + "/", files, max(0, len(paths) - _MOST_FILES))
+    files = tuple((str(path.relative_to(place)), _link(path, folder)) for path in paths[:_MOST_FILES])
+    return Evidence(os.path.relpath(place, folder), _link(place, folder) + "/", files, max(0, len(paths) - _MOST_FILES))
+
+
+def _link(path: Path, folder: Path) -> str:
+    # The dots keep a name from looking like the scheme of a URL.
+    relative = os.path.relpath(path, folder)
+    return quote(relative if relative.startswith("..") else f"./{relative}")
 
 
 @cache

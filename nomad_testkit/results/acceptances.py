@@ -21,6 +21,8 @@ class Accepted:
     until: date | None = None
     """The last day on which it applies."""
     subject: str = ""
+    example: str = ""
+    """The name of the further example that it is for; empty for the first."""
 
     def is_expired(self, today: date) -> bool:
         """Return whether its last day has passed."""

@@ -22,6 +22,7 @@ _HEADER = "# Failures that do not stop a release. `nomad-testkit accept` adds en
 _KEYS = {
     "id": (str, "a string"),
     "subject": (str, "a string"),
+    "example": (str, "a name of nomad_more_examples"),
     "values": (list, "a list of strings"),
     "reason": (str, "a string"),
     "until": (date, "a date without quotes, such as 2030-12-31"),
@@ -35,10 +36,11 @@ def accepted_file(folder: Path) -> Path:
     return (ini.parent if ini else folder) / NAME
 
 
-def acceptances_in(folder: Path, settings: Settings) -> list[Accepted]:
-    """Return what a project accepts. Raise UsageError."""
+def acceptances_in(folder: Path, settings: Settings, example: str = "") -> list[Accepted]:
+    """Return what a project accepts for one of its examples. Raise UsageError."""
     # The file is about the clusters of nights, and must not silence the audit of production.
     found = [] if settings.attach else read_accepted(accepted_file(folder))
+    found = [one for one in found if one.example == example]
     return [*found, EVERY_LOSS] if settings.accept_losses else found
 
 
@@ -53,8 +55,8 @@ def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
         with locked_folder(file.parent, f"another writer of {file}"):
             is_new = not file.exists()
             text = _text_of(file) or _HEADER
-            known = {(one.id, one.values, one.until) for one in _parse(text, file)}
-            added = [one for one in acceptances if (one.id, one.values, one.until) not in known]
+            known = {(one.id, one.example, one.values, one.until) for one in _parse(text, file)}
+            added = [one for one in acceptances if (one.id, one.example, one.values, one.until) not in known]
             if not added:
                 return []
             newline = "\r\n" if "\r\n" in text else "\n"
@@ -105,11 +107,13 @@ def _entry(entry: Mapping[str, Any], place: str) -> Accepted:
     # A reviewer reads the subject, so it has to be what is matched.
     if entry["id"] != (right := id_of(entry["id"].partition("-")[0], entry["subject"])):
         raise UsageError(f"{place}: found the id {entry['id']}, expected {right} for its subject")
-    return Accepted(entry["id"], tuple(entry["values"]), entry["reason"], entry.get("until"), entry["subject"])
+    return Accepted(**{**entry, "values": tuple(entry["values"])})
 
 
 def _lines(one: Accepted) -> list[str]:
     lines = ["", "[[accepted]]", f"id = {_quoted(one.id)}", f"subject = {_quoted(one.subject)}"]
+    if one.example:
+        lines.append(f"example = {_quoted(one.example)}")
     lines += ["values = [", *(f"    {_quoted(value)}," for value in one.values or ()), "]"]
     lines.append(f"reason = {_quoted(one.reason)}")
     if one.until:
