@@ -15,6 +15,7 @@ from itertools import cycle, islice
 from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
 
 from nomad_testkit.agents.agent import healthy_drivers
+from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.errors import AgentApiError, UsageError, near_miss
 from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs import probe_image
@@ -125,7 +126,18 @@ class Probe:
 
 def submit(cluster: JobCluster, spec: Json, **how: Any) -> AbstractContextManager[Job]:
     """Run any probe job for the duration of a `with` block; `how` is for `Cluster.submitted`."""
+    containers = [task for group in spec["TaskGroups"] for task in group["Tasks"] if task["Driver"] == "docker"]
+    # Such a Nomad moves a running container into its cgroup. With cgroups v1, an embedded host may move only root's.
+    if containers and cluster.has("dedicated") and has_client_before(cluster, "1.7.0"):
+        for task in containers:
+            task.setdefault("User", "0")
     return cluster.submitted(json.dumps(spec), **how)
+
+
+def has_client_before(cluster: JobCluster, version: str) -> bool:
+    """Return whether a client runs an older Nomad. Raises AgentApiError."""
+    versions = {str(node.get("Version") or version) for node in cluster.nomad.get("/v1/nodes", stale="")}
+    return any(is_newer(version, re.split("[-+]", one)[0]) for one in versions)
 
 
 def pinned_job(cluster: JobCluster, kind: Kind, probes: Sequence[Probe]) -> AbstractContextManager[Job]:

@@ -32,6 +32,7 @@ def node(name: str, *drivers: str, **facts: Any) -> Json:
 def spec_for(*nodes: Json, kind: Any = "http", agents: tuple[str, ...] = ("nomad",), **options: Any) -> Json:
     cluster: Any = SimpleNamespace(
         agents=agents,
+        has=lambda *needs: needs == ("dedicated",),
         nomad=SimpleNamespace(get=lambda path, **query: nodes),
         submitted=lambda text, **how: nullcontext(SimpleNamespace(spec=json.loads(text))),
     )
@@ -61,6 +62,12 @@ def test_each_client_gets_one_of_its_drivers(nodes: list[Json], groups: dict[str
         for group in spec_for(*nodes, count=None)["TaskGroups"]
     }
     assert found == groups
+
+
+@pytest.mark.parametrize(("version", "user"), [("1.6.1+ent", "0"), ("1.7.0-rc.1", None)])
+def test_a_container_runs_as_root_only_for_an_old_nomad(version: str, user: str | None) -> None:
+    (group,) = spec_for(node("a", "docker", Version=version))["TaskGroups"]
+    assert group["Tasks"][0].get("User") == user
 
 
 @pytest.mark.parametrize(("pool", "expected"), [("gpu", "gpu"), ("default", "all")])
