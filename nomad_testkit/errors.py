@@ -338,10 +338,15 @@ def first_sentence(text: str) -> str:
 
     >>> first_sentence("tofu refuses it; its output:\\nValidating...\\nError: Invalid data source")
     'tofu refuses it; its output: Error: Invalid data source'
+    >>> first_sentence("1 error occurred:\\n* group a: 1 error occurred:\\n* no such driver")
+    '1 error occurred: * no such driver'
     """
     first, *rest = [" ".join(line.split()) for line in text.splitlines() if line.strip()] or [""]
     if first.endswith(":") and rest:
-        return f"{first} {next((line for line in rest if 'error' in line.lower()), rest[0]).lstrip('│|- ')}"
+        at = next((number for number, line in enumerate(rest) if "error" in line.lower()), 0)
+        # Go's lists of errors nest, and only the innermost has the cause.
+        inner = next((line for line in rest[at:] if not line.endswith(" occurred:")), rest[at])
+        return f"{first} {inner.lstrip('│|- ')}"
     return first
 
 
