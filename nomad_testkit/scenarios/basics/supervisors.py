@@ -138,7 +138,8 @@ class Supervised:
             why = f"systemd would start it again only after {delay:g} s (RestartSec)"
             if tolerated:
                 why += f", and the servers give up its tasks within {tolerated:g} s"
-            return [Broken(why, Cause("agent-restarted-late", self.agent, remedy=remedies.for_delay(unit)))]
+            cause = Cause("agent-not-restarted", f"{self.agent}: RestartSec", remedy=remedies.for_delay(unit))
+            return [Broken(why, cause)]
         return [] if self.host.survey()[self.agent].pid else Pending("it has no new process")
 
     def _given_up(self) -> str:
