@@ -34,7 +34,7 @@ from nomad_testkit.checks import (
     UnitsActive,
 )
 from nomad_testkit.checks.entry import EntryAnswers
-from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, probe_clients, probe_job
+from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, has_client_before, probe_clients, probe_job
 from nomad_testkit.plugin.audit_hooks import warn_of
 from nomad_testkit.scenarios.actions import (
     require_enabled_drivers,
@@ -181,10 +181,15 @@ def _outcome(job: Job) -> BatchCompleted | AllocationsRunning:
 @pytest.mark.nomad_needs("nomad")
 def test_services_run_on_every_client(nomad_cluster: Cluster) -> None:
     """One service is registered by Nomad itself, and one in Consul if the cluster has it."""
+    providers = [
+        one for one in nomad_cluster.agents if one == "consul" or not has_client_before(nomad_cluster, "1.4.0")
+    ]
+    if not providers:
+        pytest.skip("needs Consul, or Nomad 1.4, whose own services have checks")
     with ExitStack() as stack:
         jobs = [
             stack.enter_context(probe_job(nomad_cluster, "http", count=None, provider=agent, stop_within=STARTS))
-            for agent in nomad_cluster.agents
+            for agent in providers
         ]
         for job in jobs:
             nomad_cluster.require(
