@@ -42,7 +42,7 @@ _VAR_FILES, _STATES = "var-files", "workspaces"
 _OVERRIDE = "zzz_nomad_testkit_override.tf"
 """Terraform merges override files in the order of their names."""
 _LEFT_OUT = (".terraform", "terraform.tfstate*", ".terraform.tfstate.lock.info", "*.tfplan", ".git", "__pycache__")
-_CACHES = (".tox", ".mypy_cache", ".terragrunt-cache", "nomad-artifacts")
+_CACHES = (".tox", ".mypy_cache", ".pytest_cache", ".terragrunt-cache", "nomad-artifacts")
 _OTHER_VERSION = re.compile(r"Error: (Unsupported (argument|block type|attribute)|Invalid (data source|resource type))")
 _UNSUPPORTED = re.compile(r"StatusCode: 501|status code: 501|NotImplemented")
 _MOST_BYTES = 256 * 2**20

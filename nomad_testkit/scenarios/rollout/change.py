@@ -154,6 +154,7 @@ class Change:
                 var_files=after.var_file,
                 provider_version=after.provider_version,
                 is_whole=True,
+                remote_states=after.remote_states,
             )
         return Upgrade(cluster, inputs, self._retired_amis, _why_too_small(cluster))
 
