@@ -221,7 +221,9 @@ class StandInResponses(Ec2Requests):
         self.params["ExecutableUsers"] = [user for user in users if not user.startswith(NAME_REGEX)]
         by_id = self._get_param("ImageIds", [])
         lookup = Lookup.of_request(self._get_param("Owners", []), filters, by_id, patterns)
-        if answer := backend.answer(lookup):
+        # Terraform's provider drops an image that has another id than it has asked for.
+        keeps_id = by_id and not build_of(_user_agent())
+        if not keeps_id and (answer := backend.answer(lookup)):
             return ActionResult({"Images": [answer]})
         named = [backend.resolved(image_id) for image_id in by_id or filters.get("image-id", ())]
         if any(isinstance(image_id, ForeignImageId) for image_id in named):

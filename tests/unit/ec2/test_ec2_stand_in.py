@@ -10,6 +10,7 @@ from botocore.config import Config
 from source_lab import target_of
 
 from nomad_testkit.audit.facts import Cloud
+from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.stand_in import NAME_REGEX, REPLACED, StandIn
 
@@ -81,6 +82,14 @@ def test_the_same_foreign_id_boots_the_image_of_each_run(lab: Lab, way: str) -> 
         )
     assert [spec.image_id for spec in lab.machines.specs.values()] == [AMI, OTHER]
     assert {lab.instance(instance_id)["ImageId"] for instance_id in lab.machines.specs} == {FOREIGN}
+
+
+def test_a_mapped_id_is_described_under_that_id(lab: Lab) -> None:
+    product = StandIn(AMI, "run").product
+    target_of(lab).ec2.answer_lookup(product, Lookup(image_id=FOREIGN), OTHER, "")
+    ec2 = lab.client("ec2", config=Config(user_agent_extra=product, proxies={}))
+    (image,) = ec2.describe_images(ImageIds=[FOREIGN])["Images"]
+    assert (image["ImageId"], image["ImageLocation"].endswith(OTHER)) == (FOREIGN, True)
 
 
 def test_a_foreign_id_exists_for_the_audit_while_a_host_has_it(lab: Lab) -> None:
