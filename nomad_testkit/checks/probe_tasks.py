@@ -115,6 +115,9 @@ def task_state(
 ) -> Verdict | NotLookedAt:
     """Return whether the newest of a probe's allocations is ``running`` or ``complete``; Ok has its id."""
     wanted = [one for one in allocations if one.desired == "run"]
+    failed = [one for one in allocations if one.status == "failed"]
+    if len(failed) > 1 and all(one.status != goal for one in wanted):
+        wanted = failed  # Nomad may replace each so quickly that the newest is always pending
     if not wanted:
         return _without_scheduler(cluster, job) or Pending("it is not placed")
     newest = max(wanted, key=lambda one: one.created)
