@@ -322,7 +322,7 @@ def dns_broken(host: HostFacts) -> Iterator[str]:
 @rule(
     "consul-dns-not-forwarded",
     "error",
-    remedy="Forward Consul's domain to its agent, as setup-systemd-resolved does.",
+    remedy="Forward Consul's domain to its agent, as setup-systemd-resolved does; with ACLs, give DNS a token.",
     proof="A lookup by the host's resolver fails although a forwarder for the domain is configured.",
 )
 def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text]:
@@ -336,7 +336,10 @@ def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text]:
     visible = () if isinstance(consul.tokenless, NotChecked) else consul.tokenless.services
     if forwarder:
         doubt = "that other names fail; the ACLs hide this one" if visible and "consul" not in visible else ""
-        yield unless(doubt, f"{name} does not resolve, although {forwarder[1]} forwards .{domain}")
+        found = f"{name} does not resolve, although {forwarder[1]} forwards .{domain}"
+        if not (visible or isinstance(consul.tokenless, NotChecked)):
+            found += ": the ACLs hide all services from a request without a token"
+        yield unless(doubt, found)
     elif "nomad_clients" in host.roles:
         yield Suspicion(f"{name} does not resolve", "that tasks use such names; no forwarder is configured")
 
