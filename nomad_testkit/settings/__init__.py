@@ -561,7 +561,7 @@ class Settings:
         for name, texts in line.settings.items():
             if isinstance(values[name], Mapping) and all(texts):  # an empty text drops what is inherited
                 values[name] = {**getattr(inherited, name), **values[name]}
-        return replace(inherited, **values, more_examples=(), sources={**self.sources, **own.sources})
+        return replace(inherited, **values, sources={**self.sources, **own.sources})
 
     def source(self, name: str) -> str:
         """Return the source of a value; a variable of the example is named like ``var num_clients``."""

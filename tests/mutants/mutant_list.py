@@ -387,6 +387,18 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("with_last_configuration", "tagged and inputs_in(tagged.results)", "None"),
     ],
     ("nightly/culprit/of_hunks.py", "culprit_hunks"): [("HunkSearch.run", "needs.with_needed(some)", "some")],
+    ("nightly/night.py", "cli_examples"): [("Night.passed", "all(", "any(")],
+    ("nightly/rows.py", "cli_examples"): [
+        ("_of_row", "results=results, commit=commit", 'results="", commit=""'),
+        ("with_rows", "for name in names", "for name in ()"),
+    ],
+    ("results/accepted_file.py", "cli_examples"): [("acceptances_in", "one.example == example", "True")],
+    ("provision/terraform/config/dependencies.py", "terraform_copy"): [("_direct", "if module.parent:", "if False:")],
+    ("provision/terraform/guards/preflight.py", "terraform_copy"): [("_real_states", "not values.embedded", "False")],
+    ("onboarding/repository/var_files.py", "cli_init_inputs"): [
+        ("choose_var_files", " if not _is_ignored(file)", ""),
+        ("choose_var_files", "== Environment.UNKNOWN", "!= Environment.SMALL"),
+    ],
     ("nightly/baselines.py", "cli_gate"): [("find_baseline", " or _in_tags(built)", "")],
     ("nightly/keep.py", "cli_gate"): [("locked_name", "bool(settings.ami or settings.amis)", "True")],
     ("nightly/culprit/symptom.py", "culprit_inquiry"): [("keys_of", "one.kind in _BY_VALUE", "False")],

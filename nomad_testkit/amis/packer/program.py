@@ -209,12 +209,12 @@ def validate(binary: Binary, template: Template, environment: Mapping[str, str])
 @contextlib.contextmanager
 def _with_suffixes(template: Template) -> Iterator[Template]:
     """Yield a template whose var files have the suffixes by which Packer tells their syntax."""
-    with scratch_folder() as folder:
+    with contextlib.ExitStack() as stack:
         files = list(template.var_files)
         for number, file in enumerate(files):
             if file.suffix not in (".hcl", ".json") and file.is_file():
                 suffix = "json" if var_files.is_json(file, var_files.read_text(file)) else "hcl"
-                files[number] = folder / f"{number}-{file.name}.{suffix}"
+                files[number] = stack.enter_context(scratch_folder()) / f"{file.name}.{suffix}"
                 files[number].symlink_to(file.absolute())
         yield replace(template, var_files=files)
 
