@@ -80,7 +80,8 @@ def table_lines(rows: Sequence[ExampleRow]) -> list[str]:
     lines = []
     for row in rows:
         cause = textwrap.shorten(row.cause, _WIDTH, placeholder=" ...")
-        lines.append(f"example {row.name:{width}}  {row.outcome} in {format_duration(row.seconds)}  {cause}".rstrip())
+        took = f" in {format_duration(row.seconds)}" if row.report else ""
+        lines.append(f"example {row.name:{width}}  {row.outcome}{took}  {cause}".rstrip())
     return lines
 
 

@@ -63,7 +63,7 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
 
     example = chosen_example(settings, TOPOLOGIES[DEFAULT])
     # Who asks for the suite `ami` without a template gets the bundled one, as from pytest.
-    if not project.has_template and "ami" not in suites and _chooses_its_images(example, settings):
+    if not project.has_template and "ami" not in suites and chooses_its_images(example, settings):
         recipes = {}
     topology = mark_for(example) if example.security.lacking else "encrypted"
     fitting = ["rollout", "compare", "audit", topology, *own, "basics", "reboot"]
@@ -83,7 +83,7 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     return plan
 
 
-def _chooses_its_images(example: Example, settings: Settings) -> bool:
+def chooses_its_images(example: Example, settings: Settings) -> bool:
     """Return whether a Terraform configuration needs no AMI from the night: it has a value or a lookup for each."""
     if not isinstance(example, TerraformExample):
         return False

@@ -10,6 +10,7 @@ from functools import cached_property, partial
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.nightly.preflight import chooses_its_images
 from nomad_testkit.onboarding.repository.clusters import count_hosts, is_a_cluster
 from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.onboarding.repository.stacks import find_root, read_states
@@ -23,6 +24,7 @@ from nomad_testkit.onboarding.repository.var_files import (
 from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.settings import Settings
 from nomad_testkit.settings.root_lines import line_of
 
 
@@ -50,6 +52,13 @@ class FoundRoot:
     def chosen(self) -> list[Path]:
         """Those that a night gets."""
         return choose_var_files(self.var_files, self.folder, self.declared)
+
+    @property
+    def needs_an_ami(self) -> bool:
+        """Whether a night has to build one for it."""
+        with suppress(TestkitError, OSError):
+            return not chooses_its_images(TerraformExample.of(self.folder, self.chosen), Settings())
+        return False
 
     @cached_property
     def lower(self) -> dict[str, FoundRoot]:

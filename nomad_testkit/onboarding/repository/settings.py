@@ -47,10 +47,10 @@ class RepositorySettings:
         else:
             found.notes.append("found no Terraform for AWS: only the AMI is tested until you set nomad_infrastructure")
         if not templates:
-            found.notes.append(
-                "found no Packer template for AWS: nothing is built, and the hosts boot the image that the "
-                "configuration asks for, until you set nomad_template"
-            )
+            instead = "nothing is built, and the hosts boot the image that the configuration asks for"
+            if FoundRoot(clusters[0], root).needs_an_ami:
+                instead = "the configuration needs an AMI, so a night builds the bundled template"
+            found.notes.append(f"found no Packer template for AWS: {instead}, until you set nomad_template")
         elif roles := find_roles(templates, next(iter(clusters), None), root):
             found._add_roles(roles, templates)
         else:

@@ -24,8 +24,8 @@ PACKER = re.compile(r".*\.pkrvars?\.(hcl|json)")
 
 _BESIDE = ("env", "envs", "environments", "vars", "tfvars", "config")
 """The directories next to a configuration in which teams keep its variables."""
-_NO_VALUES = re.compile(r".*\.(tf|tofu)(\.json)?|.*\.(md|sh|py|ya?ml|tfstate|backup)|.*backend.*|\..*")
-_EXAMPLE = {"example", "examples", "sample", "template", "tmpl", "tpl", "dist", "skel", "orig", "bak"}
+_NO_VALUES = re.compile(r".*\.(tf|tofu)(\.json)?|.*\.(md|sh|py|ya?ml|tfstate|backup|bak|orig)|.*backend.*|\..*")
+_EXAMPLE = {"example", "examples", "sample", "template", "tmpl", "tpl", "dist", "skel"}
 _COMMON = {"common", "shared", "global", "globals", "default", "defaults", "base"}
 _KEY = re.compile(r"""(?m)(?:^|[{,])[ \t]*"?([\w-]+)"?[ \t]*[=:]""")
 

@@ -59,6 +59,13 @@ def test_a_file_of_values_is_known_by_its_keys(key, code, files, chosen):
     assert setting(key) == [f"./{name}" for name in chosen]
 
 
+@pytest.mark.parametrize(
+    ("default", "note"), [("", "builds the bundled template"), ('default = "a"', "nothing is built")]
+)
+def test_it_says_whether_a_night_builds(default, note):
+    assert note in init({"main": HOSTS.replace("{}", f"{{ {default} }}")})["notes"][0]
+
+
 def test_values_may_be_named_like_a_template():
     init({"p/a.pkr.hcl": PACKER + VARIABLES, "p/variables.pkr.hcl": 'team = "a"'})
     assert setting("template") + setting("template_var_file") == ["./p/a.pkr.hcl", "./p/variables.pkr.hcl"]
