@@ -61,7 +61,8 @@ def every_check() -> Iterator[type[Check[Any]]]:
 
 
 def made(kind: type[Check[Any]]) -> Check[Any]:
-    names = [one.name for one in fields(cast("Any", kind)) if one.name not in ("without", "output", "autoscaled")]
+    optional = ("without", "output", "autoscaled", "besides")
+    names = [one.name for one in fields(cast("Any", kind)) if one.name not in optional]
     return kind(**{name: VALUES[name] for name in names})
 
 
