@@ -387,6 +387,9 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("with_last_configuration", "tagged and inputs_in(tagged.results)", "None"),
     ],
     ("nightly/culprit/of_hunks.py", "culprit_hunks"): [("HunkSearch.run", "needs.with_needed(some)", "some")],
+    ("checks/probe_tasks.py", "probe_replacements"): [("task_state", "len(failed) > 1", "False")],
+    ("jobs/probes.py", "probe_jobs"): [("submit", "if containers and", "if False and")],
+    ("ec2/api/image_stand_in.py", "ec2_stand_in"): [("StandInResponses.describe_images", "not keeps_id and ", "")],
     ("nightly/night.py", "cli_examples"): [("Night.passed", "all(", "any(")],
     ("nightly/rows.py", "cli_examples"): [
         ("_of_row", "results=results, commit=commit", 'results="", commit=""'),
