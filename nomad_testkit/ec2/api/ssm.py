@@ -20,6 +20,7 @@ from moto.ssm.models import Command, Parameter, ParameterDict, ssm_backends
 from moto.ssm.responses import SimpleSystemManagerResponse
 
 from nomad_testkit.downloads.source_images.lookup import Lookup
+from nomad_testkit.ec2.api.image_stand_in import StandIns
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.ssh import CommandResult
 
@@ -96,8 +97,8 @@ class CloudParameters(ParameterDict):
         if not name or name.startswith(_PREFIX) or super().__contains__(name):
             return None
         ec2: Any = ec2_backends[self.account_id][self.region_name]
-        image_id: str | None = ec2.own_parameter(name)
-        return image_id
+        # A plain mock of the same process gets this class too.
+        return ec2.own_parameter(name) if isinstance(ec2, StandIns) else None
 
     def _image(self, name: str) -> str | None:
         """Return the AMI of a public parameter for the current request; other runs and builds get other images."""

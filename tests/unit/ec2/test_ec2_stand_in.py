@@ -92,6 +92,14 @@ def test_a_mapped_id_is_described_under_that_id(lab: Lab) -> None:
     assert (image["ImageId"], image["ImageLocation"].endswith(OTHER)) == (FOREIGN, True)
 
 
+def test_a_mapped_parameter_exists_only_for_its_run(lab: Lab) -> None:
+    product = StandIn(AMI, "run").product
+    target_of(lab).ec2.answer_lookup(product, Lookup(parameter="/corp/base"), OTHER, "")
+    ssm = lab.client("ssm", config=Config(user_agent_extra=product, proxies={}))
+    assert ssm.get_parameter(Name="/corp/base")["Parameter"]["Value"] == OTHER
+    refused("ParameterNotFound", lab.client("ssm").get_parameter, Name="/corp/base")
+
+
 def test_a_foreign_id_exists_for_the_audit_while_a_host_has_it(lab: Lab) -> None:
     stand_in = Config(user_agent_extra=StandIn(AMI, "run").product, proxies={})
     assert not Cloud(lab.client).has_image(FOREIGN)
