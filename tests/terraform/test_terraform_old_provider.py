@@ -97,6 +97,7 @@ class LabEc2(EmbeddedEc2):
         self.lab, self.state_dir = lab, folder
         self.region, self.endpoint_url, self.credentials = REGION, f"http://{API}", CREDENTIALS
         self._clients, self._making = {}, threading.Lock()
+        self._operations = ()
 
     def certificate(self) -> str:
         return self.lab.ca.cert_pem
