@@ -43,6 +43,7 @@ _OTHER_SETTINGS = [setting.name for setting in table() if setting.name not in (*
     "(default: 10m, and 0 on AWS). Environment: NIGHTLY_CULPRIT_TIME.",
 )
 @settings_options(*_OTHER_SETTINGS)
+@click.option("-v", "--verbose", is_flag=True, help="Show pytest's output, which is otherwise only in pytest.log.")
 @json_option
 def nightly(
     pytest_options: tuple[str, ...],
@@ -51,6 +52,7 @@ def nightly(
     as_json: bool,
     expect_last_good: bool = False,
     culprit_seconds: float | None = None,
+    verbose: bool = False,
     **given: Any,
 ) -> None:
     """Build the project's AMIs, test them, compare their cluster with the last good night's, and write one verdict.
@@ -66,7 +68,7 @@ def nightly(
     from nomad_testkit.nightly.request import Request
     from nomad_testkit.nightly.steps import run_night
 
-    request = Request(name, suites, given, pytest_options, expect_last_good, as_json, culprit_seconds)
+    request = Request(name, suites, given, pytest_options, expect_last_good, as_json, culprit_seconds, verbose)
     night = run_night(request, say)
     errors = [step.error for step in night.failed_steps if isinstance(step.error, TestkitError)]
     for error in errors:

@@ -8,12 +8,12 @@ from pathlib import Path
 
 from nomad_testkit.baseline.record import Record, read_file, read_record, recorded_name, write_record
 from nomad_testkit.baseline.wording import checksum
-from nomad_testkit.events import Progress
 from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.screen import Screen
 from nomad_testkit.nightly.suite_record import from_text, suite_record, suites_in, with_suites
 from nomad_testkit.nightly.suites import record_start
 from nomad_testkit.report.causes import causes
@@ -83,7 +83,7 @@ def own_file(project: Project) -> Path | None:
     return file
 
 
-def find_baseline(request: Request, project: Project, plan: Plan, built: Built, progress: Progress) -> Built:
+def find_baseline(request: Request, project: Project, plan: Plan, built: Built, screen: Screen) -> Built:
     """Return `built` with the record that tonight is compared with, or with the reason why there is none."""
     start = built.start
     # Without a start, given AMIs may be those of the last good night themselves.
@@ -107,8 +107,8 @@ def find_baseline(request: Request, project: Project, plan: Plan, built: Built, 
         return replace(built, no_baseline="there is no last good night")
     if "compare" not in plan.suites:
         return built
-    progress(f"recording {subject} first: there is no baseline of it")
-    return _recorded(request, project, plan, built)
+    screen.step("baseline", f"recording {subject} first: there is no baseline of it")
+    return _recorded(request, project, plan, built, screen)
 
 
 def start_subject(start: Start) -> str:
@@ -131,12 +131,12 @@ def _as_reviewed(reviewed: Record, remembered: Record | None) -> Record | None:
     return in_file or remembered
 
 
-def _recorded(request: Request, project: Project, plan: Plan, built: Built) -> Built:
+def _recorded(request: Request, project: Project, plan: Plan, built: Built, screen: Screen) -> Built:
     """Deploy the old version and record it. Its suites run too, unless their results are known."""
     subject, made = start_subject(built.start), project.places.old_baseline
     whole = ["compare"] if built.remembered else [suite for suite in plan.whole if suite not in _NOT_REPEATED]
     chosen = [suite for suite in whole if suite in plan.suites] or ["compare"]
-    tested = record_start(request, project, replace(plan, suites=chosen, whole=whole), built, made)
+    tested = record_start(request, project, replace(plan, suites=chosen, whole=whole), built, made, screen)
     if tested.interrupted:
         raise KeyboardInterrupt
     if not (made.exists() and tested.report):

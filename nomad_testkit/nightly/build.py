@@ -14,6 +14,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.screen import Screen
 from nomad_testkit.nightly.untracked import changed_untracked
 from nomad_testkit.results.result import Result
 from nomad_testkit.runs.substituted import store_substitutions
@@ -69,12 +70,13 @@ class Built:
     """How what tonight is compared with differs from what a reader would expect."""
 
 
-def build(project: Project, plan: Plan, progress: Progress) -> Built:
+def build(project: Project, plan: Plan, screen: Screen) -> Built:
     """Build every AMI of a plan, or none. Raise TestkitError."""
     settings, night = project.settings, secrets.token_hex(6)
+    progress = screen.detail
     if plan.boots_vendor_images:
         assert plan.example is not None
-        progress("no build: there is no nomad_template, so the hosts boot the images that the configuration asks for")
+        screen.step("build", "no build: without nomad_template, the hosts boot the configuration's own images")
         configurations = project.configurations
         start, notes = _given_start(project), []
         if not start and (stored := configurations.last_good()):
@@ -89,7 +91,7 @@ def build(project: Project, plan: Plan, progress: Progress) -> Built:
     good = {ami.role: ami.ami_id for ami in last_good(earlier)}
     start = _given_start(project) or Start({} if good == plan.given else good)
     if plan.given:
-        progress(f"no build: {', '.join(plan.given.values())} is given")
+        screen.step("build", f"no build: {', '.join(plan.given.values())} is given")
         return Built(plan.given, start, earlier=earlier)
 
     # A build validates its own template, which is too late for all but the first.
@@ -99,8 +101,7 @@ def build(project: Project, plan: Plan, progress: Progress) -> Built:
     built = Built({}, start, new, earlier)
     with discarded_on_error(project, built, progress), collected() as substituted:
         for role, recipe in plan.recipes.items():
-            if role:
-                progress(f"building the AMI {role}")
+            screen.step("build", f"building the AMI {role}".strip())
             try:
                 new.append(store.build(recipe.built, role=role, night=night))
             finally:  # the report of a failed build needs them most

@@ -78,9 +78,14 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
         check_ami_set(example, settings, recipes)
     # The variables that will get tonight's AMIs are not missing.
     refuse_undeployable(example, replace(settings, ami=_NOT_BUILT_YET) if recipes else settings)
-    if list(plan.suites) != ["ami"]:
-        return replace(plan, versions=validate_example(example, settings, progress))
     return plan
+
+
+def validated(project: Project, plan: Plan, progress: Progress) -> Plan:
+    """Let Terraform validate a plan's example, and add the versions that it has chosen. Raise TestkitError."""
+    if plan.example is None or list(plan.suites) == ["ami"]:
+        return plan
+    return replace(plan, versions=validate_example(plan.example, project.settings, progress))
 
 
 def chooses_its_images(example: Example, settings: Settings) -> bool:

@@ -42,6 +42,10 @@ class Project:
     acceptances: Sequence[Accepted] = ()
     row: str = ""
     """The name of the further example that these settings are for; empty for the first."""
+    needs_terminal: bool = False
+    """Whether pytest may wait for the user, or was told to print at once."""
+    ini_files: Sequence[Path] = ()
+    conftests: Sequence[Path] = ()
 
     @property
     def storage_of_rows(self) -> Path:
@@ -92,6 +96,9 @@ def read_project(request: Request) -> Project:
         overrides_example=any(hasattr(conftest, "nomad_example") for conftest in conftests),
         acceptances=acceptances_in(Path.cwd(), settings, row_of(config)),
         row=row_of(config),
+        needs_terminal=_needs_terminal(config, settings),
+        ini_files=[file for file in ini_files_of(config).files if file.is_file()],
+        conftests=[Path(conftest.__file__) for conftest in conftests],
         allows_workers=_allows_workers(config, settings),
         mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config), *_misplaced_paths(request)],
     )
@@ -140,6 +147,9 @@ def _allows_workers(config: Any, settings: Settings) -> bool:
         return False
     if config.option.maxfail:  # the other worker would finish its whole rollout first
         return False
-    # Workers have no terminal.
-    needs_terminal = settings.pause or config.getoption("usepdb", False) or config.getoption("capture", "") == "no"
-    return not needs_terminal and config.option.dist == "no"
+    return not _needs_terminal(config, settings) and config.option.dist == "no"  # workers have no terminal
+
+
+def _needs_terminal(config: Any, settings: Settings) -> bool:
+    debugs = config.getoption("usepdb", False) or config.getoption("trace", False)
+    return bool(settings.pause or debugs or config.getoption("capture", "") == "no")

@@ -12,6 +12,7 @@ from nomad_testkit.errors import UsageError
 from nomad_testkit.settings import ENV_PREFIX, Settings, table
 from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
+LOG = "pytest.log"
 _NAME = re.compile(r"[\w .:/=+@-]{1,128}")
 """What the value of a tag may have in every service of AWS."""
 
@@ -32,6 +33,8 @@ class Request:
     """Whether standard output is reserved for the caller."""
     culprit_seconds: float | None = None
     """The time limit of the search for a red night's culprit; 0 for no search, None for the target's default."""
+    verbose: bool = False
+    """Whether the terminal gets all that the log does."""
 
     def night_name(self) -> str:
         """Return the name under which AMIs are kept. Raise UsageError."""
@@ -86,6 +89,11 @@ class Places:
     def facts(self) -> Path:
         """What `--json` prints."""
         return self.artifacts / "night.json"
+
+    @property
+    def log(self) -> Path:
+        """The output of pytest, between the progress of the other steps."""
+        return self.artifacts / LOG
 
     @property
     def of_rows(self) -> Path:

@@ -15,6 +15,7 @@ from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.preflight import Plan, preflight
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, infrastructure_options
+from nomad_testkit.nightly.screen import Screen
 from nomad_testkit.nightly.suite_record import row_in
 from nomad_testkit.results.result import PASSED, TEST, Result
 from nomad_testkit.settings.root_lines import RootLine
@@ -56,10 +57,10 @@ def row_plan(project: Project, first: Plan, suites: Sequence[str], progress: Pro
     return replace(plan, recipes=recipes, suites=chosen, whole=whole)
 
 
-def row_built(project: Project, plan: Plan, first: Built, progress: Progress) -> Built:
+def row_built(project: Project, plan: Plan, first: Built, screen: Screen) -> Built:
     """Return what a further example tests, and what it starts from. Raise TestkitError."""
     if not first.amis:
-        return build(project, plan, progress)
+        return build(project, plan, screen)
     names = {*plan.recipes, *plan.given}
     old = {name: ami for name, ami in first.start.amis.items() if name in ("", *names) or "" in names}
     earlier = [_of_row(ami, first.earlier, project.row) for ami in first.earlier]

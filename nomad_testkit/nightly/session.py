@@ -3,25 +3,23 @@
 from __future__ import annotations
 
 import pickle
-import signal
-import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import IO
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.orphans import terminated_if_orphaned
-from nomad_testkit.interrupts import deferred, interruptible_children
+from nomad_testkit.events import Progress
+from nomad_testkit.nightly.child import followed, run_child
 from nomad_testkit.nightly.project import SUITE
-from nomad_testkit.report.model import RunReport
+from nomad_testkit.nightly.request import LOG
+from nomad_testkit.report.causes import of_problems
+from nomad_testkit.report.model import RunReport, TestRecord
 
 PASSED, FAILED = 0, 1
 """The statuses of pytest that are a verdict."""
-_STDERR = 2
-_TEARDOWN_SECONDS = 60.0
 
 
 @dataclass(frozen=True)
@@ -39,8 +37,20 @@ class Tested:
         if self.interrupted:
             raise KeyboardInterrupt
         if self.status not in (PASSED, FAILED) or self.report is None:
-            raise TestkitError(f"pytest exited with status {self.status}, expected passed or failed tests; see above")
+            problems = [one.cause for one in of_problems(self.report)] if self.report else []
+            why = problems[0] if problems else f"see {LOG}"
+            raise TestkitError(f"pytest exited with status {self.status}, expected passed or failed tests; {why}")
         return self.report
+
+
+@dataclass(frozen=True)
+class Watch:
+    """Who follows a session."""
+
+    output: Progress | None = None
+    """Gets pytest's output, which otherwise has the terminal."""
+    test: Callable[[TestRecord], None] = lambda test: None
+    """Gets a test after each of its phases."""
 
 
 def run_session(
@@ -51,49 +61,34 @@ def run_session(
     seconds: float | None = None,
     may_kill: bool = False,
     inherited: Sequence[int] = (),
+    watch: Watch | None = None,
 ) -> Tested:
-    """Run pytest on the bundled suites. After Ctrl-C or so many `seconds`, interrupt it and wait for its clean-up.
-
-    `quiet` spares standard output, and a `log` gets all output. `may_kill` is for a session whose hosts exit with it.
-    `inherited` are further file descriptors for it.
-    """
-    # The file has no name, so nothing is left after SIGKILL, and only the session can write it.
-    with tempfile.TemporaryFile() as result:
-        command = [sys.executable, "-m", "pytest", "--pyargs", SUITE, f"--nomad-night={result.fileno()}", *options]
-        interrupted = timed_out = False
-        with (
-            interruptible_children(),
-            subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL if log else None,
-                stdout=log or (_STDERR if quiet else None),
-                stderr=log,
-                start_new_session=True,  # so that Ctrl-C reaches it once, from here
-                pass_fds=[result.fileno(), *inherited],
-            ) as process,
-            terminated_if_orphaned(process.pid),
-        ):
-            try:
-                process.wait(seconds)
-            except KeyboardInterrupt:
-                interrupted = True
-            except subprocess.TimeoutExpired:
-                timed_out = True
-            if interrupted or timed_out:
-                _stop(process, may_kill=may_kill)
+    """Run pytest on the bundled suites; the other arguments are those of `run_child`."""
+    watch = watch or Watch()
+    # The files have no names, so only the session can write them.
+    with (
+        tempfile.TemporaryFile() as result,
+        followed(watch.output or print) as output,
+        followed(partial(_read_tests, watch)) as tests,
+    ):
+        own = [f"--nomad-night={result.fileno()}", f"--nomad-live={tests.file.fileno()}"]
+        ended = run_child(
+            [sys.executable, "-m", "pytest", "--pyargs", SUITE, *own, *options],
+            quiet=quiet,
+            log=output.file if watch.output else log,
+            follow=[output, tests],
+            seconds=seconds,
+            may_kill=may_kill,
+            inherited=[result.fileno(), *inherited],
+        )
         result.seek(0)
         try:
             report = pickle.load(result)  # noqa: S301 - the session runs this same code
         except (EOFError, pickle.UnpicklingError):
             report = None
-    return Tested(process.returncode, report, interrupted, timed_out)
+    return Tested(ended.status, report, ended.interrupted, ended.timed_out)
 
 
-def _stop(process: subprocess.Popen[bytes], *, may_kill: bool) -> None:
-    with deferred(partial(print, file=sys.stderr)):
-        process.send_signal(signal.SIGINT)
-        try:
-            process.wait(_TEARDOWN_SECONDS if may_kill else None)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
+def _read_tests(watch: Watch, lines: str) -> None:
+    for line in lines.splitlines():
+        watch.test(pickle.loads(bytes.fromhex(line)))  # noqa: S301 - as above

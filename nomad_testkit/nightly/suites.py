@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request, infrastructure_options
-from nomad_testkit.nightly.session import Tested, run_session
+from nomad_testkit.nightly.screen import LiveTests, Screen
+from nomad_testkit.nightly.session import Tested, Watch, run_session
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.targets.embedded import capacity
@@ -24,7 +24,7 @@ _SPARE_BYTES = 3 * 2**30
 """For two clouds, and two runs of Terraform with the AWS provider."""
 
 
-def run_suites(request: Request, project: Project, plan: Plan, built: Built, progress: Progress) -> Tested:
+def run_suites(request: Request, project: Project, plan: Plan, built: Built, screen: Screen) -> Tested:
     """Run the plan's suites on what was built."""
     places, start = project.places, built.start
     options = [
@@ -46,7 +46,7 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
     # With one server only a configuration is upgraded, and otherwise a worker would only cost its start.
     if start and "rollout" in plan.suites and len(plan.suites) > 1 and (start.example or project.settings.servers != 1):
         if reason := _why_in_turn(project, plan):
-            progress(f"the rollout runs before the other suites: {reason}")
+            screen.say(f"the rollout runs before the other suites: {reason}")
         else:
             options += ["--numprocesses=2", "--nomad-apart=rollout"]
     if "compare" in plan.suites:
@@ -54,10 +54,16 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, pro
     options += request.session_options()
     if built.baseline:  # last, since the setting may name a file that does not exist yet
         options.append(f"--nomad-baseline={built.baseline}")
-    tested = run_session(options, quiet=request.quiet)
+    watch = replace(watch_of(project, screen), test=LiveTests(screen, project.acceptances))
+    tested = run_session(options, quiet=request.quiet, watch=watch)
     if tested.report and not tested.report.planned:
         return replace(tested, report=replace(tested.report, planned=("the bundled tests",)))
     return tested
+
+
+def watch_of(project: Project, screen: Screen) -> Watch:
+    """Return what logs a session's output."""
+    return Watch(None if project.needs_terminal else screen.output)
 
 
 def plan_options(plan: Plan) -> list[str]:
@@ -89,7 +95,7 @@ def _why_not_booted(request: Request, plan: Plan) -> str:
     return f"{NOT_BOOTED}: {NO_KVM}"
 
 
-def record_start(request: Request, project: Project, plan: Plan, built: Built, file: Path) -> Tested:
+def record_start(request: Request, project: Project, plan: Plan, built: Built, file: Path, screen: Screen) -> Tested:
     """Deploy what tonight's rollout would start from, run the plan's suites on it, and record how it behaves."""
     start = built.start
     options = trial_options(request, plan, "from_ami", "from_amis", "from_example")
@@ -99,7 +105,7 @@ def record_start(request: Request, project: Project, plan: Plan, built: Built, f
     # These come last, in place of the user's. The night's session writes its own JUnit XML afterwards.
     options += ["-m", " or ".join(plan.suites), "-k", "", "--maxfail=0"]
     options += [f"--nomad-new-baseline={file}", f"--nomad-report={project.places.report}"]
-    return run_session(options, quiet=request.quiet)
+    return run_session(options, quiet=request.quiet, watch=watch_of(project, screen))
 
 
 def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:

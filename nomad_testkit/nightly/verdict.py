@@ -10,7 +10,7 @@ from nomad_testkit.nightly.baselines import start_subject
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.request import LOG, Request
 from nomad_testkit.nightly.suite_record import suite_record
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport
@@ -39,7 +39,7 @@ def _of_the_session(built: Built, report: RunReport, results: Sequence[Result]) 
     """Return the failures that no test reports."""
     causes = {}
     if report.outcome != "passed" and not (report.problems or any(test.bad for test in report.tests)):
-        causes["pytest"] = "pytest has failed, although none of its tests has; see above"
+        causes["pytest"] = f"pytest has failed, although none of its tests has; see {LOG}"
     unused = [ami for ami in built.amis.values() if unused_image(ami) in report.substitutions]
     if unused and not any(one.is_fatal for one in results):
         remedy = "give the hosts their AMI from a variable"

@@ -45,6 +45,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the option by which `nightly` gets the report of its session."""
     help = "file descriptor to which the session writes its result for `nomad-testkit nightly`"
     parser.getgroup("nomad_testkit").addoption("--nomad-night", type=int, metavar="FD", help=help)
+    help = "file descriptor to which the session writes each test as it runs, for `nomad-testkit nightly`"
+    parser.getgroup("nomad_testkit").addoption("--nomad-live", type=int, metavar="FD", help=help)
     help = (
         "name of the line of nomad_more_examples whose settings and acceptances apply; `nomad-testkit nightly` sets it"
     )
@@ -160,6 +162,9 @@ class Reporter:
         """Add one phase of a test."""
         if self.page is not None or hasattr(report, _ATTRIBUTE):
             self.collector.add_phase(_phase(report))
+            if (live := self._config.option.nomad_live) is not None:
+                with open(live, "a", closefd=False) as lines:
+                    print(pickle.dumps(self.collector.so_far(report.nodeid)).hex(), file=lines)
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         """Add a file that cannot be collected."""

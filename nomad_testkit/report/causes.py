@@ -19,7 +19,7 @@ _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
 """Figures that differ between failures of the same cause."""
 _ONCE = (
     *("--nomad-report", "--nomad-substitutions", "--nomad-night", "--junitxml", "--junit-xml"),
-    *("-n", "--numprocesses", "--dist", "--nomad-apart"),
+    *("-n", "--numprocesses", "--dist", "--nomad-apart", "--nomad-live", "--nomad-review"),
 )
 """Options with a value that a repeated test does not need, or that would overwrite the run's files."""
 _MOST_CAUSES, _WIDTH = 10, 500

@@ -175,6 +175,11 @@ class Collector:
             else:
                 self._clusters[event.run_id] = _after(self._clusters.get(event.run_id), event, nodeid, in_setup)
 
+    def so_far(self, nodeid: str) -> TestRecord:
+        """Return a test with the phases that were added."""
+        test = self._tests[nodeid]
+        return replace(test, causes=self._causes(test))
+
     def unseen(self) -> list[str]:
         """Return the lines that a run's outcome does not tell: the jobs' rows, and the checks that were not made."""
         checks = [check for some in self._checks.values() for check in some]

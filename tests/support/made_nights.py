@@ -83,7 +83,7 @@ class Nights:
         monkeypatch.setattr(self.ec2, action, refused)
         monkeypatch.setattr(patience, "INTERVAL", 0.001)
 
-    def run_session(self, options: Sequence[str], *, quiet: bool) -> session.Tested:
+    def run_session(self, options: Sequence[str], *, quiet: bool, watch: object = None) -> session.Tested:
         self.options = options
         only_records = "--maxfail=0" in options
         if only_records and not self.is_recordable:

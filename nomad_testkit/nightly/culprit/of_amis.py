@@ -15,7 +15,7 @@ from nomad_testkit.nightly.culprit.session import Workspace, workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
 from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.culprit.trials import Trials, Versions
-from nomad_testkit.nightly.preflight import preflight
+from nomad_testkit.nightly.preflight import preflight, validated
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.suites import trial_options
@@ -40,7 +40,7 @@ def bisect_amis(request: Request, old: str, new: str, progress: Progress) -> Inv
         request, settings={**request.settings, "ami": new, "from_ami": old, "target": EmbeddedTarget.name}
     )
     project = read_project(request)
-    plan = preflight(project, request.suites, progress)
+    plan = validated(project, preflight(project, request.suites, progress), progress)
     if not request.suites:
         plan = replace(plan, suites=[suite for suite in plan.suites if suite != "rollout"])
     options, gate = trial_options(request, plan), Gate((), project.acceptances)

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import TestkitError, headline
-from nomad_testkit.events import Progress
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.culprit.hunks import Hunks
 from nomad_testkit.nightly.culprit.inquiry import Inquiry
@@ -22,6 +21,7 @@ from nomad_testkit.nightly.culprit.trials import Trials, Versions
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.screen import Screen
 from nomad_testkit.nightly.suites import start_options, trial_options
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
@@ -40,7 +40,7 @@ def investigate(
     plan: Plan,
     built: Built,
     report: RunReport,
-    progress: Progress,
+    screen: Screen,
 ) -> Investigation | None:
     """Search for the cause of a red night. Return None if that is turned off, or if there is nothing to compare with.
 
@@ -70,9 +70,9 @@ def investigate(
         )
     elif unstored := [ami for ami in (*versions.old.values(), *versions.new.values()) if not imported_image(ami)]:
         why_no_mixes = f"{unstored[0]} cannot be mixed, since it was not built or imported on this machine"
-    progress(f"searching for the culprit, for at most {format_duration(seconds)}")
+    screen.step("culprit", f"searching for the culprit, for at most {format_duration(seconds)}")
     try:
-        with workspace(project.settings.target, progress) as space:
+        with workspace(project.settings.target, screen.detail) as space:
             options = [*trial_options(request, plan), *start_options(built.start)]
             if built.baseline:
                 options.append(f"--nomad-baseline={built.baseline}")

@@ -207,7 +207,7 @@ def test_every_output_is_green_if_only_the_verdict_accepts_a_failure(
 ) -> None:
     junit = Path("nomad-artifacts/junit.xml")
 
-    def run_session(options: list[str], *, quiet: bool) -> Any:
+    def run_session(options: list[str], *, quiet: bool, watch: object = None) -> Any:
         junit.write_text("<testsuites><testsuite><testcase><failure/></testcase></testsuite></testsuites>")
         return nights.run_session(options, quiet=quiet)
 

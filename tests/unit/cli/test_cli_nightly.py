@@ -87,7 +87,7 @@ def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
 def test_a_night_fails_if_its_cluster_has_other_amis(
     options: tuple[str, ...], nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run_session(given: Sequence[str], *, quiet: bool) -> session.Tested:
+    def run_session(given: Sequence[str], *, quiet: bool, watch: object = None) -> session.Tested:
         (ami,) = (one.removeprefix("--nomad-ami=") for one in given if one.startswith("--nomad-ami="))
         store_substitutions(Path("nomad-artifacts"), [unused_image(ami)])
         return nights.run_session(given, quiet=quiet)

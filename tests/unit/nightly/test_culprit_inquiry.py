@@ -23,6 +23,7 @@ from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.nightly.screen import Screen
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.targets.embedded import imported
@@ -87,7 +88,7 @@ class Night:
 
     def searched(self, *tests: TestRecord) -> Investigation | None:
         report = report_of(*(tests or [failed("a")]))
-        return investigate(self.request, self.project, self.plan, self.built, report, print)
+        return investigate(self.request, self.project, self.plan, self.built, report, Screen(print, verbose=True))
 
     def found(self, *tests: TestRecord) -> Investigation:
         found = self.searched(*tests)
