@@ -65,6 +65,8 @@ GIVEN = {
     "nomad_testkit.faults.Faults",
 }
 """Classes whose objects come from fixtures or methods, so that their constructors are not documented."""
+VARIANTS = {"nomad-testkit review": "nomad-testkit nightly"}
+"""Commands whose sections list only how their options differ from another command's."""
 _WRONG = {str: "\n", int: -1}
 """A wrong value for a type, whose error message states the rule."""
 
@@ -246,7 +248,10 @@ def _command(name: str, command: click.Command) -> str:
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         is_verbatim = paragraph.startswith("\b")  # click's mark for lines that it must not wrap
         parts.append(f"```text{paragraph[1:]}\n```" if is_verbatim else markdown(paragraph))
-    options = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
+    options = _listed_options(command)
+    if name in VARIANTS:
+        sentence, options = _differences(options, VARIANTS[name])
+        parts.append(sentence)
     variables = [setting.variable for setting in table()]
     shared = [one for one in options if any(f"Environment: {name}." in (one.help or "") for name in variables)]
     if own := [one for one in options if one not in shared]:
@@ -254,6 +259,21 @@ def _command(name: str, command: click.Command) -> str:
     if shared:
         parts.append(f"[Settings](settings.md): {', '.join(f'`{one.opts[0]}`' for one in shared)}.")
     return "\n\n".join(parts)
+
+
+def _listed_options(command: click.Command) -> list[click.Option]:
+    return [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
+
+
+def _differences(options: Sequence[click.Option], other: str) -> tuple[str, list[click.Option]]:
+    """Return a sentence that refers to another command's options, and the options that it does not cover."""
+    theirs = _listed_options(dict(commands())[other])
+    names, described = [one.opts for one in options], [_option(one) for one in theirs]
+    sentence = f"It has the options of [`{other}`](#{other.replace(' ', '-')})"
+    if missing := [f"`{one.opts[-1]}`" for one in theirs if one.opts not in names]:
+        sentence += f", except {', '.join(missing)}"
+    own = [one for one in options if _option(one) not in described]
+    return f"{sentence}. These are new or differ:" if own else f"{sentence}.", own
 
 
 def _option(option: click.Option) -> list[str]:

@@ -16,6 +16,7 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.settings import values
 from nomad_testkit.settings.ini_files import KEYS, WAIVERS, IniFiles
 
+HELP_ALL = "--help-all"
 _SYNONYMS = {
     "down": ("destroy", "delete", "remove", "rm", "stop", "teardown", "disconnect"),
     "up": ("apply", "deploy", "create", "start", "launch"),
@@ -101,6 +102,12 @@ def _options(command: click.Command) -> dict[str, click.Option]:
     return {name: option for option in listed for name in option.opts}
 
 
+def _full_help(ctx: click.Context) -> str:
+    """Return the command line that lists all options of the current command."""
+    option = HELP_ALL if HELP_ALL in _options(ctx.command) else "--help"
+    return f"{ctx.command_path} {option}"
+
+
 def _as_typed(option: str, words: Sequence[str]) -> str:
     """Return an unknown option in full: click reads Terraform's -var-file as -v and more letters."""
     if option.startswith("--"):
@@ -151,7 +158,7 @@ def _instead_of(ctx: click.Context, typed: str) -> str:
         advice.append(f"it is an option of {', '.join(owners[:6])}")
     elif any(argument.name == "pytest_options" for argument in arguments):
         advice.append(f"pytest's options go after --, as in `{ctx.command_path} -- {typed}`")
-    advice.append(f"`{ctx.command_path} --help` lists the options")
+    advice.append(f"`{_full_help(ctx)}` lists the options")
     return "; ".join(advice)
 
 
@@ -189,7 +196,7 @@ def _place_of(ctx: click.Context, value: str) -> str:
     if not fitting and not takes_arguments and "--name" in options:
         fitting = ["--name"]
     if not fitting:
-        return f"`{ctx.command_path} --help` lists the arguments and options"
+        return f"`{_full_help(ctx)}` lists the arguments and options"
     return f"did you mean {' or '.join(f'{name} {shlex.quote(value)}' for name in fitting)}?"
 
 

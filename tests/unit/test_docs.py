@@ -70,7 +70,7 @@ def parse_own(words: list[str]) -> None:
         name, found, left = command.resolve_command(context, [*context._protected_args, *context.args])  # type: ignore[assignment]
         assert found is not None
         command, parent = found, context
-    if left == ["--help"]:
+    if left in (["--help"], ["--help-all"]):
         return
     command.make_context(name, left, parent=parent)
 
@@ -233,10 +233,23 @@ def test_every_command_option_and_public_name_is_in_the_reference() -> None:
     for name, command in reference_pages.commands():
         section = made["command-line.md"].partition(f"\n## {name}\n")[2].partition("\n## ")[0]
         assert section, name
+        if other := reference_pages.VARIANTS.get(name):
+            section += made["command-line.md"].partition(f"\n## {other}\n")[2].partition("\n## ")[0]
         options = [one.opts[0] for one in command.params if isinstance(one, click.Option) and not one.hidden]
         assert [option for option in options if f"`{option}" not in section] == [], name
     headings = set(re.findall(r"^## (\w+)$", "".join(made.values()), re.MULTILINE))
     assert {name for names in reference_pages.PUBLIC.values() for name in names} - headings == set()
+
+
+def test_the_reference_of_a_review_has_only_what_differs_from_a_night() -> None:
+    shared = [one for one in main.commands["nightly"].params if one.name not in ("name", "expect_last_good")]
+    own = [click.Option(["--base"]), click.Option(["--name"], help="Another meaning.")]
+    section = reference_pages._command("nomad-testkit review", click.Command("review", params=[*shared, *own]))
+    assert re.findall(r"(except )?`(--[\w-]+)", section) == [
+        ("except ", "--expect-last-good"),
+        ("", "--base"),
+        ("", "--name"),
+    ]
 
 
 def test_the_tables_have_every_cause_obstacle_and_rule_of_an_ami() -> None:
