@@ -14,9 +14,9 @@ repos:
         name: schema of the GitHub workflows
         entry: check-jsonschema --builtin-schema vendor.github-workflows
         language: system
-        files: ^(examples/nightly/github-actions|\.github/workflows/release)\.yml$
+        files: ^(examples/nightly/(review-)?github-actions|\.github/workflows/release)\.yml$
       - id: gitlab-ci
         name: schema of the GitLab pipeline
         entry: check-jsonschema --builtin-schema vendor.gitlab-ci
         language: system
-        files: ^examples/nightly/gitlab-ci\.yml$
+        files: ^examples/nightly/(review-)?gitlab-ci\.yml$

@@ -42,6 +42,8 @@ concurrency:
 
 jobs:
   embedded:
+    # Other branches get a review in their pull requests.
+    if: github.event_name != 'push' || github.ref_name == github.event.repository.default_branch
     runs-on: ubuntu-24.04
     timeout-minutes: 80
     # A green night's AMIs. They exist only in this job and its cache; production needs those of a night on AWS.

@@ -28,8 +28,8 @@ nomad-embedded:
       fallback_keys: [nomad-testkit-$CI_DEFAULT_BRANCH]
       paths: [nomad-testkit.tar.zst]
       when: always
-    # A copy for pushes to unprotected branches, which cannot read the first. They can overwrite it, so no night on a
-    # protected branch reads it.
+    # A copy for the reviews of unprotected branches, which cannot read the first. They can overwrite it, so no night on
+    # a protected branch reads it.
     - key: nomad-testkit-$CI_COMMIT_REF_SLUG
       unprotect: true
       paths: [nomad-testkit.tar.zst]
@@ -80,11 +80,11 @@ nomad-embedded:
     expire_in: 1 week
     access: developer
 
-# A push starts from the last night, and saves nothing.
+# A push starts from the last night, and saves nothing. Other branches get a review in their merge requests.
 nomad-push:
   extends: nomad-embedded
   rules:
-    - if: $CI_PIPELINE_SOURCE == "push" && $CI_COMMIT_BRANCH
+    - if: $CI_PIPELINE_SOURCE == "push" && $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
       # Add other files that your AMI or cluster is made of. Every scheduled night tests all of them.
       changes:
         - "**/*.tf"

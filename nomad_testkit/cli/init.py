@@ -15,7 +15,8 @@ from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.onboarding.own_requirement import own_requirement
-from nomad_testkit.onboarding.scaffolding import CI, adopt, is_set_up, job_settings, scaffold
+from nomad_testkit.onboarding.scaffolding import adopt, job_settings, scaffold
+from nomad_testkit.onboarding.workflows import CI, is_set_up
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
 
 if TYPE_CHECKING:
@@ -47,9 +48,10 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     """Set up your own tests in FOLDER, by default the current directory. Nothing is overwritten.
 
     If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
-    points to them, and a workflow that runs `nomad-testkit nightly`. It then lists the obstacles to the first night,
-    with the lines to paste, and the errors of `packer validate` and of a `tofu plan` against the embedded EC2, if this
-    machine can run them. Run it again to see those that remain. Obstacles do not change the exit code.
+    points to them, a workflow that runs `nomad-testkit nightly`, and one that runs `nomad-testkit review` on pull or
+    merge requests. It then lists the obstacles to the first night, with the lines to paste, and the errors of `packer
+    validate` and of a `tofu plan` against the embedded EC2, if this machine can run them. Run it again to see those
+    that remain, or to add a missing review. Obstacles do not change the exit code.
 
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
@@ -67,15 +69,14 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     configured = None if chosen else _configured(folder, () if found else _INFRASTRUCTURE_KEYS)
     if configured:
         found = RepositorySettings.existing(root, configured)
-        if source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder):
-            ci = "none"
     elif found:
         if found.example:
             _choose_workspace(found, root / found.example)
         choose_sources(found)
     is_nightly = found is not None
     if found:
-        written, command = adopt(folder, found, ci, configured)
+        keeps_its_ci = configured and source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder)
+        written, command = adopt(folder, found, None if keeps_its_ci else ci, configured)
     else:
         (found := RepositorySettings(root)).add_jobs()
         written, command = scaffold(folder, example, ci, job_settings(folder, found)), "pytest"

@@ -3,80 +3,38 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.files.ownership import inherit_owner, user_folder
 from nomad_testkit.onboarding.own_requirement import own_requirement
-from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, pytest_file, read_keys, refuse_foreign
+from nomad_testkit.onboarding.workflows import CI, NIGHTLY, missing_workflows
+from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
 
 if TYPE_CHECKING:
     from nomad_testkit.onboarding.repository.settings import RepositorySettings
 
-CI = {
-    "github": ("github-actions.yml", ".github/workflows/nomad.yml"),
-    "gitlab": ("gitlab-ci.yml", ".gitlab-ci.yml"),
-}
-"""Each workflow's file in the bundled folders own-tests and nightly, and its place in a repository."""
-_NIGHTLY = "nomad-testkit nightly"
-_INCLUDED = ".gitlab/nomad.yml"
-"""The place of GitLab's job, if the usual one is taken."""
 _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
 
 
-def is_set_up(folder: Path) -> bool:
-    """Return whether a workflow or requirements.txt shows that the command has run here before."""
-    for name in (*(place for _, place in CI.values()), _INCLUDED, "requirements.txt"):
-        with suppress(OSError):
-            if re.search("nomad[-_]testkit", (folder / name).read_text(errors="replace")):
-                return True
-    return False
+def adopt(
+    folder: Path, found: RepositorySettings, ci: str | None, configured: Path | None = None
+) -> tuple[list[Path], str]:
+    """Write the settings and the workflows of a repository; list them, and return the command of its nights.
 
-
-def adopt(folder: Path, found: RepositorySettings, ci: str, configured: Path | None = None) -> tuple[list[Path], str]:
-    """Write the settings and the nightly workflow of a repository; list them, and return the command that they run.
-
-    If it is `configured` already, only a missing workflow is written.
+    If it is `configured` already, only missing workflows are written; without a `ci`, only missing reviews.
     """
-    from nomad_testkit.modules.bundle import examples_dir
-
     # A pytest.ini would hide the repository's own configuration of pytest.
     ini = configured or folder / (OWN_INI if pytest_file(folder) else "pytest.ini")
     files = {} if configured else {ini: found.text()}
-    command = f"{_NIGHTLY} -- -c {OWN_INI}" if ini.name == OWN_INI else _NIGHTLY
+    options = f" -- -c {OWN_INI}" if ini.name == OWN_INI else ""
     if ci != "none":
-        name, place = CI[ci]
-        if ci == "gitlab" and _is_taken(folder / place):
-            found.notes.append(f"add this to {place}: include: [{{local: {_INCLUDED}}}]")
-            place = _INCLUDED
-        if not (configured and os.path.lexists(folder / place)):
-            workflow = (examples_dir() / "nightly" / name).read_text()
-            if version := _terraform_version(found):
-                workflow = workflow.replace('TOOLS: ""', f'TOOLS: "terraform/{version}"')
-                found.notes.append(f"the workflow installs Terraform {version}, as on this machine; see TOOLS in it")
-            files[folder / place] = re.sub(rf"(?m){_NIGHTLY}$", command, workflow)
-    return _write(folder, files) if files else [], command
-
-
-def _terraform_version(found: RepositorySettings) -> str:
-    """Return the version of the Terraform that a night uses here; empty for OpenTofu, which it downloads itself."""
-    from nomad_testkit.provision.terraform.config.module_tree import source_files
-    from nomad_testkit.provision.terraform.tool import tool_at_hand
-
-    with suppress(TestkitError, OSError):  # it is listed as an obstacle
-        if found.example and source_files(folder := found.root / found.example):
-            ini = IniFiles.find(found.root)
-            refuse_foreign(ini.files, found.root)
-            tool = tool_at_hand(ini.settings({}, os.environ).terraform, folder)
-            if tool and tool.product == "Terraform":
-                return tool.version
-    return ""
+        files |= missing_workflows(folder, found, ci, options, is_configured=configured is not None)
+    return _write(folder, files) if files else [], NIGHTLY + options
 
 
 def job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
@@ -89,14 +47,6 @@ def job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
         return {}
     found.notes.append("`pytest --pyargs nomad_testkit.suite -m colocated` runs these jobs")
     return {folder / OWN_INI: found.text()}
-
-
-def _is_taken(workflow: Path) -> bool:
-    """Return whether a workflow exists and runs something else."""
-    try:
-        return workflow.is_file() and _NIGHTLY not in workflow.read_text(errors="replace")
-    except OSError as error:
-        raise TestkitError(f"{error.filename} cannot be read: {error.strerror}; nothing was written") from error
 
 
 def scaffold(folder: Path, example: str, ci: str, more: Mapping[Path, str] | None = None) -> list[Path]:

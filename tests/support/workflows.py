@@ -56,7 +56,8 @@ class Runner:
         return passed
 
     def _github(self, event: str) -> bool:
-        (job,) = load(self.checkout / ".github/workflows/nomad.yml")["jobs"].values()
+        workflows = map(load, self.checkout.glob(".github/workflows/*.yml"))
+        (job,) = (job for workflow in workflows if event in workflow["on"] for job in workflow["jobs"].values())
         passed, context = True, {"github.event_name": event}
         exported = self.machine / "github-env"
         for number, step in enumerate(job["steps"]):
@@ -71,11 +72,14 @@ class Runner:
             passed &= works or step.get("continue-on-error", False)
             context[f"steps.{step.get('id')}.outcome"] = "success" if works else "failure"
             context |= {f"steps.{step.get('id')}.outputs.{key}": value for key, value in _assignments(outputs).items()}
-        self.outputs = {name: context.get(value.strip("${ }"), "") for name, value in job["outputs"].items()}
+        self.outputs = {name: context.get(value.strip("${ }"), "") for name, value in job.get("outputs", {}).items()}
         return passed
 
     def _gitlab(self, event: str) -> bool:
         jobs = load(self.checkout / ".gitlab-ci.yml")
+        while includes := jobs.pop("include", None):
+            for one in includes:
+                jobs |= load(self.checkout / one["local"])
         (job,) = (one for one in jobs.values() if any(f'== "{event}"' in rule["if"] for rule in one["rules"]))
         job = jobs.get(job.get("extends"), {}) | job
         variables = job["variables"] | {"CI_PIPELINE_SOURCE": event}
@@ -88,7 +92,8 @@ class Runner:
         self._shell("\n".join(job["after_script"]), variables | status)  # GitLab ignores its status
         if (passed or cache.get("when") == "always") and "push" in cache.get("policy", "pull-push"):
             self._copy_cache(path, save=True)
-        self.outputs = _assignments(self.checkout / job["artifacts"]["reports"]["dotenv"])
+        dotenv = job["artifacts"]["reports"].get("dotenv")
+        self.outputs = _assignments(self.checkout / dotenv) if dotenv else {}
         return passed
 
     def _copy_cache(self, path: str, *, save: bool) -> None:

@@ -179,7 +179,7 @@ def test_a_workflow_names_what_there_is(path: Path) -> None:
         assert int(version) >= NODE_24[action], action
     assert text.count("actions/checkout") == text.count("persist-credentials: false")
     for command in commands(load(path)):
-        for name, arguments in re.findall(r"nomad-testkit (doctor|nightly|sweep)(.*)", command):
+        for name, arguments in re.findall(r"nomad-testkit (doctor|nightly|review|sweep)(.*)", command):
             main.commands[name].make_context(name, shlex.split(arguments))
         assert {name for names in re.findall("--install (.*)", command) for name in names.split()} <= set(PACKAGES)
 

@@ -30,7 +30,8 @@ def content(folder: Path) -> dict[str, str]:
 def test_pytest_reads_back_what_was_found(odd: str, pytester: pytest.Pytester) -> None:
     root = pytester.path
     write(root, {f"{odd}/main.tf": HOSTS, f"{odd}/node.pkr.hcl": PACKER, f"{odd}/install.sh": ""})
-    assert json_answer("init")["files"] == [".github/workflows/nomad.yml", "pytest.ini", "requirements.txt"]
+    workflows = [".github/workflows/nomad-review.yml", ".github/workflows/nomad.yml"]
+    assert json_answer("init")["files"] == [*workflows, "pytest.ini", "requirements.txt"]
     config = pytester.parseconfig()
     assert Path(load_settings(config).example or "") == root / odd
     assert recipe_of(config) == Recipe(root / odd / "node.pkr.hcl", cwd=root / odd)
@@ -122,10 +123,12 @@ def test_what_the_first_run_needs_is_named(tmp_path: Path) -> None:
 def test_the_repositorys_own_files_stay_and_apply(tmp_path: Path) -> None:
     own = {"main.tf": HOSTS, "tox.ini": "[pytest]\n", ".gitlab-ci.yml": "lint: {}\n", "requirements.txt": "boto3\n"}
     write(tmp_path, own)
-    assert json_answer("init", str(tmp_path), "--ci", "gitlab")["files"] == [".gitlab/nomad.yml", "nomad-testkit.ini"]
+    written = json_answer("init", str(tmp_path), "--ci", "gitlab")["files"]
+    assert written == [".gitlab/nomad-review.yml", ".gitlab/nomad.yml", "nomad-testkit.ini"]
     after = content(tmp_path)
     assert after.items() >= own.items()
     assert "- nomad-testkit nightly -- -c nomad-testkit.ini\n" in after[".gitlab/nomad.yml"]
+    assert '--base "$base" -- -c nomad-testkit.ini\n' in after[".gitlab/nomad-review.yml"]
     assert call("init", str(tmp_path), "--ci", "gitlab").exit_code == call("init", str(tmp_path)).exit_code == 0
     assert content(tmp_path) == after
 
@@ -152,6 +155,54 @@ def test_the_workflow_has_the_history_and_the_terraform_of_this_machine(
     write(tmp_path, {"team/main.tf": HOSTS, program: f"#!/bin/sh\necho {version}\n"})
     (tmp_path / program).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    name = json_answer("init", str(tmp_path / "team"), "--ci", ci)["files"][0]
-    workflow = (tmp_path / "team" / name).read_text()
-    assert (f'TOOLS: "{tools}"' in workflow, history in workflow) == (True, True)
+    for name in json_answer("init", str(tmp_path / "team"), "--ci", ci)["files"][:2]:
+        workflow = (tmp_path / "team" / name).read_text()
+        assert (f'TOOLS: "{tools}"' in workflow, history in workflow) == (True, True)
+
+
+NIGHTS = 'ours:\n  TOOLS: "terraform/1.9.8" # pinned\n  # later: nomad-testkit review\n  run: nomad-testkit nightly\n'
+SET_UP = {"main.tf": HOSTS, "pytest.ini": "[pytest]\nnomad_infrastructure = .\n", "requirements.txt": "nomad-testkit"}
+
+
+@pytest.mark.parametrize(
+    ("nights", "options", "review"),
+    [
+        (".github/workflows/nomad.yml", [], ".github/workflows/nomad-review.yml"),
+        (".github/workflows/nomad.yml", ["--ci", "github"], ".github/workflows/nomad-review.yml"),
+        (".github/workflows/on-aws.yaml", [], ".github/workflows/nomad-review.yml"),
+        (".gitlab-ci.yml", [], ".gitlab/nomad-review.yml"),
+        (".gitlab/nomad.yml", [], ".gitlab/nomad-review.yml"),
+    ],
+)
+def test_a_repository_with_nights_gets_the_review_and_keeps_its_edits(
+    nights: str, options: list[str], review: str, tmp_path: Path
+) -> None:
+    write(tmp_path, own := {**SET_UP, nights: NIGHTS})
+    assert json_answer("init", str(tmp_path), *options)["files"] == [review]
+    after = content(tmp_path)
+    assert 'TOOLS: "terraform/1.9.8"\n' in after.pop(review)
+    assert after == own
+
+
+@pytest.mark.parametrize(
+    ("workflows", "options"),
+    [
+        ({}, []),
+        ({"nomad.yml": NIGHTS}, ["--ci", "none"]),
+        ({"nomad.yml": NIGHTS, "nomad-review.yml": "run: make review"}, []),
+        ({"nomad.yml": NIGHTS, "checks.yml": "run: nomad-testkit review"}, []),
+    ],
+)
+def test_no_unwanted_or_second_review_is_written(workflows: dict[str, str], options: list[str], tmp_path: Path) -> None:
+    write(tmp_path, SET_UP)
+    write(tmp_path / ".github/workflows", workflows)
+    assert json_answer("init", str(tmp_path), *options)["files"] == []
+
+
+def test_gitlabs_include_is_asked_for_until_it_is_there(tmp_path: Path) -> None:
+    include = "include: [{local: .gitlab/nomad-review.yml}]"
+    write(tmp_path, {**SET_UP, ".gitlab-ci.yml": NIGHTS})
+    first, second = (call("init", str(tmp_path)).stdout for _ in range(2))
+    write(tmp_path, {".gitlab-ci.yml": NIGHTS + include})
+    assert [include in text for text in (first, second, call("init", str(tmp_path)).stdout)] == [True, True, False]
+    assert "Pipelines must succeed" in first
