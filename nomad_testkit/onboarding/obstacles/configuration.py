@@ -17,7 +17,7 @@ from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
 from nomad_testkit.onboarding.obstacles.terraform_plan import plan_configuration
 from nomad_testkit.onboarding.obstacles.terraform_validation import tool_for, validate_configuration
 from nomad_testkit.onboarding.obstacles.variables import VarFiles, add_missing, note_placeholders
-from nomad_testkit.onboarding.repository.stacks import find_root, read_states
+from nomad_testkit.onboarding.repository.stacks import RepositoryRoots, find_root, read_states
 from nomad_testkit.onboarding.repository.var_files import TERRAFORM
 from nomad_testkit.provision.terraform.account import remote_states
 from nomad_testkit.provision.terraform.account.lookups import MissingLookup, missing_lookups
@@ -114,8 +114,9 @@ def _check_remote_states(review: Review, values: Values) -> None:
         return
     answered = remote_states.answered(values.root, settings)
     states = [one for one in read_states(values.root, values.example) if one.address not in answered]
+    repository = RepositoryRoots(review.root)
     # The set-up configuration can create a state in S3; the check of the lookups tells whether it does.
-    roots = {one: find_root(one, folder, review.root) for one in states if not (one.backend == "s3" and settings.setup)}
+    roots = {one: find_root(one, folder, repository) for one in states if not (one.backend == "s3" and settings.setup)}
     roots = {one: root for one, root in roots.items() if not one.is_a_file_of(folder)}
     if not roots:
         return

@@ -13,7 +13,7 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.nightly.preflight import chooses_its_images
 from nomad_testkit.onboarding.repository.clusters import count_hosts, is_a_cluster
 from nomad_testkit.onboarding.repository.files import ini_path
-from nomad_testkit.onboarding.repository.stacks import find_root, read_states
+from nomad_testkit.onboarding.repository.stacks import RepositoryRoots, find_root, read_states
 from nomad_testkit.onboarding.repository.var_files import (
     TERRAFORM,
     alternatives_to,
@@ -33,8 +33,12 @@ class FoundRoot:
     """One root module. What cannot be read is left out; it is listed as an obstacle."""
 
     folder: Path
-    top: Path
-    """The repository."""
+    repository: RepositoryRoots
+
+    @property
+    def top(self) -> Path:
+        """The repository's directory."""
+        return self.repository.top
 
     @cached_property
     def declared(self) -> Collection[str]:
@@ -69,9 +73,9 @@ class FoundRoot:
             reader = readers.pop()
             with suppress(TestkitError, OSError):
                 for state in read_states(Module.read(reader.folder), TerraformExample.of(reader.folder, reader.chosen)):
-                    folder = None if state.name in found else find_root(state, reader.folder, self.top)
+                    folder = None if state.name in found else find_root(state, reader.folder, self.repository)
                     if folder and folder != self.folder:
-                        found[state.name] = FoundRoot(folder, self.top)
+                        found[state.name] = FoundRoot(folder, self.repository)
                         readers.append(found[state.name])
         return found
 
@@ -96,7 +100,7 @@ def more_examples(first: FoundRoot, clusters: Sequence[Path]) -> list[str]:
             lines[name] = root.line(name, var_files, *settings)
 
     below = {root.folder for root in first.lower.values()}
-    for root in (FoundRoot(folder, first.top) for folder in clusters if folder not in below):
+    for root in (FoundRoot(folder, first.repository) for folder in clusters if folder not in below):
         if str(root.folder).isprintable() and is_a_cluster(root.folder, root.top):
             add(root, root.folder, root.chosen, *(f"remote_states={line}" for line in root.lower_lines()))
     for file in (one for one in first.var_files if one not in first.chosen and assigned_in(one, first.declared)):

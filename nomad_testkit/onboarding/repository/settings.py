@@ -15,6 +15,7 @@ from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.onboarding.repository.jobs import FoundJobs
 from nomad_testkit.onboarding.repository.roles import RoleBuild, find_roles
 from nomad_testkit.onboarding.repository.roots import FoundRoot, more_examples
+from nomad_testkit.onboarding.repository.stacks import RepositoryRoots
 from nomad_testkit.onboarding.repository.templates import FoundTemplate, find_templates
 from nomad_testkit.provision.terraform.ami_sets.words import named_in
 from nomad_testkit.settings.ini_files import IniFiles, read_keys
@@ -48,7 +49,7 @@ class RepositorySettings:
             found.notes.append("found no Terraform for AWS: only the AMI is tested until you set nomad_infrastructure")
         if not templates:
             instead = "nothing is built, and the hosts boot the image that the configuration asks for"
-            if FoundRoot(clusters[0], root).needs_an_ami:
+            if FoundRoot(clusters[0], RepositoryRoots(root)).needs_an_ami:
                 instead = "the configuration needs an AMI, so a night builds the bundled template"
             found.notes.append(f"found no Packer template for AWS: {instead}, until you set nomad_template")
         elif roles := find_roles(templates, next(iter(clusters), None), root):
@@ -94,7 +95,7 @@ class RepositorySettings:
         folder = clusters[0]
         self.example = self._path(folder)
         self.lines += ["# The cluster.", f"nomad_infrastructure = {self.example}"]
-        first = FoundRoot(folder, self.root)
+        first = FoundRoot(folder, RepositoryRoots(self.root))
         below = [root.folder for root in first.lower.values()]
         self._suggest("nomad_infrastructure", [one for one in clusters[1:] if one not in below])
         if environment_of_cluster(folder, self.root) == Environment.PRODUCTION:

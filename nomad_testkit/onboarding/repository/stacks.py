@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +43,20 @@ class ReadState:
         return any(os.path.isfile(file) and not file.name.startswith(STATE) for file in files)  # noqa: PTH113 - never raises
 
 
+@dataclass(frozen=True)
+class RepositoryRoots:
+    """The root modules of a repository. They are read once, and only if a state is looked for."""
+
+    top: Path
+
+    @cached_property
+    def modules(self) -> list[Module]:
+        """The configurations that no other calls."""
+        modules = _configurations(self.top)
+        called = {child.folder for module in modules for child in module.walk() if child.parent}
+        return [module for module in modules if module.folder.resolve() not in called]
+
+
 def read_states(root: Module, example: TerraformExample) -> list[ReadState]:
     """List those of an example with its modules."""
     if not any(module.of_kind("data", TYPE) for module in root.walk()):
@@ -50,14 +65,12 @@ def read_states(root: Module, example: TerraformExample) -> list[ReadState]:
     return [_state(one, root) for one in instances if one.block.labels[0] == TYPE]
 
 
-def find_root(state: ReadState, reader: Path, top: Path) -> Path | None:
+def find_root(state: ReadState, reader: Path, roots: RepositoryRoots) -> Path | None:
     """Return the root module of a repository that writes a state; None unless one fits better than all others."""
     ranks = {}
-    modules = _configurations(top)
-    called = {child.folder for module in modules for child in module.walk() if child.parent}
-    for module in modules:
+    for module in roots.modules:
         folder, outputs = module.folder, {block.labels[0] for block in module.of_kind("output")}
-        if folder.resolve() in (reader.resolve(), *called) or not (outputs or module.unread):
+        if folder.resolve() == reader.resolve() or not (outputs or module.unread):
             continue
         writes_it = bool({*state.locators} & {*_own_locators(module)})
         if state.backend == "local":
