@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 PURPOSES = {
-    "Test every night": ("init", "nightly", "accept", "promote", "report"),
+    "Test every night": ("init", "nightly", "review", "accept", "promote", "report"),
     "Start and stop a cluster": ("up", "examples", "connect", "down", "sweep"),
     "Test a cluster": ("check", "audit", "reach", "bench"),
     "Inspect a cluster": ("status", "describe", "logs", "events", "ui"),

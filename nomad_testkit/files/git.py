@@ -9,15 +9,19 @@ from nomad_testkit import programs
 from nomad_testkit.files.scratch import scratch_folder
 
 _SECONDS = 120.0
+_OF_HOOKS = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")
+"""In a hook of git these name its repository, whichever directory is meant."""
 _LIKELY_SECRET = ("*.tfvars", "*.tfvars.json", "*.env", ".env*", "*.pem", "*.key", "id_*", "*credentials")
 
 
-def git(folder: Path, *arguments: str, index: Path | None = None) -> str:
+def git(folder: Path, *arguments: str, index: Path | None = None, stdin: str = "") -> str:
     """Run git without writing to the repository, and return its output. Raise TestkitError."""
     # As root in CI, git would refuse a checkout that another user owns.
     options = ["--no-optional-locks", "-c", "safe.directory=*", "-c", "core.fsmonitor=false", "-C", str(folder)]
-    environment = {**os.environ, "GIT_INDEX_FILE": str(index)} if index else None
-    return programs.run("git", *options, *arguments, seconds=_SECONDS, env=environment)
+    environment = {name: value for name, value in os.environ.items() if name not in _OF_HOOKS}
+    if index:
+        environment["GIT_INDEX_FILE"] = str(index)
+    return programs.run("git", *options, *arguments, seconds=_SECONDS, env=environment, stdin=stdin)
 
 
 def repository_of(folder: Path) -> Path | None:

@@ -88,7 +88,7 @@ def find_baseline(request: Request, project: Project, plan: Plan, built: Built, 
     start = built.start
     # Without a start, given AMIs may be those of the last good night themselves.
     subject = start_subject(start) if start else subject_of(built.amis, None)
-    stored = Stored.of(project).find(subject)
+    stored = built.baseline or Stored.of(project).find(subject)  # a review brings its own
     if stored:
         built = replace(built, commit=built.commit or str(read_file(stored).get("commit", "")))
     in_state = suites_in(read_record(stored)) if stored else None
@@ -104,7 +104,7 @@ def find_baseline(request: Request, project: Project, plan: Plan, built: Built, 
     if stored and _is_of_tonights_example(stored, project, plan) and (built.remembered or not start):
         return replace(built, baseline=stored)
     if not start:
-        return replace(built, no_baseline="there is no last good night")
+        return replace(built, no_baseline=built.no_baseline or "there is no last good night")
     if "compare" not in plan.suites:
         return built
     screen.step("baseline", f"recording {subject} first: there is no baseline of it")
@@ -147,7 +147,8 @@ def _recorded(request: Request, project: Project, plan: Plan, built: Built, scre
     suites = built.remembered or suite_record(tested.report, verdict.remembered)
     record = with_suites(read_record(made), suites)
     write_record(record, made)
-    if not (built.start.is_given or verdict.missing):  # the next night needs it too if this one is red
+    # The next night needs it too if this one is red.
+    if request.may_release and not (built.start.is_given or verdict.missing):
         Stored.of(project).write(record, subject, built.commit)
     return replace(built, baseline=made, remembered=suites)
 

@@ -70,8 +70,8 @@ class Built:
     """How what tonight is compared with differs from what a reader would expect."""
 
 
-def build(project: Project, plan: Plan, screen: Screen) -> Built:
-    """Build every AMI of a plan, or none. Raise TestkitError."""
+def build(project: Project, plan: Plan, reused: Mapping[str, str], screen: Screen) -> Built:
+    """Build every AMI of a plan, or none, unless they can be `reused`. Raise TestkitError."""
     settings, night = project.settings, secrets.token_hex(6)
     progress = screen.detail
     if plan.boots_vendor_images:
@@ -93,6 +93,10 @@ def build(project: Project, plan: Plan, screen: Screen) -> Built:
     if plan.given:
         screen.step("build", f"no build: {', '.join(plan.given.values())} is given")
         return Built(plan.given, start, earlier=earlier)
+
+    if reused.keys() == plan.recipes.keys():
+        screen.step("build", f"no build: the template's inputs are those of {', '.join(reused.values())}")
+        return Built(reused, start, earlier=earlier)
 
     # A build validates its own template, which is too late for all but the first.
     if later := list(plan.recipes.values())[1:]:

@@ -23,21 +23,22 @@ from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.last_configuration import commit_of
 from nomad_testkit.nightly.night import Kept, Night
 from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.suite_record import as_text, suite_record, with_suites
 from nomad_testkit.provision.terraform.stored import Inputs
 
 
 @contextmanager
-def locked_name(project: Project, progress: Progress) -> Iterator[None]:
-    """Wait until no other night of a name runs on this machine. Raise TestkitError."""
-    settings = project.settings
-    lock = FileLock(state_path() / "nights" / f"{stored_name(project.name, settings.target)}.lock")
-    only_reads = bool(settings.ami or settings.amis)
+def locked_name(request: Request, project: Project, progress: Progress) -> Iterator[None]:
+    """Wait until no other night or review of a name runs on this machine. Raise TestkitError."""
+    settings, name = project.settings, request.night_name()
+    lock = FileLock(state_path() / "nights" / f"{stored_name(name, settings.target)}.lock")
+    only_reads = request.may_release and bool(settings.ami or settings.amis)
     try:
         private_folder(lock.path.parent)
         if not lock.try_acquire(shared=only_reads):
-            progress(f"another night of {project.name!r} is running; waiting for it to finish")
-            lock.acquire(f"the other night of {project.name!r}", shared=only_reads)
+            progress(f"another night of {name!r} is running; waiting for it to finish")
+            lock.acquire(f"the other night of {name!r}", shared=only_reads)
     except OSError as error:
         raise TestkitError(f"{lock.path} cannot be locked: {error.strerror}") from error
     try:

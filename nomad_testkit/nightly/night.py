@@ -13,6 +13,8 @@ from nomad_testkit.nightly.culprit import Investigation
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.nightly.review.change import Review
+from nomad_testkit.nightly.review.fingerprint import Fingerprint
 from nomad_testkit.nightly.session import Tested
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
@@ -60,6 +62,11 @@ class Night:
     warnings: list[str] = field(default_factory=list)
     rows: dict[str, Night] = field(default_factory=dict)
     """The further examples, by name. They share the build, and are kept with this night or not at all."""
+    fingerprint: Fingerprint | None = None
+    """That of its working tree when it began."""
+    review: Review | None = None
+    is_untouched: bool = False
+    """Whether a review has found no change of this example's inputs, and so does not test it."""
 
     @property
     def examples(self) -> list[Night]:
@@ -67,12 +74,22 @@ class Night:
         return [self, *self.rows.values()]
 
     @property
-    def subject(self) -> tuple[Project, Plan, Built]:
-        """What it tests, once the build is done."""
+    def touched(self) -> list[Night]:
+        """The examples that are tested."""
+        return [one for one in self.examples if not one.is_untouched]
+
+    @property
+    def planned(self) -> tuple[Project, Plan]:
+        """What it will test, once the preflight is done."""
         assert self.project is not None
         assert self.plan is not None
+        return self.project, self.plan
+
+    @property
+    def subject(self) -> tuple[Project, Plan, Built]:
+        """What it tests, once the build is done."""
         assert self.built is not None
-        return self.project, self.plan, self.built
+        return (*self.planned, self.built)
 
     @property
     def judged(self) -> tuple[RunReport, Verdict]:
@@ -113,11 +130,18 @@ class Night:
         return any(isinstance(step.error, KeyboardInterrupt) for step in self.failed_steps)
 
     @property
+    def has_fatal_failure(self) -> bool:
+        """Whether its verdict has a failure that hides others, such as that of a deployment."""
+        return self.verdict is not None and any(one.is_fatal for one in self.verdict.failures)
+
+    @property
     def passed(self) -> bool:
         """Whether all steps and tests have passed."""
-        return all(one.verdict and one.verdict.passed for one in self.examples) and not self.failed_steps
+        return all(one.verdict and one.verdict.passed for one in self.touched) and not self.failed_steps
 
     @property
     def is_releasable(self) -> bool:
-        """Whether it has passed with all of its tests."""
+        """Whether it is a night that has passed with all of its tests."""
+        if not self.request.may_release:
+            return False
         return self.passed and all(one.verdict and one.verdict.is_releasable for one in self.examples)

@@ -67,7 +67,7 @@ class Project:
 
 def read_project(request: Request) -> Project:
     """Read the settings as the suites' session will. Raise UsageError."""
-    name = request.night_name()
+    name = request.kept_name()
     config = _configuration(request)
     # After pytest has loaded them as plugins.
     from nomad_testkit.plugin.audit_hooks import waivers_of

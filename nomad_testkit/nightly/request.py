@@ -35,6 +35,21 @@ class Request:
     """The time limit of the search for a red night's culprit; 0 for no search, None for the target's default."""
     verbose: bool = False
     """Whether the terminal gets all that the log does."""
+    base: str | None = None
+    """What a review compares with; empty for the default branch, and None in a night."""
+    as_base: Mapping[str, str] | None = None
+    """If this night tests the base of a review, the fingerprint under which it stores its results."""
+    reused: Mapping[str, str] = field(default_factory=dict)
+    """The AMIs that were built earlier from the same inputs, by name."""
+
+    @property
+    def may_release(self) -> bool:
+        """Whether it can become the last good night."""
+        return self.base is None and self.as_base is None
+
+    def kept_name(self) -> str:
+        """Return the name of what it stores. Reviews have their own, so that they change nothing of a night's."""
+        return self.night_name() if self.may_release else f"{self.night_name()} / reviews"
 
     def night_name(self) -> str:
         """Return the name under which AMIs are kept. Raise UsageError."""
@@ -84,6 +99,15 @@ class Places:
         """Return the places for a night whose settings cannot be read."""
         named = request.settings.get("artifacts") or os.environ.get(f"{ENV_PREFIX}ARTIFACTS")
         return cls.within(Path(str(named)).expanduser() if named else Settings().artifacts)
+
+    def options(self) -> list[str]:
+        """Return the options with which a session uses these places."""
+        return [f"--nomad-artifacts={self.artifacts}", f"--nomad-report={self.report}", f"--junitxml={self.junit}"]
+
+    @property
+    def of_base(self) -> Path:
+        """The directory for the report and the evidence of a review's base."""
+        return self.artifacts / "base"
 
     @property
     def facts(self) -> Path:

@@ -25,13 +25,7 @@ def new_row(night: Night, project: Project, line: RootLine) -> Night:
     """Return the row for a line of nomad_more_examples, before its first step."""
     places = Places.within(project.places.of_rows / line.name)
     # They come last, in place of the user's.
-    options = [
-        f"--nomad-row={line.name}",
-        *infrastructure_options(line.directory),
-        f"--nomad-artifacts={places.artifacts}",
-        f"--nomad-report={places.report}",
-        f"--junitxml={places.junit}",
-    ]
+    options = [f"--nomad-row={line.name}", *infrastructure_options(line.directory), *places.options()]
     if file := project.settings.baseline:
         options.append(f"--nomad-baseline={file.with_stem(f'{file.stem}-{line.name}')}")
     request = night.request
@@ -60,7 +54,7 @@ def row_plan(project: Project, first: Plan, suites: Sequence[str], progress: Pro
 def row_built(project: Project, plan: Plan, first: Built, screen: Screen) -> Built:
     """Return what a further example tests, and what it starts from. Raise TestkitError."""
     if not first.amis:
-        return build(project, plan, screen)
+        return build(project, plan, {}, screen)
     names = {*plan.recipes, *plan.given}
     old = {name: ami for name, ami in first.start.amis.items() if name in ("", *names) or "" in names}
     earlier = [_of_row(ami, first.earlier, project.row) for ami in first.earlier]

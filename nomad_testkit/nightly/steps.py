@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from dataclasses import replace
+from pathlib import Path
 
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.events import Progress
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.baselines import find_baseline
 from nomad_testkit.nightly.build import build, discarded_on_error
@@ -14,11 +16,20 @@ from nomad_testkit.nightly.culprit import investigate
 from nomad_testkit.nightly.differences import with_differences
 from nomad_testkit.nightly.keep import commit_night, delete_earlier, locked_name, update_own_baseline, what_is_kept
 from nomad_testkit.nightly.last_configuration import note_versions, with_copy, with_last_configuration
-from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.night import Kept, Night
 from nomad_testkit.nightly.outputs import clear_records, clear_verdict, write_files, write_outputs
-from nomad_testkit.nightly.preflight import Plan, preflight, validated
-from nomad_testkit.nightly.project import Project, read_project
+from nomad_testkit.nightly.preflight import preflight, validated
+from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.nightly.review.merge_base import merge_base
+from nomad_testkit.nightly.review.remembering import remember, todays_fingerprint
+from nomad_testkit.nightly.review.start import (
+    begin_review,
+    delete_unneeded,
+    inherit_from_rollout,
+    provide_base,
+    start_from_base,
+)
 from nomad_testkit.nightly.rows import new_row, row_built, row_plan, with_rows
 from nomad_testkit.nightly.screen import Screen
 from nomad_testkit.nightly.suites import run_suites
@@ -43,39 +54,49 @@ def run_night(request: Request, progress: Progress) -> Night:
 
 
 def _run_steps(night: Night, lock: ExitStack, screen: Screen) -> None:
-    project, plan = _preflight(night, lock, screen)
+    _preflight(night, lock, screen)
+    if not night.touched:
+        night.kept = Kept("")
+        return
+    project, plan = night.planned
+
     with night.step("build"):
-        built = night.built = build(project, plan, screen)
+        built = night.built = build(project, plan, night.request.reused, screen)
         with discarded_on_error(project, built, screen.detail):
             built = night.built = with_rows(with_copy(project, plan, built), night.rows)
+
     with ExitStack() as unjudged:
         unjudged.enter_context(discarded_on_error(project, built, screen.detail))
-        _test(night, screen)
-        for name, row in night.rows.items():
-            assert row.project is not None
-            assert row.plan is not None
-            screen.step("example", f"testing the example {name}")
-            with row.step("build"):
-                row.built = with_copy(row.project, row.plan, row_built(row.project, row.plan, built, screen))
-            unjudged.enter_context(discarded_on_error(row.project, replace(row.built, new=()), screen.detail))
-            _test(row, screen)
-    for example in night.examples:
+        if night.review:
+            with night.step("base"):
+                provide_base(night, night.review, screen)
+        for example in night.touched:
+            if example is not night:
+                screen.step("example", f"testing the example {example.planned[0].row}")
+                with example.step("build"):
+                    example.built = with_copy(*example.planned, row_built(*example.planned, built, screen))
+                own = replace(example.built, new=())
+                unjudged.enter_context(discarded_on_error(example.planned[0], own, screen.detail))
+            _test(example, screen)
+
+    for example in night.touched:
         _judge(example, screen)
     _search(night, screen)
     _keep(night, screen)
 
 
-def _preflight(night: Night, lock: ExitStack, screen: Screen) -> tuple[Project, Plan]:
+def _preflight(night: Night, lock: ExitStack, screen: Screen) -> None:
     def waiting(line: str) -> None:
         night.is_waiting = True
         screen.say(line)
 
-    suites = night.request.suites
+    request, suites = night.request, night.request.suites
     with night.step("preflight"):
         try:
             project = night.project = read_project(night.request)
             night.places = project.places
-            lock.enter_context(locked_name(project, waiting))
+            if not request.as_base:  # whose review holds the lock
+                lock.enter_context(locked_name(request, project, waiting))
             night.is_waiting = False
         finally:
             if not night.is_waiting:
@@ -88,8 +109,11 @@ def _preflight(night: Night, lock: ExitStack, screen: Screen) -> tuple[Project, 
             raise UsageError("found nomad_more_examples without a first example; name that in nomad_infrastructure")
         if project.settings.accept_losses:
             night.warnings.append(EVERY_LOSS_WARNING)
+        base = None if request.base is None else merge_base(Path.cwd(), request.base)
         screen.step("preflight", "checking the settings and the configuration")
-        plan = night.plan = validated(project, preflight(project, suites, screen.say), screen.detail)
+        plan = night.plan = preflight(project, suites, screen.say)
+        if request.may_release:
+            _validate(night, screen)
     if set(suites) != {"ami"}:  # which needs no example, and releases nothing
         night.rows = {line.name: new_row(night, project, line) for line in project.settings.more_examples}
     for row in night.rows.values():
@@ -98,19 +122,41 @@ def _preflight(night: Night, lock: ExitStack, screen: Screen) -> tuple[Project, 
             row.places = row.project.places
             clear_verdict(row.places)
             clear_records(row.places)
-            row.plan = validated(row.project, row_plan(row.project, plan, suites, screen.say), screen.detail)
-    return project, plan
+            row.plan = row_plan(row.project, plan, suites, screen.say)
+            if request.may_release:
+                _validate(row, screen)
+
+    if base is None:
+        night.fingerprint = todays_fingerprint(night)
+        return
+    with night.step("change"):
+        review = begin_review(night, base, lock.enter_context(scratch_folder()))
+        if not (review.version and review.changes_only_terraform):  # else the deployment comes next, and does that
+            for example in night.touched:
+                _validate(example, screen)
+
+
+def _validate(example: Night, screen: Screen) -> None:
+    example.plan = validated(*example.planned, screen.detail)
 
 
 def _test(example: Night, screen: Screen) -> None:
-    project, plan, built = example.subject
+    review = example.review
     with example.step("baseline"):
+        if review:
+            start_from_base(example, review)
+        project, plan, built = example.subject
         built = example.built = with_last_configuration(project, plan, built)
         built = example.built = find_baseline(example.request, project, plan, built, screen)
     with example.step("suites"):
         screen.step("suites", "launching the hosts")
         example.tested = run_suites(example.request, project, plan, built, screen)
-        example.tested.require_verdict()
+        report = example.tested.require_verdict()
+    if review and report.outcome != "passed":
+        with example.step("attribution"):
+            if any(test.reporter for test in report.tests) and not plan.versions:
+                _validate(example, screen)  # an invalid configuration is bad input, as in a night
+            inherit_from_rollout(example, review, screen)
 
 
 def _judge(example: Night, screen: Screen) -> None:
@@ -126,7 +172,7 @@ def _judge(example: Night, screen: Screen) -> None:
 
 def _search(night: Night, screen: Screen) -> None:
     """Search for the culprit in the first red example that allows it; the time limit is the whole night's."""
-    for example in night.examples:
+    for example in night.touched:
         (project, plan, built), (report, verdict) = example.subject, example.judged
         if verdict.passed or not built.start:
             continue
@@ -146,5 +192,10 @@ def _keep(night: Night, screen: Screen) -> None:
         for example in night.examples if night.is_releasable else ():
             with night.only_warning("the repository's baseline is not updated"):
                 update_own_baseline(example, screen.say)
+        with night.only_warning("no review can reuse these results"):
+            remember(night)
         with night.only_warning("earlier nights are not all deleted"):
-            delete_earlier(night, screen.detail)
+            if night.review:
+                delete_unneeded(night, screen.detail)
+            elif night.request.may_release:
+                delete_earlier(night, screen.detail)

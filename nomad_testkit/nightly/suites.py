@@ -11,7 +11,7 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.request import Request, infrastructure_options
+from nomad_testkit.nightly.request import Places, Request, infrastructure_options
 from nomad_testkit.nightly.screen import LiveTests, Screen
 from nomad_testkit.nightly.session import Tested, Watch, run_session
 from nomad_testkit.runs.substituted import store_substitutions
@@ -39,7 +39,7 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, scr
         options.append("--nomad-may-skip=boot")  # nobody asked for it, and the AMI may have no kernel
     if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name:
         store_substitutions(places.artifacts, [_why_not_booted(request, plan)])
-    if built.new:
+    if built.amis and not plan.given:
         options += ami_options("ami", built.amis)
     if not (start.is_given or request.suites):  # nobody asked for it, and a single server cannot be rolled
         options.append("--nomad-may-skip=rollout")
@@ -71,6 +71,8 @@ def plan_options(plan: Plan) -> list[str]:
     options = ["-m", " or ".join(plan.suites), *(f"--nomad-planned={suite}" for suite in plan.whole)]
     if plan.boots_vendor_images:
         options.append("--nomad-source-required")
+    if plan.review_file:
+        options.append(f"--nomad-review={plan.review_file}")
     return options
 
 
@@ -105,6 +107,16 @@ def record_start(request: Request, project: Project, plan: Plan, built: Built, f
     # These come last, in place of the user's. The night's session writes its own JUnit XML afterwards.
     options += ["-m", " or ".join(plan.suites), "-k", "", "--maxfail=0"]
     options += [f"--nomad-new-baseline={file}", f"--nomad-report={project.places.report}"]
+    return run_session(options, quiet=request.quiet, watch=watch_of(project, screen))
+
+
+def roll_start(request: Request, project: Project, plan: Plan, built: Built, screen: Screen) -> Tested:
+    """Replace each host of the earlier configuration by one that is the same."""
+    start = built.start
+    assert start.example is not None
+    options = trial_options(request, replace(plan, suites=["rollout"], review_file=None))
+    options += [*ami_options("ami", start.amis), *infrastructure_options(start.example), *start_options(start)]
+    options += Places.within(project.places.of_base).options()
     return run_session(options, quiet=request.quiet, watch=watch_of(project, screen))
 
 

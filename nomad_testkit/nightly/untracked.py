@@ -16,6 +16,8 @@ from nomad_testkit.files.state import state_path
 from nomad_testkit.provision.terraform.workspace import _left_out
 from nomad_testkit.results.values import digest
 
+_BY_PRODUCTS = {"__pycache__", ".pytest_cache", ".terraform", "nomad-testkit.tar.zst", "nomad-testkit.unpacked"}
+"""What Python, Terraform and the bundled workflows leave in a checkout."""
 _READ_UNASKED = (".tf", ".tofu", ".tfvars", ".tf.json", ".tofu.json", ".tfvars.json")
 
 
@@ -85,3 +87,11 @@ def _tracked_files(folder: Path) -> set[Path] | None:
 def changed_untracked(names: Iterable[str]) -> list[str]:
     """Return a note for each file that `borrow` has listed."""
     return [f"the untracked {name} has changed; the rollout has today's on both sides" for name in names]
+
+
+def is_by_product(top: Path, file: str) -> bool:
+    """Return whether an untracked file is from a tool, or in a virtual environment."""
+    path = Path(file)
+    if _BY_PRODUCTS.intersection(path.parts):
+        return True
+    return any(os.path.exists(top / folder / "pyvenv.cfg") for folder in (path, *path.parents[:-1]))  # noqa: PTH110

@@ -6,11 +6,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.nightly.baselines import start_subject
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import LOG, Request
+from nomad_testkit.nightly.review.change import INHERITED
 from nomad_testkit.nightly.suite_record import suite_record
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport
@@ -32,7 +34,16 @@ def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -
     if "boot" not in plan.whole and plan.example is not None:
         booted = [one for one in earlier if one.kind == TEST and one.subject.startswith("test_boot::")]
         results += [replace(one, outcome=NOT_JUDGED, cause=NO_KVM, excuse=NO_KVM) for one in booted]
-    return judge(report.planned, results, earlier, project.acceptances, utc_today())
+    verdict = judge(report.planned, results, earlier, project.acceptances, utc_today())
+    if left_suites(report):  # an acceptance may be for one of them
+        verdict = replace(verdict, spent=[], excused=[one for one in verdict.excused if one.excuse != LEFT])
+    return replace(verdict, spent=[one for one in verdict.spent if one.reason != INHERITED])
+
+
+def left_suites(report: RunReport) -> list[str]:
+    """List the suites that a review has left to the night."""
+    modules = [test.bundled_module for test in report.tests if test.is_excused and test.headline == LEFT]
+    return list(dict.fromkeys(module.removeprefix("test_") for module in modules))
 
 
 def _of_the_session(built: Built, report: RunReport, results: Sequence[Result]) -> list[Result]:
@@ -57,6 +68,7 @@ def _of_the_baseline(project: Project, built: Built, report: RunReport) -> Itera
         yield Result(STEP, "baseline", FAILED, cause, remedy, (value,), is_loss=True)
     if built.remembered:
         has_run_all = report.outcome == "passed" and set(report.planned) <= {test.subject for test in report.tests}
+        has_run_all &= not left_suites(report)
         for one in compare(built.remembered, suite_record(report)).differences:
             if one.new is not None or has_run_all:
                 yield one.result()
@@ -64,8 +76,10 @@ def _of_the_baseline(project: Project, built: Built, report: RunReport) -> Itera
 
 def why_no_rollout(request: Request, project: Project, plan: Plan, built: Built, report: RunReport) -> str:
     """Return why no rollout was rehearsed; empty if one was, or if none was planned."""
-    if "rollout" not in plan.suites:
+    if "rollout" not in plan.suites or "rollout" in left_suites(report):
         return ""
+    if request.base is not None and not built.start:
+        return "the base has nothing else to start from"
     if project.row and not built.start:
         return "no earlier night has passed with this example"
     if request.expect_last_good and not built.start:

@@ -34,7 +34,8 @@ from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
     _FIXTURES,
-    "nomad_testkit.plugin.planning",  # these two come before those that import them
+    "nomad_testkit.plugin.planning",  # these three come before those that import them
+    "nomad_testkit.plugin.review_hooks",
     "nomad_testkit.plugin.baseline_hooks",
     "nomad_testkit.plugin.audit_hooks",
     "nomad_testkit.plugin.ci_hooks",

@@ -10,6 +10,7 @@ import pytest
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.review_hooks import inherited
 from nomad_testkit.plugin.session import SETTINGS, is_night, row_of
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import values as read
@@ -56,7 +57,7 @@ def acceptances_of(config: pytest.Config) -> list[Accepted]:
         settings = config.stash[SETTINGS]
         folder = config.invocation_params.dir
         found = acceptances_in(folder, settings, row_of(config)) if isinstance(settings, Settings) else []
-        config.stash[_ACCEPTANCES] = found
+        config.stash[_ACCEPTANCES] = [*found, *inherited(config)]
     return config.stash[_ACCEPTANCES]
 
 

@@ -17,10 +17,12 @@ import pytest
 from nomad_testkit import Cluster, Settings
 from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
+from nomad_testkit.baseline.host_news import differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_seconds, new_baseline_of, tell
 from nomad_testkit.plugin.judging import is_accepted
+from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results
 from nomad_testkit.scenarios.views import leak_warnings, views_of
 
@@ -60,6 +62,8 @@ def test_nothing_is_lost(
         note_results(request.node, leak_warnings(views))
     if file := new_baseline_of(request.config):
         write_record(record, file)
+    if may_leave(request.config) and earlier and not differences_reach_hosts(earlier, record, found.differences):
+        leave(request.config, "basics", "boot", "reboot")
     note_results(request.node, [one.result() for one in found.differences])
     tell(request.node, "changed", lines(found.others))
     tell(request.node, NOT_COMPARED, found.not_compared)

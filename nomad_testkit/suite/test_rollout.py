@@ -24,6 +24,7 @@ from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.judging import Excused, tolerates
+from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import is_night, note_results
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
@@ -141,8 +142,10 @@ def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, re
     try:
         if upgrade.why_too_small:
             upgrade.apply_at_once(accepted.accepts)
-        else:
+        elif not may_leave(request.config):
             upgrade.plan()
+        elif upgrade.apply_around_hosts(accepted.accepts):
+            leave(request.config, "rollout")
     finally:
         note_results(request.node, [*upgrade.warnings, *upgrade.failures])
     require_none(upgrade.failures)

@@ -12,6 +12,8 @@ from nomad_testkit.baseline.wording import in_words
 
 RESOURCE, OUTPUTS, VERSIONS = "resource", "outputs", "versions"
 """The kinds of sections. That of a resource ends with its address, and has its attributes."""
+MOVED = "its address"
+"""The key of the difference for a resource that has moved."""
 NULL = "null"
 """The fact of an output without a value."""
 _PROTECTION = re.compile(r"encrypt|(block|restrict|ignore)_public|public_access_block")
@@ -22,13 +24,13 @@ def compare_resources(old: Mapping[str, Facts], new: Mapping[str, Facts]) -> Ite
     """Yield each difference with its section."""
     moves = _moves(old, new)
     for before, now in moves.items():
-        yield now, Delta("its address", _address(before), _address(now))
+        yield now, Delta(MOVED, _address(before), _address(now))
     old = {moves.get(section, section): _with_moves(facts, moves) for section, facts in old.items()}
     for section in sorted({*old, *new}):
         if section not in old:
             yield section, Delta("the resource", None, True, detail=_summary(new[section]))
         elif section not in new:
-            is_loss = any(map(_PROTECTION.search, _type(section)))
+            is_loss = any(map(_PROTECTION.search, type_of(section)))
             yield section, Delta("the resource", True, None, is_loss, _summary(old[section]))
         else:
             for key, was, value in unequal(old[section], new[section]):
@@ -58,14 +60,15 @@ def _address(section: str) -> str:
     return section.partition(" ")[2]
 
 
-def _type(section: str) -> list[str]:
+def type_of(section: str) -> list[str]:
+    """Return the type of a section's resource, if it has one."""
     return re.sub(r"\[.*?\]", "", _address(section)).split(".")[-2:-1]
 
 
 def _moves(old: Mapping[str, Facts], new: Mapping[str, Facts]) -> dict[str, str]:
     """Pair the resources that are gone with the most similar new ones of their types. The plan judges such a move."""
     gone, added = old.keys() - new.keys(), new.keys() - old.keys()
-    pairs = [(before, now) for before in sorted(gone) for now in sorted(added) if _type(before) == _type(now)]
+    pairs = [(before, now) for before in sorted(gone) for now in sorted(added) if type_of(before) == type_of(now)]
     moves: dict[str, str] = {}
     for before, now in sorted(pairs, key=lambda pair: len(list(unequal(old[pair[0]], new[pair[1]])))):
         if before not in moves and now not in moves.values():

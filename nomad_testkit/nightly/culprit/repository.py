@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,11 +10,10 @@ from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.culprit.hunks import Edit
+from nomad_testkit.nightly.untracked import is_by_product
 from nomad_testkit.redaction import redact
 
 _MOST = 30
-_BY_PRODUCTS = {"__pycache__", ".terraform", "nomad-testkit.tar.zst", "nomad-testkit.unpacked"}
-"""What Python, Terraform and the bundled workflows leave in a checkout."""
 
 
 def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
@@ -38,7 +36,7 @@ def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
         remedy = "a shallow clone needs more history, such as fetch-depth: 0"
         return [f"The last good night had the commit {since[:12]}, which git does not find here; {remedy}."]
     edited = {line[3:] for line in status if not line.startswith("??")}
-    untracked = [line[3:] for line in status if line.startswith("??") and not _is_by_product(Path(top), line[3:])]
+    untracked = [line[3:] for line in status if line.startswith("??") and not is_by_product(Path(top), line[3:])]
     uncommitted = {*edited, *untracked}
     files = [
         f"{file} (uncommitted)" if file in uncommitted else file
@@ -73,14 +71,6 @@ def commit_of_edit(edit: Edit, top: Path, since: str) -> str:
         if wanted in patch:
             return redact(f"commit {title}")
     return "uncommitted"
-
-
-def _is_by_product(top: Path, file: str) -> bool:
-    """Return whether an untracked file is from a tool, or in a virtual environment."""
-    path = Path(file)
-    if _BY_PRODUCTS.intersection(path.parts):
-        return True
-    return any(os.path.exists(top / folder / "pyvenv.cfg") for folder in (path, *path.parents[:-1]))  # noqa: PTH110
 
 
 def _listed(title: str, lines: Sequence[str]) -> list[str]:

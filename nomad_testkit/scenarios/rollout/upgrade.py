@@ -12,6 +12,7 @@ from typing import Any
 
 from testinfra.host import Host
 
+from nomad_testkit.baseline.host_news import plan_reaches_hosts
 from nomad_testkit.baseline.wording import general
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import CheckFailed, TerraformError, full_message, headline
@@ -82,6 +83,17 @@ class Upgrade:
             if not self.obstacles(is_accepted):
                 loses_hosts = any(host_losses(plan, dict.fromkeys(holders(next_apply.state), 1)))
                 next_apply.apply(plan, settles=not (loses_hosts or next_apply.context.settings.apply_first))
+
+    def apply_around_hosts(self, is_accepted: Callable[[Result], bool]) -> bool:
+        """Judge the plan. If it gives the hosts nothing new, apply it and return True."""
+        with self._next_apply() as next_apply:
+            plan = self._whole_plan(next_apply)
+            if plan_reaches_hosts(plan) or next_apply.context.settings.apply_first:
+                return False
+            if not self.obstacles(is_accepted):
+                next_apply.accept(plan)
+                next_apply.apply(plan)
+            return True
 
     def roll_out(self, begin: Callable[[], object]) -> None:
         """Apply it as an operator would: single instances one at a time, and then the rest. Call `begin` before."""

@@ -1,0 +1,1 @@
+"""A review: a night whose start is the merge base, and which releases nothing."""

@@ -1,0 +1,109 @@
+"""Test a review's base: a night in a checkout of it, with that commit's own settings, tests and jobs.
+
+It has its own process, since pytest imports each project's conftest.py.
+"""
+
+from __future__ import annotations
+
+import glob
+import json
+import os
+import pickle
+import re
+import sys
+import tempfile
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.interrupts import termination_raises
+from nomad_testkit.nightly.child import followed, run_child
+from nomad_testkit.nightly.request import LOG, Places, Request
+from nomad_testkit.nightly.review.change import Review
+from nomad_testkit.nightly.screen import Screen
+from nomad_testkit.results.result import STEP
+from nomad_testkit.runs.run import state_path
+from nomad_testkit.settings import ENV_PREFIX, every_spelling
+
+_GIVEN_AMIS = ("ami", "amis")
+
+
+@dataclass(frozen=True)
+class Task:
+    """What the process gets."""
+
+    request: Request
+    folder: Path
+    environ: Mapping[str, str] = field(repr=False)
+
+
+def run_base_night(review: Review, request: Request, amis: Mapping[str, str], screen: Screen) -> tuple[str, bool]:
+    """Run it, so that it stores its version. Return its first failure, and whether it got to build or to deploy.
+
+    `amis` are those of its template, if they exist. Raise TestkitError and OSError.
+    """
+    project, top = review.repository.project, review.base.top
+    checkout = review.repository.check_out(review.base.commit, review.scratch / "base")
+    folder = checkout / Path.cwd().relative_to(top)
+    folder.mkdir(parents=True, exist_ok=True)
+
+    def moved(value: Any) -> Any:
+        if isinstance(value, str):
+            return re.sub(rf"{re.escape(str(top))}(/[^\s;]*|$)", moved_path, value)
+        return list(map(moved, value)) if isinstance(value, list | tuple) else value
+
+    def moved_path(found: re.Match[str]) -> str:
+        path = f"{checkout}{found[1]}"
+        return path if os.path.lexists(path) or glob.has_magic(path) else found[0]
+
+    left_out = _GIVEN_AMIS if project.has_template else ()
+    settings = {name: moved(value) for name, value in request.settings.items() if name not in left_out}
+    environ = {name: value for name, value in os.environ.items() if name != "GITHUB_ACTIONS"}
+    environ |= {f"{ENV_PREFIX}STATE": str(state_path()), f"{ENV_PREFIX}CACHE": str(Cache().root.absolute())}
+    for setting in (one for one in every_spelling() if one.variable in environ):
+        environ[setting.variable] = "" if setting.name in left_out else moved(environ[setting.variable])
+
+    places = Places.within(project.places.of_base.absolute())
+    # A branch that leaves AWS must not have its base deployed there.
+    options = [*moved(request.pytest_options), *places.options(), f"--nomad-target={project.settings.target}"]
+    own = Request(request.night_name(), request.suites, settings, options, verbose=True, culprit_seconds=0)
+    places.facts.unlink(missing_ok=True)
+    run_task(Task(replace(own, as_base=review.of_base, reused=amis), folder, environ), screen)
+    return _outcome(places.facts)
+
+
+def run_task(task: Task, screen: Screen) -> None:
+    """Run `main` in another process. After Ctrl-C, wait for its clean-up and raise it."""
+    with tempfile.TemporaryFile() as file, followed(screen.output) as output:
+        pickle.dump(task, file)
+        file.seek(0)
+        command = [sys.executable, "-P", "-c", f"from {__name__} import main; main({file.fileno()})"]
+        if run_child(command, log=output.file, follow=[output], inherited=[file.fileno()]).interrupted:
+            raise KeyboardInterrupt
+
+
+def main(descriptor: int) -> None:
+    """Run the night of a task."""
+    from nomad_testkit.nightly.steps import run_night  # which imports this module
+
+    with open(descriptor, "rb") as file:
+        task: Task = pickle.load(file)  # noqa: S301 - the review runs this same code
+    os.chdir(task.folder)
+    os.environ.clear()
+    os.environ.update(task.environ)
+    with termination_raises():
+        run_night(task.request, partial(print, flush=True))
+
+
+def _outcome(file: Path) -> tuple[str, bool]:
+    if not file.exists():
+        return f"its night came to no verdict; see {LOG}", False
+    facts = json.loads(file.read_text())
+    fatal = [one for one in facts["failures"] if not one["accept"]]
+    if not fatal:
+        return f"its results could not be stored; see {LOG}", False
+    steps = {one["subject"] for one in fatal[0]["results"] if one["kind"] == STEP}
+    return fatal[0]["cause"], steps <= {"build"}

@@ -1,0 +1,104 @@
+"""The versions of a project that nights and reviews have built or tested, by their fingerprints.
+
+They are only a cache: one that cannot be read, or whose AMIs are gone, is tested again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+from nomad_testkit.baseline.record import Record
+from nomad_testkit.baseline.wording import checksum
+from nomad_testkit.errors import TestkitError
+from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.nightly.configurations import stored_name
+from nomad_testkit.nightly.review.fingerprint import Fingerprint
+from nomad_testkit.nightly.review.reach import TEMPLATE
+from nomad_testkit.provision.terraform.stored import Inputs
+from nomad_testkit.runs.run import state_path
+
+_MOST = 12
+
+
+@dataclass(frozen=True)
+class Findings:
+    """What the suites have shown of one example."""
+
+    record: Record
+    inputs: Inputs | None
+    """Those of its Terraform configuration."""
+    failures: Mapping[str, Sequence[str]]
+    """The values of each failure that the version has not accepted, by its id."""
+
+
+@dataclass(frozen=True)
+class Version:
+    """One version."""
+
+    fingerprint: Fingerprint
+    amis: Mapping[str, str]
+    examples: Mapping[str, Findings] = field(default_factory=dict)
+    """By name; empty if it was only built."""
+    is_built: bool = True
+    """Whether its AMIs are from its template, and so are deleted some day."""
+
+
+@dataclass(frozen=True)
+class KnownVersions:
+    """Those of one name on one target."""
+
+    folder: Path
+
+    @classmethod
+    def of(cls, name: str, target: str) -> KnownVersions:
+        """Return those in the state directory."""
+        return cls(state_path() / "versions" / stored_name(name, target))
+
+    def usable(self, amis: Collection[str]) -> list[Version]:
+        """List those that need no other AMIs, the latest first."""
+        versions = filter(None, map(_read, self._files()))
+        return [one for one in versions if not one.is_built or set(one.amis.values()) <= set(amis)]
+
+    def add(self, version: Version) -> None:
+        """Store one, and forget the oldest of its kind. Raise OSError."""
+        examples = {
+            name: {
+                "record": one.record.describe(),
+                "inputs": one.inputs and asdict(one.inputs),
+                "failures": one.failures,
+            }
+            for name, one in version.examples.items()
+        }
+        kind = "tested" if examples else "built"
+        file = private_folder(self.folder) / f"{kind}-{checksum(str(sorted(version.fingerprint.items())), 16)}.json"
+        replace_private(file, json.dumps(numbered({**vars(version), "examples": examples})))
+        for old in self._files(kind)[_MOST:]:
+            old.unlink()
+
+    def _files(self, kind: str = "") -> list[Path]:
+        return sorted(self.folder.glob(f"{kind}*.json"), key=lambda file: file.stat().st_mtime_ns, reverse=True)
+
+
+def _read(file: Path) -> Version | None:
+    try:
+        facts = json.loads(file.read_text())
+        require_format(file, facts)
+        examples = {
+            name: Findings(
+                Record.from_description(one["record"]), one["inputs"] and Inputs(**one["inputs"]), dict(one["failures"])
+            )
+            for name, one in facts["examples"].items()
+        }
+        return Version(dict(facts["fingerprint"]), dict(facts["amis"]), examples, facts["is_built"])
+    except (TestkitError, OSError, KeyError, TypeError, ValueError, AttributeError):
+        return None
+
+
+def amis_for(fingerprint: Fingerprint, versions: Sequence[Version]) -> Mapping[str, str]:
+    """Return the AMIs of the first version with the same inputs of the template; empty if there is none."""
+    alike = [one for one in versions if one.is_built and one.fingerprint.get(TEMPLATE) == fingerprint[TEMPLATE]]
+    return alike[0].amis if alike else {}
