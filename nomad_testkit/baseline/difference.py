@@ -6,9 +6,20 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from nomad_testkit.baseline.record import CONFIGURATION, ERRORS, FINDINGS, THE_AMI, WARNINGS, Value, kind_of
+from nomad_testkit.baseline.record import (
+    CONFIGURATION,
+    ERRORS,
+    FINDINGS,
+    REACH,
+    SUITES,
+    THE_AMI,
+    WARNINGS,
+    Value,
+    kind_of,
+)
 from nomad_testkit.baseline.sources.findings import finding_value, rule_of
 from nomad_testkit.baseline.sources.host import INHERITED
+from nomad_testkit.baseline.units import with_unit
 from nomad_testkit.baseline.wording import in_words
 from nomad_testkit.errors import Cause, CheckFailed
 from nomad_testkit.results.of_errors import with_results
@@ -41,21 +52,26 @@ class Difference:
 
     @property
     def change(self) -> str:
-        """What has happened to it, in words."""
+        """What has happened to it, in the words that acceptances match."""
+        return self._change(in_words(self.old), in_words(self.new))
+
+    def _change(self, old: str, new: str) -> str:
         if self.old is None:
-            return "is new" if self.new is True else f"is new: {in_words(self.new)}"
+            return "is new" if self.new is True else f"is new: {new}"
         if self.new is None:
-            return "is gone" if self.old is True else f"is gone, was {in_words(self.old)}"
+            return "is gone" if self.old is True else f"is gone, was {old}"
         if self.old is True and self.new is True:
             return "has changed"
-        old, new = in_words(self.old), in_words(self.new)
         return "has another value" if old == new else f"was {old}, is {new}"
 
     def __str__(self) -> str:
         if self.section == FINDINGS and self.old is None and self.detail:  # its key only repeats the finding
             return f"{FINDINGS}: {rule_of(self.key)} is new: {self.detail}"
         detail = f": {self.detail}" if self.detail else ""
-        return f"{self.section}: {self.key} {self.change}{detail}"
+        if self.section == REACH and (self.old, self.new) == (True, False):
+            return f"{REACH}: {self.key} is gone{detail}"
+        old, new = (with_unit(self.section, self.key, value) for value in (self.old, self.new))
+        return f"{self.section}: {self.key} {self._change(old, new)}{detail}"
 
     def cause(self) -> Cause:
         """Return it as the cause of a failure."""
@@ -77,7 +93,7 @@ class Difference:
             kind,
             subject,
             FAILED if self.is_loss else PASSED,
-            cause=f"{_at(self.place)}, {self}",
+            cause=f"{_at(self.place)}{self}",
             remedy=LOSS_REMEDY if self.is_loss else "",
             values=(f"{value}, on some hosts" if self.hosts else value,),
             hosts=tuple(self.hosts) or (self.group,),
@@ -92,7 +108,9 @@ class Difference:
 
 
 def _at(place: str) -> str:
-    return f"in {place}" if place.startswith((CONFIGURATION, THE_AMI)) else f"on {place}"
+    if place == SUITES:  # these facts belong to no host
+        return ""
+    return f"in {place}, " if place.startswith((CONFIGURATION, THE_AMI)) else f"on {place}, "
 
 
 def lines(differences: Sequence[Difference]) -> list[str]:
@@ -117,10 +135,10 @@ def by_line(differences: Sequence[Difference]) -> dict[str, list[Difference]]:
     found: dict[str, list[Difference]] = {}
     for (hosts, section, change), some in alike.items():
         if len(some) <= _MOST_ALIKE:
-            found |= {f"{_at(hosts)}, {one}": [one] for one in some}
+            found |= {f"{_at(hosts)}{one}": [one] for one in some}
         else:
             examples = ", ".join(one.key for one in some[:_MOST_ALIKE])
-            found[f"{_at(hosts)}, {section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}"] = some
+            found[f"{_at(hosts)}{section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}"] = some
     return found
 
 

@@ -3,60 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterable
 from itertools import groupby
 from typing import Any
 
-from nomad_testkit.baseline.difference import Difference, by_line, lines
+from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIGURATION, SUITES, THE_AMI
 from nomad_testkit.nightly.build import Built
-from nomad_testkit.plugin.baseline_hooks import KNOWN, NOT_COMPARED, known_line
-from nomad_testkit.report.causes import Failure, causes, shortened, where_and_remedy
+from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED
+from nomad_testkit.report.causes import Failure, whole_parts
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.acceptances import EVERY_LOSS, accept_command
-from nomad_testkit.results.accepted_file import NAME
-from nomad_testkit.results.result import CHECK, FACT, JOB, NOT_JUDGED, PASSED, TEST, WARNED, Result
+from nomad_testkit.results.result import CHECK, JOB, NOT_JUDGED, PASSED, TEST, Result
 from nomad_testkit.results.verdict import GONE, Verdict
 
-_MOST_CHANGES, _MOST_MISSING = 4, 3
+_MOST_MISSING = 3
 """The JSON has all."""
-
-
-def news_lines(verdict: Verdict, report: RunReport, built: Built) -> list[str]:
-    """Describe a verdict, the most urgent first; `report` has its failures."""
-    found = list(_failure_lines(verdict, report))
-    for result, acceptances in verdict.accepted:
-        reasons = "; ".join(dict.fromkeys(one.reason for one in acceptances))
-        cause = "; ".join(lines(_differences([result]))) or result.cause
-        found.append(f"accepted {'loss' if result.is_loss else 'failure'}: {shortened(cause)} ({reasons})")
-    found += [
-        f"expired on {one.until}: {one.id}, {one.subject}; extend or remove it in {NAME}" for one in verdict.expired
-    ]
-    found += [f"spent: {one.id}, {one.subject}, matches no failure; remove it from {NAME}" for one in verdict.spent]
-    found += _change_lines(changes(verdict))
-    said = {one.id for one in built.remembered.results} if built.remembered else set()
-    warned = [one for one in verdict.results if (one.kind, one.outcome) == (CHECK, WARNED)]
-    found += [f"warning: {one.cause}" for one in warned if one.id not in said]
-    found += [f"not compared: {line}" for line in not_compared(report, built)]
-    if known := [rule for test in report.tests for name, rule in test.properties if name == KNOWN]:
-        found.append(known_line(known))
-    return ["".join(char if char.isprintable() else " " for char in line) for line in found]
-
-
-def _change_lines(differences: Sequence[Difference]) -> Iterator[str]:
-    """Yield a few lines for each view, so that none crowds out the others."""
-    for title, some in _by_view(differences).items():
-        changed = lines(some)
-        yield from (f"changed: {shortened(line)}" for line in changed[:_MOST_CHANGES])
-        if len(changed) > _MOST_CHANGES:
-            yield f"changed: {len(changed) - _MOST_CHANGES} more in {title}, see the report"
 
 
 def all_change_lines(verdict: Verdict) -> list[str]:
     """List every difference that is no loss, by view and section."""
     found = []
-    for title, some in _by_view(changes(verdict)).items():
+    for title, some in by_view(changes(verdict)).items():
         found.append(f"{len(some)} in {title}")
         for (group, section), alike in groupby(sorted(some, key=_heading), _heading):
             found.append(f"  {section}" if group == title else f"  {section} on {group}")
@@ -68,27 +36,13 @@ def _heading(difference: Difference) -> tuple[str, str]:
     return difference.group, difference.section
 
 
-def _by_view(differences: Iterable[Difference]) -> dict[str, list[Difference]]:
+def by_view(differences: Iterable[Difference]) -> dict[str, list[Difference]]:
+    """Group differences by whether they are in an AMI, the cluster or the configuration."""
     views: dict[str, list[Difference]] = {}
     for one in differences:
         is_view = one.group == CONFIGURATION or one.group.startswith(THE_AMI)
         views.setdefault(one.group if is_view else "the cluster", []).append(one)
     return dict(sorted(views.items()))
-
-
-def _failure_lines(verdict: Verdict, report: RunReport) -> Iterator[str]:
-    """Yield each failure with its command. Many lost facts share a line."""
-    facts = [one for one in verdict.failures if one.kind == FACT and one.differences]
-    for failure in causes(replace(report, failures=tuple(one for one in verdict.failures if one not in facts))):
-        is_loss = bool(failure.results) and all(one.is_loss for one in failure.results)
-        yield f"{'lost' if is_loss else 'failure'}: {shortened(failure.sentence)}"
-        if not is_loss and failure.tests:
-            yield where_and_remedy(failure)
-        if command := accept_command(failure.results):
-            yield f"   to accept it: {command}"
-    for line, differences in by_line(_differences(facts)).items():
-        yield f"lost: {line}"
-        yield f"   to accept it: {accept_command([one.result() for one in differences])}"
 
 
 def unjudged_lines(verdict: Verdict) -> list[str]:
@@ -97,14 +51,20 @@ def unjudged_lines(verdict: Verdict) -> list[str]:
     if missing := verdict.missing:
         more = f" and {len(missing) - _MOST_MISSING} more" if len(missing) > _MOST_MISSING else ""
         found.append(f"not releasable: no result for {', '.join(missing[:_MOST_MISSING])}{more}")
-    for excuse, count in Counter(one.excuse for one in verdict.excused).items():
-        found.append(f"{count} of the last good night's tests cannot run here, which is no loss: {excuse}")
-    return found
+    return [*found, *excused_lines(verdict)]
+
+
+def excused_lines(verdict: Verdict) -> list[str]:
+    """Describe what only this machine could not judge."""
+    return [
+        f"{count} of the last good night's tests cannot run here, which is no loss: {excuse}"
+        for excuse, count in Counter(one.excuse for one in verdict.excused).items()
+    ]
 
 
 def changes(verdict: Verdict) -> list[Difference]:
     """List the differences that are no losses."""
-    return [one for one in _differences(verdict.results) if not one.is_loss]
+    return [one for one in differences_of(verdict.results) if not one.is_loss]
 
 
 def not_compared(report: RunReport, built: Built) -> list[str]:
@@ -115,8 +75,8 @@ def not_compared(report: RunReport, built: Built) -> list[str]:
     return [*of_tests, *built.not_compared]
 
 
-def _differences(results: Iterable[Result]) -> list[Difference]:
-    """The comparison and the rollout may see the same one."""
+def differences_of(results: Iterable[Result]) -> list[Difference]:
+    """List each once: the comparison and the rollout may see the same one."""
     found = [Difference(**fields) for result in results for fields in result.differences]
     return list({(one.group, one.section, one.key): one for one in found}.values())
 
@@ -131,14 +91,19 @@ def described_failure(failure: Failure) -> dict[str, Any]:
         "remedy": " ".join(failure.remedies),
         "tests": [test.nodeid for test in failure.tests],
         "accept": accept_command(failure.results) or None,
-        "results": [one.describe() for one in failure.results],
+        "results": [described_result(one) for one in failure.results],
     }
+
+
+def described_result(result: Result) -> dict[str, Any]:
+    """Return a result with its whole cause, in JSON types."""
+    return {**result.describe(), "cause": "; ".join(whole_parts(result.cause, result.details))}
 
 
 def described_losses(verdict: Verdict) -> list[dict[str, Any]]:
     """Return the losses that no entry of the repository's file accepts, in JSON types."""
     results = [*verdict.failures, *(one for one, acceptances in verdict.accepted if EVERY_LOSS in acceptances)]
-    losses = [one.describe() for one in _differences(results)]
+    losses = [one.describe() for one in differences_of(results)]
     for one in results:
         if one.is_loss and one.kind in (TEST, JOB, CHECK):
             old, new = "works" if one.kind == JOB else PASSED, None if GONE in one.values else NOT_JUDGED

@@ -13,12 +13,15 @@ from nomad_testkit.errors import PackerError, TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly import all_examples, junit, release, summary
+from nomad_testkit.nightly.closing import closing_of
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.remarks import audit_warnings
 from nomad_testkit.nightly.request import Places
 from nomad_testkit.redaction import redact
 from nomad_testkit.report import github, page
-from nomad_testkit.report.causes import causes
+from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport, TestRecord
+from nomad_testkit.report.screen import screen_lines
 from nomad_testkit.runs.substituted import forget_substitutions
 
 
@@ -87,7 +90,7 @@ def _write_release(night: Night) -> None:
 
 
 def _write_report(night: Night) -> None:
-    page.write(all_examples.report_of(night), page.prepare(night.places.report))
+    page.write(all_examples.report_of(night), page.prepare(night.places.report), closing_of(night))
     for row in night.rows.values():
         if row.verdict or row.failed_steps:
             _write_report(row)
@@ -113,37 +116,34 @@ def _failed_steps(report: RunReport) -> list[TestRecord]:
 
 
 def _tell_github(night: Night, progress: Progress) -> None:
-    """Annotate the failed steps, as the session has done with its tests, and write the job's summary."""
+    """Annotate each failure and each new warning of the audit, and write the job's summary."""
     if os.environ.get("GITHUB_ACTIONS") != "true":
         return
-    report = all_examples.report_of(night)
-    for step in _failed_steps(report):
-        progress(github.annotation(github.Failure(step.nodeid, "", 0, step.headline)))
+    closing = closing_of(night)
+    for failure in closing.failures:
+        progress(_annotation(failure))
+    new = [entry for one in night.examples for entry in audit_warnings(one) if not entry.get("known")]
+    for line in dict.fromkeys(map(github.warning, new)):
+        progress(line)
     if night.is_history_lost:
         progress(github.warning({"rule": "no rollout", "hosts": [], "found": night.no_rollout}))
-    _append("GITHUB_STEP_SUMMARY", _job_summary(night, report))
+    verdict, *lines = screen_lines(closing)
+    _append("GITHUB_STEP_SUMMARY", github.heading(verdict) + github.verbatim(lines))
+
+
+def _annotation(failure: Objection) -> str:
+    file, line = next(((one.file, one.line) for one in failure.culprits if one.file), ("", 0))
+    lines = [failure.cause.sentence, *(f"culprit: {one.title}" for one in failure.culprits)]
+    lines += [
+        f"{name}: {text}" for name, text in (("remedy", failure.remedy), ("to accept it", failure.accept)) if text
+    ]
+    text = "\n".join(lines)
+    return github.annotation(github.Failure(f"{failure.label}: {failure.topic}", file, line, text))
 
 
 def _write_job_outputs(night: Night) -> None:
     if os.environ.get("GITHUB_ACTIONS") == "true":
         _append("GITHUB_OUTPUT", "".join(f"{name}={value}\n" for name, value in release.job_outputs(night).items()))
-
-
-def _job_summary(night: Night, report: RunReport) -> str:
-    counts = {kind: report.count(kind) for kind in ("passed", "failed", "error", "skipped")}
-    failures = [
-        github.Failure(cause.tests[0].nodeid if cause.tests else "", "", 0, cause.sentence) for cause in causes(report)
-    ]
-    return "".join(
-        [
-            github.heading(f"Night {summary.outcome_line(night)}"),
-            github.verbatim([*all_examples.table_lines(report.examples), *report.culprit, *report.news]),
-            github.paragraphs(report.notes),
-            github.summary(counts, failures),
-            github.audit_summary(page.findings(report)),
-            github.substitution_summary(report.substitutions),
-        ]
-    )
 
 
 def _append(variable: str, text: str) -> None:

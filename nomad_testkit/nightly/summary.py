@@ -1,4 +1,4 @@
-"""A night's verdict as a report, as facts for scripts, and as the last lines of the terminal."""
+"""A night's verdict as a report, and as facts for scripts."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
 from nomad_testkit.nightly import news
 from nomad_testkit.nightly.night import Night, Step
+from nomad_testkit.provision.terraform.changes.plan_verdict import OF_THE_PLAN
+from nomad_testkit.provision.terraform.changes.second_plan import OF_A_SECOND_PLAN
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import causes, failed_results
 from nomad_testkit.report.jobs import job_tables, judged_line
@@ -24,7 +26,8 @@ from nomad_testkit.results.acceptances import accept_command
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.verdict import Verdict
 from nomad_testkit.runs.substituted import stored_substitutions
-from nomad_testkit.substitutions import closing_lines, stand_in_warnings
+from nomad_testkit.scenarios.rollout.upgrade import REFUSED
+from nomad_testkit.substitutions import stand_in_warnings
 from nomad_testkit.targets.embedded.source_images import cited
 
 SINGLE = "default"
@@ -51,7 +54,7 @@ def report_of(night: Night) -> RunReport:
     outcome: RunOutcome = "passed" if night.passed else "failed"
     if night.verdict:
         report = _with_verdict(report, night.verdict)
-    steps = [_as_test(step, night) for step in night.failed_steps]
+    steps = [as_test(step, night) for step in night.failed_steps]
     of_steps = [
         Result(STEP, short(one.nodeid), FAILED, one.headline, details=one.evidence, tests=(one.nodeid,), is_fatal=True)
         for one in steps
@@ -63,10 +66,6 @@ def report_of(night: Night) -> RunReport:
         began=began,
         seconds=time.time() - began,
         tests=(*report.tests, *steps),
-        notes=(*_stand_ins(night, report), *notes(night)),
-        culprit=tuple(night.investigation.lines()) if night.investigation else (),
-        differences=tuple(news.all_change_lines(night.verdict)) if night.verdict else (),
-        news=tuple(news.news_lines(night.verdict, report, night.built)) if night.verdict and night.built else (),
     )
 
 
@@ -90,7 +89,8 @@ def _without_a_failed_test(verdict: Verdict, report: RunReport) -> list[Result]:
     return [one for one in verdict.failures if failed.isdisjoint(one.tests)]
 
 
-def _as_test(step: Step, night: Night) -> TestRecord:
+def as_test(step: Step, night: Night) -> TestRecord:
+    """Return a failed step as a test."""
     error = step.error
     assert error is not None
     if isinstance(error, KeyboardInterrupt):
@@ -117,17 +117,39 @@ def _as_test(step: Step, night: Night) -> TestRecord:
 def notes(night: Night) -> list[str]:
     """List what a reader would otherwise take for tested."""
     lines = []
-    if rows := _jobs(night):
+    if rows := job_rows(night):
         lines.append(judged_line(rows))
     if night.no_rollout:
         lines.append(f"no rollout: {night.no_rollout}")
     if night.verdict and night.built:
         lines += [*news.unjudged_lines(night.verdict), *night.built.notes]
-    return [*lines, *(f"warning: {text}" for text in (*night.warnings, *_unused_sources(night)))]
+    return [*lines, *warning_lines(night)]
 
 
-def _stand_ins(night: Night, report: RunReport) -> list[str]:
-    return [] if night.passed or night.is_interrupted else stand_in_warnings(report.substitutions)
+def warning_lines(night: Night) -> list[str]:
+    """List the warnings about the night itself."""
+    return [f"warning: {text}" for text in (*night.warnings, *_unused_sources(night))]
+
+
+def stand_ins(night: Night, report: RunReport) -> list[str]:
+    """Warn of the images that are not the team's own, if one of them may have caused a failure."""
+    explained = {id for one in night.investigation.proven for id in one.failures} if night.investigation else set()
+    may_be_image = any(_may_be_of_image(one) for one in failed_results(report) if one.id not in explained)
+    has_failed_build = any(isinstance(step.error, PackerError) for step in night.failed_steps)
+    if night.is_interrupted or not (may_be_image or has_failed_build):
+        return []
+    return stand_in_warnings(report.substitutions)
+
+
+def _may_be_of_image(failure: Result) -> bool:
+    """A loss is a difference from a night on the same stand-in, and no plan looks into an image."""
+    is_of_plan = failure.subject.startswith((OF_THE_PLAN, OF_A_SECOND_PLAN, REFUSED))
+    return not (failure.is_loss or is_of_plan or failure.kind == STEP)
+
+
+def judged_rows(night: Night) -> dict[str, Night]:
+    """Return the further examples that have a verdict. A failed step of a row is among the night's own."""
+    return {name: row for name, row in night.rows.items() if row.verdict}
 
 
 def _unused_sources(night: Night) -> list[str]:
@@ -141,7 +163,7 @@ def _unused_sources(night: Night) -> list[str]:
     return [f"the line {line.ami} of nomad_sources was not used tonight" for line in unused]
 
 
-def _jobs(night: Night) -> list[JobEvent]:
+def job_rows(night: Night) -> list[JobEvent]:
     """Return the rows of the project's jobs on tonight's cluster, or else those of a change."""
     tables = job_tables(night.tested.report.jobs) if night.tested and night.tested.report else []
     return tables[0][1] if tables else []
@@ -179,11 +201,11 @@ def facts(night: Night) -> dict[str, Any]:
         "not_compared": news.not_compared(report, night.built) if night.built else [],
         "acceptances": news.described_acceptances(verdict) if verdict else [],
         "missing": list(verdict.missing) if verdict else [],
-        "jobs": {"judged": sum(row.is_judged for row in _jobs(night)), "total": len(_jobs(night))},
-        "notes": list(report.notes),
+        "jobs": {"judged": sum(row.is_judged for row in job_rows(night)), "total": len(job_rows(night))},
+        "notes": [*stand_ins(night, report), *notes(night)],
         "report": str(night.places.report),
         "substitutions": list(report.substitutions),
-        "results": [one.describe() for one in verdict.results] if verdict else [],
+        "results": [news.described_result(one) for one in verdict.results] if verdict else [],
     }
 
 
@@ -193,34 +215,3 @@ def _has_passed(step: Step, night: Night) -> bool:
     if step.name == "verdict" and night.verdict and night.tested and night.tested.report:
         return not _without_a_failed_test(night.verdict, night.tested.report)
     return step.error is None
-
-
-def outcome_line(night: Night) -> str:
-    """Return the verdict in one line."""
-    if night.kept:
-        return f"{'passed' if night.passed else 'failed'}: {night.kept.outcome}"
-    step = night.failed_steps[-1]
-    if night.is_interrupted:
-        return f"interrupted in the step {step.name}"
-    return f"failed in the step {step.name}: {_as_test(step, night).headline}"
-
-
-def last_lines(night: Night, report: RunReport) -> list[str]:
-    """Return the end of the terminal's output."""
-    stand_ins = _stand_ins(night, report)
-    other_notes = [note for note in report.notes if note not in stand_ins]
-    lines = [*report.culprit, *report.news, outcome_line(night), *other_notes, f"report: {night.places.report}"]
-    if night.places.packer_log.exists():
-        lines.append(f"Packer's log: {night.places.packer_log}")
-    if night.is_releasable and named_amis(night):
-        lines.append(f"var file: {night.places.var_file}")
-    has_culprit = any(one.investigation and one.investigation.culprits for one in night.examples)
-    if night.built and night.kept and not (night.passed or has_culprit):
-        for name, new in night.built.amis.items():
-            if old := night.built.start.amis.get(name):
-                lines.append(f"`nomad-testkit ami diff {old} {new}` shows what has changed")
-    lines = [*stand_ins, *lines, *closing_lines(report.substitutions)]
-    if any(isinstance(step.error, PackerError) for step in night.failed_steps):  # CI shows the end of a log
-        lines.remove(outcome_line(night))
-        lines.append(outcome_line(night))
-    return lines

@@ -7,7 +7,8 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from nomad_testkit.errors import stable
+from nomad_testkit.cluster.check import brief
+from nomad_testkit.errors import first_sentence, stable
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.results import results_of
@@ -17,6 +18,9 @@ from nomad_testkit.results.values import value_of
 
 _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
 """Figures that differ between failures of the same cause."""
+_AND_MORE = re.compile(r" \(and \d+ more\)")
+_ITEM = re.compile(r"^ {0,2}- (.+)(?:(?:\n +wanted: .*)?\n +seen: +(.*))?", re.MULTILINE)
+_HOST_ID = re.compile(r" \(i-[0-9a-f]{8,17}\b[^()]*\)")
 _ONCE = (
     *("--nomad-report", "--nomad-substitutions", "--nomad-night", "--junitxml", "--junit-xml"),
     *("-n", "--numprocesses", "--dist", "--nomad-apart", "--nomad-live", "--nomad-review"),
@@ -38,6 +42,8 @@ class Failure:
     tests: tuple[TestRecord, ...] = ()
     """The failed tests in the order in which they ran; the first one reports the cause."""
     results: tuple[Result, ...] = ()
+    parts: tuple[str, ...] = ()
+    """The failures that the sentence joins, if the error has listed several."""
 
     @property
     def remedies(self) -> list[str]:
@@ -69,7 +75,35 @@ def causes(report: RunReport) -> tuple[Failure, ...]:
         bad = [test for test in met if test.bad and test not in cause.tests]
         details = "" if any(map(_has_verdict, bad)) else cause.details
         by_key[key] = replace(cause, details=details, tests=(*cause.tests, *bad), results=(*cause.results, result))
-    return tuple(by_key.values())
+    return tuple(map(_completed, by_key.values()))
+
+
+def _completed(failure: Failure) -> Failure:
+    below = [one.details for one in failure.results if one.cause == failure.sentence] or [failure.details]
+    parts = whole_parts(failure.sentence, below[0])
+    return replace(failure, sentence="; ".join(parts), parts=tuple(parts) if parts[1:] else ())
+
+
+def whole_parts(sentence: str, details: str) -> list[str]:
+    """Complete the first line of an error that only introduces or counts the list below it.
+
+    The error itself stays as it is, since acceptances match values that are made of its first line.
+
+    >>> whole_parts("another apply would:", "  - update a\\n  - delete b")
+    ['another apply would: update a', 'delete b']
+    >>> whole_parts("Leader: none (and 1 more)", "- Leader\\n    seen: none\\n- Peers\\n    seen: 2 of 3")
+    ['Leader: none', 'Peers: 2 of 3']
+    """
+    first = _AND_MORE.sub("", sentence)
+    items = [(_HOST_ID.sub("", item), seen) for item, seen in _ITEM.findall(details)]
+    if first != sentence and items and items[0][0] in _HOST_ID.sub("", first):
+        items = [one for one in items if one[0] != items[0][0]]
+    others = list(dict.fromkeys(brief(f"{item}: {seen}" if seen else item) for item, seen in items))
+    if first != sentence and others:
+        return [brief(first), *others]
+    if sentence.endswith(":"):
+        return [f"{sentence} {others[0]}", *others[1:]] if others else [first_sentence(f"{sentence}\n{details}")]
+    return [sentence]
 
 
 def failed_results(report: RunReport) -> Sequence[Result]:
@@ -95,13 +129,13 @@ def last_lines(report: RunReport) -> list[str]:
     for number, cause in enumerate(found[:_MOST_CAUSES], 1):
         lines.append(f"{number}. {shortened(cause.sentence)}")
         if cause.tests:
-            lines.append(where_and_remedy(cause))
+            lines.append(_where_and_remedy(cause))
     if len(found) > _MOST_CAUSES:
         lines.append(f"and {len(found) - _MOST_CAUSES} more causes, see above")
     return lines
 
 
-def where_and_remedy(cause: Failure) -> str:
+def _where_and_remedy(cause: Failure) -> str:
     """Return the line below a failure that has tests."""
     first, *others = cause.tests
     more = f" and {len(others)} more" if others else ""
@@ -111,9 +145,12 @@ def where_and_remedy(cause: Failure) -> str:
     return shortened(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}")
 
 
-def shortened(line: str) -> str:
-    """Shorten a line in the middle: it often ends with the agent's own error."""
-    return line if len(line) <= _WIDTH else f"{line[: _WIDTH // 2]} ... {line[-_WIDTH // 2 :]}"
+def shortened(line: str, width: int = _WIDTH) -> str:
+    """Shorten a line in the middle, between words: it begins with its subject, and often ends with an agent's error."""
+    if len(line) <= width:
+        return line
+    start, end = line[: width // 2], line[-width // 2 :]
+    return re.sub(r" \S{0,30}$", "", start) + " ... " + re.sub(r"^\S{0,30} ", "", end)
 
 
 def excerpt(test: TestRecord) -> str:

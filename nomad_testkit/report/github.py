@@ -33,11 +33,6 @@ def heading(text: str) -> str:
     return f"## {_cell(text)}\n\n"
 
 
-def paragraphs(lines: Sequence[str]) -> str:
-    """Return a paragraph for each line in Markdown."""
-    return "".join(f"{_cell(line)}\n\n" for line in lines)
-
-
 def verbatim(lines: Sequence[str]) -> str:
     """Return lines as a block of code in Markdown, which no text in them can end."""
     return "".join(f"    {part}\n" for line in lines for part in line.splitlines()) + "\n" if lines else ""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
 from nomad_testkit.events import JobEvent
 
@@ -16,6 +17,32 @@ def job_tables(events: Iterable[JobEvent]) -> list[tuple[str, list[JobEvent]]]:
         (f"jobs {f'before and after the {change} of' if change else 'on'} {run_id}", rows)
         for (run_id, change), rows in tables.items()
     ]
+
+
+@dataclass(frozen=True)
+class JobMatrix:
+    """All jobs in one table, with a column for each cluster and change."""
+
+    columns: Sequence[str]
+    rows: Mapping[str, Sequence[JobEvent | None]]
+    caption: str
+
+
+def job_matrix(events: Sequence[JobEvent], clusters: Mapping[str, str]) -> JobMatrix | None:
+    """Return a row for each job, the failed ones first; `clusters` has the title of each run."""
+    tables = [rows for _, rows in job_tables(events)]
+    if not tables:
+        return None
+    changes, columns = [rows[0].change for rows in tables], []
+    for first, *_ in tables:
+        column = f"After the {first.change}" if first.change else "Result"
+        if changes.count(first.change) > 1:
+            column += f" ({clusters.get(first.run_id, first.run_id)})"
+        columns.append(column)
+    ordered = sorted(events, key=lambda event: (not event.failed, event.after == "works", event.job))
+    cells = [{row.job: row for row in reversed(rows)} for rows in tables]  # of a job that ran twice, the worse result
+    by_job = {event.job: [column.get(event.job) for column in cells] for event in ordered}
+    return JobMatrix(columns, by_job, judged_line(tables[0]))
 
 
 def judged_line(rows: Sequence[JobEvent]) -> str:

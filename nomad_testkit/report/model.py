@@ -206,18 +206,10 @@ class RunReport:
     jobs: tuple[JobEvent, ...] = ()
     substitutions: tuple[str, ...] = ()
     """What was substituted or only simulated, and so not tested."""
-    notes: tuple[str, ...] = ()
-    """What belongs to the verdict, such as a rollout that was skipped."""
-    culprit: tuple[str, ...] = ()
-    """What a red night's search has shown, in one sentence and then the changed lines."""
-    news: tuple[str, ...] = ()
-    """How a night differs from the last good one."""
     planned: tuple[str, ...] = ()
     """The subjects of the tests that a whole night has."""
     failures: tuple[Result, ...] | None = None
     """Those of a night's verdict; None outside a night."""
-    differences: tuple[str, ...] = ()
-    """All that has changed since the last good night, and does not fail."""
     examples: tuple[ExampleRow, ...] = ()
     """Those of a night with several; the first is the one of this report."""
 

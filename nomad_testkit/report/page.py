@@ -8,7 +8,7 @@ import os
 import re
 import tempfile
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -22,24 +22,24 @@ from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.report import causes
 from nomad_testkit.report.changes import brief, changes
-from nomad_testkit.report.jobs import job_tables, judged_line
+from nomad_testkit.report.closing import Closing
+from nomad_testkit.report.jobs import job_matrix
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.timelines import deployment_timeline, run_timeline
 from nomad_testkit.report.topology import by_group, host_names, titles, topology
 from nomad_testkit.report.words import format_duration, format_time, short
-from nomad_testkit.results.acceptances import accept_command
 
 _INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
 _MOST_FILES = 120
 """Files of one failure's evidence that are listed."""
 
 
-def write(report: RunReport, path: Path) -> Path:
+def write(report: RunReport, path: Path, closing: Closing | None = None) -> Path:
     """Write a report's page, whole or not at all, for its owner alone. Raise TestkitError if that fails.
 
     >>> write(report, Path("report.html"))  # doctest: +SKIP
     """
-    text = render(report, path.absolute().parent)
+    text = render(report, path.absolute().parent, closing)
     try:
         replace_private(path, text, errors="replace")
     except OSError as error:
@@ -62,8 +62,9 @@ def prepare(path: Path) -> Path:
     return path
 
 
-def render(report: RunReport, folder: Path) -> str:
-    """Return a report's page, with links to evidence relative to `folder`."""
+def render(report: RunReport, folder: Path, closing: Closing | None = None) -> str:
+    """Return a report's page, with links to evidence relative to `folder`. A night's begins with its closing."""
+    report = replace(report, clusters=tuple(one for one in report.clusters if _is_cluster(one, report)))
     names = {instance_id: name for cluster in report.clusters for instance_id, name in host_names(cluster).items()}
 
     def linked(text: str) -> Markup:
@@ -99,13 +100,14 @@ def render(report: RunReport, folder: Path) -> str:
         topology=topology,
         by_group=by_group,
         host_names=host_names,
-        verdict=verdict(report),
+        verdict=_of_night(report, closing) if closing else verdict(report),
+        closing=closing,
         files=lambda place: evidence_files(Path(place), folder) if place else None,
         href=lambda path: _link(Path(path), folder),
         linked=linked,
         places=places,
         hosts=names,
-        titles=titles(report.clusters),
+        titles=titles(report),
         versions={agent: _versions(report, agent) for agent in ("consul", "nomad")},
         phases=PHASES,
         took=took,
@@ -114,14 +116,19 @@ def render(report: RunReport, folder: Path) -> str:
         by_file=by_file(report.tests),
         causes=causes.causes(report),
         command=lambda test: causes.command(report, test),
-        accept_command=accept_command,
         excerpt=causes.excerpt,
         traceback=causes.traceback,
         faults=[(test, fault) for test in report.tests for fault in test.faults],
         findings=findings(report),
-        job_tables=job_tables(report.jobs),
-        judged_line=judged_line,
+        jobs=job_matrix(report.jobs, titles(report)),
     )
+
+
+def _is_cluster(run: ClusterRecord, report: RunReport) -> bool:
+    """The single instance that tests an AMI reports only that it was destroyed."""
+    if not any(test.bundled_module in ("test_ami", "test_boot") for test in report.tests):
+        return True
+    return run.outcome != "destroyed" or bool(run.example or run.target or run.states or report.tests_of(run.run_id))
 
 
 @dataclass(frozen=True)
@@ -145,10 +152,6 @@ def verdict(report: RunReport) -> Verdict:
     if report.outcome == "interrupted":
         after = f"Interrupted after {tests}" if total else "Interrupted before the first test ended"
         return Verdict("amber", "warn", "Interrupted", after + (f", {bad} of them failed" if bad else ""))
-    if report.examples and report.outcome == "passed":
-        return Verdict("green", "pass", "Green", f"All {len(report.examples)} examples passed")
-    if red := sum(row.outcome == "failed" for row in report.examples):
-        return Verdict("red", "fail", "Red", f"{red} of {len(report.examples)} examples failed")
     if report.outcome == "failed":
         problems = len(report.problems)
         counted = "The test failed" if total == 1 else f"{bad} of {tests} failed"
@@ -157,12 +160,16 @@ def verdict(report: RunReport) -> Verdict:
     if report.outcome == "nothing" or not total:
         return Verdict("amber", "skip", "Empty", "No test ran")
     passed = report.count("passed", "xfailed", "xpassed")
-    if report.failures is not None and (expected := report.count("xfailed")):
-        counts = f"{passed - expected} of {tests} passed, {expected} failed as expected, {total - passed} skipped"
-        return Verdict("green", "pass", "Green", counts)
     if passed == total:
         return Verdict("green", "pass", "Green", "The test passed" if total == 1 else f"All {tests} passed")
     return Verdict("green", "pass", "Green", f"{passed} of {tests} passed, {total - passed} skipped")
+
+
+def _of_night(report: RunReport, closing: Closing) -> Verdict:
+    sentence = ": ".join(filter(None, [closing.outcome.capitalize(), closing.shipping]))
+    if report.outcome == "passed":
+        return Verdict("green", "pass", "Green", sentence)
+    return replace(verdict(report), sentence=sentence)
 
 
 def findings(report: RunReport) -> list[Mapping[str, Any]]:

@@ -9,7 +9,8 @@ from itertools import groupby
 from typing import Any
 
 from nomad_testkit.cluster.groups import group_names
-from nomad_testkit.report.model import ClusterRecord
+from nomad_testkit.report.model import ClusterRecord, RunReport
+from nomad_testkit.report.words import short
 from nomad_testkit.targets.source import CONNECTED
 
 FEW = 12
@@ -38,15 +39,32 @@ def servers_first(host: Mapping[str, Any]) -> tuple[bool, str, str]:
     return "server" not in host["group"], host["group"], host["instance_id"]
 
 
-def titles(clusters: Sequence[ClusterRecord]) -> dict[str, str]:
-    """Return a title for each run id: the example, with the run if several clusters have the same example."""
-    examples = [cluster.example for cluster in clusters]
+def titles(report: RunReport) -> dict[str, str]:
+    """Return a title for each run id: its purpose, or outside a night the example if no other cluster has that."""
+    examples = [cluster.example for cluster in report.clusters]
+    by_title: dict[str, list[str]] = {}
+    for cluster in report.clusters:
+        is_telling = cluster.example and examples.count(cluster.example) == 1 and not report.planned
+        by_title.setdefault(cluster.example if is_telling else _purpose(cluster, report), []).append(cluster.run_id)
     return {
-        cluster.run_id: cluster.example
-        if cluster.example and examples.count(cluster.example) == 1
-        else " ".join(filter(None, [cluster.example or "cluster", cluster.run_id.rpartition("-")[2]]))
-        for cluster in clusters
+        run_id: f"{title} {number}" if len(runs) > 1 else title
+        for title, runs in by_title.items()
+        for number, run_id in enumerate(runs, 1)
     }
+
+
+def _purpose(cluster: ClusterRecord, report: RunReport) -> str:
+    tests = [test for test in report.tests if test.run_id == cluster.run_id or test.nodeid == cluster.failed_in]
+    modules = {test.bundled_module for test in tests}
+    if cluster.ready_seconds is None and cluster.states and cluster.outcome != "failed":
+        return "Existing cluster"
+    if modules == {"test_rollout"}:
+        return "Upgraded cluster"
+    if any(modules):
+        return "Fresh cluster"
+    if len(tests) == 1:
+        return f"Cluster of {short(tests[0].nodeid)}"
+    return "Shared cluster" if tests else "Cluster"
 
 
 @dataclass(frozen=True)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Generic, TypeVar
 
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.search import End, Found
 from nomad_testkit.nightly.culprit.symptom import Key
 from nomad_testkit.nightly.culprit.trials import Tried
+from nomad_testkit.report.closing import Culprit
 
 T = TypeVar("T", bound=Hashable)
 
@@ -30,12 +32,22 @@ class Wording(Generic[T]):
     """A title, and then the changed lines."""
     elsewhere: str
     """What else a failure may depend on."""
+    location: Callable[[T], tuple[str, int]] | None = None
+    """The file and line in the repository."""
 
 
 def conclusion(
-    found: Found[T], wording: Wording[T], last: Tried, known: frozenset[Key] | None, changes: int
+    found: Found[T],
+    wording: Wording[T],
+    last: Tried,
+    known: frozenset[Key] | None,
+    changes: int,
+    caused: Sequence[frozenset[Key] | None] = (),
 ) -> Investigation:
-    """Describe a search among so many changes; `known` are the old version's failures, if others are worth a word."""
+    """Describe a search among so many changes; `known` are the old version's failures, if others are worth a word.
+
+    `caused` has the failures that each proven set has shown in its trial.
+    """
     proven, sufficient = _joined(found.proven), _joined(found.sufficient)
     details = [line for one in (*proven, *sufficient) for line in wording.lines(one)]
     sentences = [_proof(found.proven, wording)] if proven else []
@@ -63,7 +75,14 @@ def conclusion(
         culprits=_names(wording, proven),
         suspects=suspects,
         changes=changes,
+        proven=tuple(_culprit(one, keys, wording) for some, keys in zip_longest(found.proven, caused) for one in some),
     )
+
+
+def _culprit(change: T, keys: frozenset[Key] | None, wording: Wording[T]) -> Culprit:
+    file, line = wording.location(change) if wording.location else ("", 0)
+    failures = tuple(sorted({id for id, _ in keys or ()}))
+    return Culprit(wording.name(change), tuple(wording.lines(change)), failures, file, line)
 
 
 def _proof(sets: Sequence[Sequence[T]], wording: Wording[T]) -> str:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from nomad_testkit.nightly.culprit.trials import Tried
+from nomad_testkit.report.closing import Culprit
 from nomad_testkit.report.words import format_duration, short
 
 Result = Literal["culprit", "suspects", "outside", "not-reproducible", "reproducible", "inconclusive"]
@@ -29,6 +30,8 @@ class Investigation:
     """How many there are between the AMIs or configurations; None if they were not compared."""
     trials: tuple[Tried, ...] = ()
     seconds: float = 0.0
+    proven: tuple[Culprit, ...] = ()
+    """The culprits, each with its lines, its failures and its place."""
 
     def lines(self) -> list[str]:
         """Return the result in one sentence, the details, and the effort."""
@@ -45,6 +48,11 @@ class Investigation:
         return {
             "result": self.result,
             "culprits": list(self.culprits),
+            "locations": [
+                {"culprit": one.name, "file": one.file, "line": one.line, "failures": list(one.failures)}
+                for one in self.proven
+                if one.file
+            ],
             "suspects": list(self.suspects),
             "test": self.test,
             "changes": self.changes,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 
 from nomad_testkit.amis.inspection.difference import printable
@@ -57,6 +57,7 @@ class HunkSearch:
         weights, needs = ranked_hunks(self.hunks.every, self._needs, failure), self._needs
         self.trials.workspace.progress(f"searching {len(self.hunks.every)} hunks")
 
+        @cache
         def added(some: frozenset[Hunk]) -> frozenset[Key] | None:
             return self._mixed(trial, f"{_OLD} with {self._named(some)}", needs.with_needed(some)).keys
 
@@ -67,11 +68,12 @@ class HunkSearch:
             return tuple(other for one in some for other in needs.inseparable(one))
 
         found = search(weights, keys, added, removed)
+        caused = [keys.intersection(added(frozenset(some)) or ()) for some in found.proven]
         found = Found(
             found.end, tuple(map(whole, found.proven)), tuple(map(whole, found.sufficient)), whole(found.suspects)
         )
-        wording = Wording(_OLD, _NEW, self._place, self._place, self._lines, "on the AMI")
-        return conclusion(found, wording, self.trials.log[-1], None, len(self.hunks.every))
+        wording = Wording(_OLD, _NEW, self._place, self._place, self._lines, "on the AMI", self._location)
+        return conclusion(found, wording, self.trials.log[-1], None, len(self.hunks.every), caused)
 
     def validated(self, trial: Try) -> Try:
         """Return a trial that decides nothing about a mix that Terraform refuses."""
@@ -96,12 +98,16 @@ class HunkSearch:
         return self._place(next(iter(hunks))) if len(hunks) == 1 else f"{len(hunks)} hunks"
 
     def _place(self, hunk: Hunk) -> str:
+        path, line = self._location(hunk)
+        return f"{path}:{line}" if path else hunk.version
+
+    def _location(self, hunk: Hunk) -> tuple[str, int]:
         if not hunk.edits:
-            return hunk.version
+            return "", 0
         edit, side = hunk.edits[0], self.hunks.new
         path = (side.top / edit.path).relative_to(project_top(side.top / side.inputs.directory))
         line = min(edit.new_start + 1, len(side.files.get(edit.path, ())) or 1)
-        return printable(f"{path}:{line}")
+        return printable(str(path)), line
 
     def _lines(self, hunk: Hunk) -> list[str]:
         title = f"~ {self._place(hunk)}"

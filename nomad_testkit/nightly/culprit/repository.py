@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.culprit.hunks import Edit
+from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.untracked import is_by_product
 from nomad_testkit.redaction import redact
+from nomad_testkit.report.closing import Culprit
 
 _MOST = 30
+_SHORTEST_CLUE = 10
+"""A shorter line, such as a brace or ``[Service]``, may be in any file."""
 
 
 def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
@@ -71,6 +77,59 @@ def commit_of_edit(edit: Edit, top: Path, since: str) -> str:
         if wanted in patch:
             return redact(f"commit {title}")
     return "uncommitted"
+
+
+def traced(found: Investigation, commit: str, folder: Path) -> Investigation:
+    """Give each culprit in an AMI the line of the repository that has brought it since a commit, if only one fits."""
+    since = re.match(r"[0-9a-f]{7,64}", commit)
+    if not since or all(one.file for one in found.proven):
+        return found
+    try:
+        # Not `git diff`, which would rewrite the index.
+        patch = git(folder, "-c", "core.quotePath=false", "diff-index", "--patch", "--unified=0", since[0], "--")
+    except TestkitError:
+        return found
+    changed = list(_changed_lines(patch))
+    return replace(found, proven=tuple(one if one.file else _located(one, changed) for one in found.proven))
+
+
+class _Line(NamedTuple):
+    file: str
+    number: int
+    """In the new version; for a removed line, that of the line before it or in its place."""
+    signed: str
+
+
+def _changed_lines(patch: str) -> Iterator[_Line]:
+    for part in re.split(r"(?m)^diff --git ", patch):
+        head, *hunks = re.split(r"(?m)^@@ -\S+ \+", part)
+        if not (file := re.search(r"(?m)^(?:--- a|\+\+\+ b)/([^\t\n]+)", head)):
+            continue
+        for hunk in hunks:
+            position, *lines = hunk.split("\n")
+            number = max(int(re.split("[, ]", position)[0]), 1)
+            for line in filter(None, lines):
+                yield _Line(file[1], number, line)
+                if line.startswith("+"):
+                    number += 1
+
+
+def _located(culprit: Culprit, changed: Sequence[_Line]) -> Culprit:
+    """Look for one of its changed lines, then for its name, and then for a file of that name."""
+    namesakes = [one for one in changed if Path(one.file).name == Path(culprit.name).name]
+    own = [line.strip().partition(" ") for line in culprit.lines[1:]]
+    candidates = [
+        [one for one in namesakes or changed if one.signed[0] == sign and text.strip() in one.signed]
+        for sign, _, text in sorted(own, key=lambda parts: parts[0] != "+")
+        if len(text.strip()) >= _SHORTEST_CLUE
+    ]
+    name = re.compile(rf"(?<![\w./-]){re.escape(culprit.name)}(?![\w./-])")
+    candidates.append([one for one in changed if name.search(one.signed[1:])])
+    candidates.append(list({one.file: one for one in reversed(namesakes)}.values()))
+    for lines in candidates:
+        if len({(one.file, one.number) for one in lines}) == 1:
+            return replace(culprit, file=printable(lines[0].file), line=lines[0].number)
+    return culprit
 
 
 def _listed(title: str, lines: Sequence[str]) -> list[str]:

@@ -76,7 +76,7 @@ def test_one_red_example_releases_nothing(sessions, red):
     assert outcomes(answer) == {"first": "passed", "second": "passed", red: "failed"}
     assert [one.get("example", "first") for one in answer["failures"]] == [red]
     assert (answer["releasable"], list(Path().rglob("amis.*"))) == (False, [])
-    assert "1 of 2 examples failed" in Path("nomad-artifacts/report.html").read_text()
+    assert "Failed: it must not ship" in Path("nomad-artifacts/report.html").read_text()
     sessions.verdicts.clear()
     assert night()["from_ami"] == good
 
@@ -167,7 +167,7 @@ def test_each_has_its_own_baseline_file():
 def test_a_wrong_line_stops_the_night_before_the_build(nights, line, named):
     INI.write_text(f"{ONE}nomad_more_examples = {line}")
     result = call("nightly", "--target", "aws")
-    assert (result.exit_code, named in result.stderr, nights.amis()) == (2, True, nights.others), result.stderr
+    assert (result.exit_code, named in result.output, nights.amis()) == (2, True, nights.others), result.stderr
 
 
 def test_a_lower_root_is_kept_and_its_change_is_listed(nights):

@@ -88,7 +88,7 @@ def test_accept_refuses_bad_input_and_a_failed_build(nights: Nights, arguments: 
 def test_a_damaged_file_is_refused_before_the_build(nights: Nights, text: str, error: str) -> None:
     FILE.write_text(text)
     result = call("nightly", "--target", "aws")
-    assert (result.exit_code, error in result.stderr, nights.amis()) == (2, True, nights.others)
+    assert (result.exit_code, error in result.output, nights.amis()) == (2, True, nights.others)
 
 
 def test_accept_losses_warns(nights: Nights) -> None:
@@ -126,7 +126,7 @@ def test_a_night_deletes_no_input(nights: Nights) -> None:
     shutil.rmtree("state")
     baseline, variables = Path("nomad-artifacts/baseline.json"), Path("nomad-artifacts/amis.tfvars.json")
     before, nights.node_class = baseline.read_text(), ""
-    assert "also one of its outputs" in call("nightly", "--target", "aws", "--var-file", str(variables)).stderr
+    assert "also one of its outputs" in call("nightly", "--target", "aws", "--var-file", str(variables)).output
     assert variables.exists()
     assert call("nightly", "--baseline", str(baseline), "--", "--no-such-option").exit_code == 2
     assert nights.lost("--baseline", str(baseline))["losses"][0]["key"] == "node_class"
@@ -216,7 +216,7 @@ def test_every_output_is_green_if_only_the_verdict_accepts_a_failure(
     monkeypatch.setattr("nomad_testkit.nightly.suites.run_session", run_session)
     assert json_answer("nightly", "--target", "aws")["releasable"]
     assert "<skipped" in junit.read_text()
-    assert "1 failed as expected" in Path("nomad-artifacts/report.html").read_text()
+    assert "found only what is accepted" in Path("nomad-artifacts/report.html").read_text()
 
 
 def test_a_cluster_that_does_not_form_is_one_failure_that_cannot_be_accepted(nights: Nights) -> None:

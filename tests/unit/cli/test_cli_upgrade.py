@@ -105,9 +105,9 @@ def test_callers_must_not_break(nights: Nights, file: str, old: str, new: str, i
 
 def test_the_terminal_has_a_few_changes_and_the_files_have_all(nights: Nights) -> None:
     nights.night(True)
-    nights.files = tuple(FileChange(f"/etc/file{number}", "changed") for number in range(9))
+    nights.files = tuple(FileChange(f"/etc/file{number}", "changed") for number in range(30))
     Path("infra/main.tf").write_text(MAIN.replace("= 1", "= 2"))
     result = call("nightly", "--target", "aws")
-    assert (result.exit_code, "5 more in the AMI" in result.stdout, "file8" in result.stdout) == (0, True, False)
+    assert (result.exit_code, "more in the report" in result.stdout, "file29" in result.stdout) == (0, True, False)
     assert "the default of the variable size was 1, is 2" in result.stdout
-    assert all("/etc/file8" in Path("nomad-artifacts", name).read_text() for name in ("report.html", "night.json"))
+    assert all("/etc/file29" in Path("nomad-artifacts", name).read_text() for name in ("report.html", "night.json"))

@@ -60,6 +60,9 @@ def test_one_among_twenty(tmp_path: Path, failure: str, most: int) -> None:
     )
     assert (found.culprits, found.details[1:]) == (("main.tf:28",), ("    - name13 = 1", "    + name13 = 2"))
     assert trials <= most
+    assert found.describe()["locations"] == [
+        {"culprit": "main.tf:28", "file": "main.tf", "line": 28, "failures": ["a"]}
+    ]
 
 
 def test_a_hunk_brings_the_declarations_that_it_needs(tmp_path: Path) -> None:

@@ -15,20 +15,18 @@ FIRST = f"this failed on a stand-in: {LINE}"
 
 
 @pytest.mark.parametrize("passes", [True, False])
-def test_only_a_red_night_begins_with_its_stand_in(
-    passes: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_only_a_red_night_blames_its_stand_in(passes: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with made_nights(monkeypatch, tmp_path) as nights:
         nights.substituted, nights.verdict = [LINE], passes
-        assert call("nightly", "--target", "aws").stdout.startswith(FIRST) != passes
+        assert (FIRST in call("nightly", "--target", "aws").stdout) != passes
 
 
-def test_a_failed_build_ends_with_its_error(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_failed_build_begins_with_its_error(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     def fail(*args: object, **kwargs: object) -> None:
         record([LINE])
-        raise PackerError("gpg: not found")
+        raise PackerError("gpg: not found\ninstall it")
 
     with made_nights(monkeypatch, tmp_path):
         monkeypatch.setattr(Recipe, "built", fail)
-        first, *_, last = call("nightly", "--target", "aws").stdout.splitlines()
-    assert (first, last) == (FIRST, "failed in the step build: gpg: not found")
+        lines = call("nightly", "--target", "aws").stdout.splitlines()
+    assert lines[:-1] == ["failed in the step build: gpg: not found", "   install it", FIRST]

@@ -31,6 +31,6 @@ def test_every_job_has_a_row(tmp_path: Path) -> None:
         "  2 of 3 jobs judged",
     ]
     page = render(collector.report(outcome="failed"), tmp_path)
-    assert [page.count(f'data-label="{label}"') for label in ("Before", "After", "Result", "Cause")] == [3, 3, 1, 4]
+    assert [page.count(f'data-label="{label}"') for label in ("Result", "After the rollout")] == [3, 3]
     assert ("it wrote &lt;b&gt;" in page, "New warning: cron is deprecated" in page) == (True, True)
-    assert "nt-1: 2 of 3 jobs judged</caption>" in page
+    assert [page.count(text) for text in ("<table", "api.nomad", "1 running", "(before: works)")] == [1, 1, 1, 1]

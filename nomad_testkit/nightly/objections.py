@@ -1,0 +1,73 @@
+"""The failures of one example as a reader needs them: each once, with its topic, its remedy and its culprit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from nomad_testkit.baseline.difference import Difference, by_line
+from nomad_testkit.nightly import news
+from nomad_testkit.nightly.night import Night
+from nomad_testkit.report.causes import Failure, causes, failed_results
+from nomad_testkit.report.closing import Objection
+from nomad_testkit.report.model import RunReport
+from nomad_testkit.report.words import short
+from nomad_testkit.results.result import ERROR, FACT, JOB, LOSS_REMEDY, TEST, Result
+
+
+def objections(example: Night, report: RunReport) -> list[Objection]:
+    """List the failures in an example's report."""
+    changes = news.changes(example.verdict) if example.verdict else []
+    proven = example.investigation.proven if example.investigation else ()
+    found = []
+    for cause in grouped(report):
+        ids = {one.id for one in cause.results}
+        culprits = [one for one in proven if ids.intersection(one.failures)]
+        new = dict.fromkeys(one.key for one in successors(cause.results, changes))
+        found.append(Objection(_with_test(cause), topic_of(cause), _remedy(cause), culprits, list(new)))
+    return found
+
+
+def grouped(report: RunReport) -> Iterator[Failure]:
+    """Yield a report's failures by cause. Many lost facts share one."""
+    results = failed_results(report)
+    facts = {one.id: one for one in results if one.kind == FACT and one.differences}
+    yield from causes(replace(report, failures=tuple(one for one in results if one.id not in facts)))
+    for line, differences in by_line(news.differences_of(facts.values())).items():
+        lost = tuple(facts[one.result().id] for one in differences)
+        tests = tuple(test for test in report.tests if test.bad and any(test.nodeid in one.tests for one in lost))
+        yield Failure(line, tests=tests, results=lost)
+
+
+def successors(failures: Sequence[Result], changes: Sequence[Difference]) -> list[Difference]:
+    """List the facts that are new in a section from which as many are gone, since they may be the same ones."""
+    gone = [one for one in news.differences_of(failures) if one.new is None]
+    places = {(one.group, one.section) for one in gone}
+    new = [one for one in changes if one.old is None and (one.group, one.section) in places]
+    return new if len(new) <= len(gone) else []
+
+
+def topic_of(cause: Failure) -> str:
+    """Return a failure's subject in a few words."""
+    if cause.cluster or not cause.results:
+        return "the deployment"
+    first = cause.results[0]
+    if first.kind == JOB:
+        return f"the job {first.subject}"
+    if first.kind in (TEST, ERROR) or "::" in first.subject:
+        return short(first.subject)
+    return first.subject.partition(": ")[0]
+
+
+def _with_test(cause: Failure) -> Failure:
+    """A bare assertion says nothing without the name of its test."""
+    if cause.parts or not any(one.kind == ERROR for one in cause.results):
+        return cause
+    return replace(cause, sentence=f"{topic_of(cause)}: {cause.sentence}")
+
+
+def _remedy(cause: Failure) -> str:
+    # A note of several lines is an excerpt of a log, which the report shows.
+    notes = [note for test in cause.tests[:1] for note in test.notes if "\n" not in note]
+    remedies = dict.fromkeys(text.removeprefix("remedy: ") for text in (*cause.remedies, *notes))
+    return " ".join(text for text in remedies if text != LOSS_REMEDY and text not in cause.sentence)

@@ -1,0 +1,130 @@
+"""What a night ends with. The terminal, the top of the report and GitHub's summary all show this one value."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from nomad_testkit.report.causes import Failure
+from nomad_testkit.results.acceptances import accept_command
+
+
+@dataclass(frozen=True)
+class Culprit:
+    """A change that a search has proven in both directions."""
+
+    name: str
+    lines: tuple[str, ...]
+    """A title, and then the changed lines."""
+    failures: tuple[str, ...] = ()
+    """The ids of the results that it makes fail."""
+    file: str = ""
+    """Relative to the repository's top; empty if it is not known to be there."""
+    line: int = 0
+    """In the new version, counted from 1."""
+
+    @property
+    def title(self) -> str:
+        """What it is, and where the repository has it."""
+        title, place = self.lines[0].removeprefix("~ "), f"{self.file}:{self.line}"
+        return f"{title}, from {place}" if self.file and place != self.name else title
+
+
+@dataclass(frozen=True)
+class Objection:
+    """One failure or loss, with what a reader can do about it."""
+
+    cause: Failure
+    topic: str
+    """Its subject in a few words."""
+    remedy: str = ""
+    culprits: Sequence[Culprit] = ()
+    successors: Sequence[str] = ()
+    """What is new where something is gone, as after a rename."""
+    example: str = ""
+    """The name of a further example."""
+    is_the_reason: bool = False
+    """Whether it is the error that has ended the night, which the verdict states."""
+
+    @property
+    def is_loss(self) -> bool:
+        """Whether it fails only because the last good night was better."""
+        return bool(self.cause.results) and all(one.is_loss for one in self.cause.results)
+
+    @property
+    def label(self) -> str:
+        """What its line begins with."""
+        return of_example(self.example, "lost" if self.is_loss else "failure")
+
+    @property
+    def accept(self) -> str:
+        """The command that accepts it; empty if none does."""
+        return accept_command(self.cause.results)
+
+
+@dataclass(frozen=True)
+class Remark:
+    """One line about something that does not fail the night."""
+
+    label: str
+    text: str
+    topic: str
+    """A few words that stand for it where there is no room."""
+    example: str = ""
+
+    def __str__(self) -> str:
+        return of_example(self.example, f"{self.label}: {self.text}")
+
+
+@dataclass(frozen=True)
+class Closing:
+    """A night's verdict and all that belongs to it, in the order in which it is shown. Nothing is shortened."""
+
+    outcome: str
+    """``passed``, ``failed``, or how and in which step it has ended."""
+    reason: str
+    shipping: str
+    """Whether it may ship; empty if nothing was judged."""
+    versions: str
+    """What was tested against what; empty if nothing was."""
+    error: Sequence[str]
+    """What the error of a failed step says besides the reason."""
+    failures: Sequence[Objection]
+    further: Sequence[str]
+    """Lines that are shown however little room there is."""
+    accepted: Sequence[Remark]
+    changed: Sequence[Remark]
+    warnings: Sequence[Remark]
+    audit: str
+    """Its new warnings by rule, and the number of known ones."""
+    untested: Sequence[Remark]
+    files: Mapping[str, Path]
+    search: Sequence[str] = ()
+    """All that the search for a culprit has shown, for the report."""
+    differences: Sequence[str] = ()
+    """Each changed fact by view and section, for the report."""
+
+    @property
+    def verdict(self) -> str:
+        """The first line."""
+        return "; ".join(filter(None, [f"{self.outcome}: {self.reason}", self.shipping]))
+
+
+def of_example(name: str, line: str) -> str:
+    """Mark a line as that of a further example, if it has a name."""
+    return f"[{name}] {line}" if name else line
+
+
+def listed(topics: Iterable[str], width: int) -> str:
+    """Join as many different topics as fit, and at least one.
+
+    >>> listed(["units", "units", "ports", "metrics nomad"], 20)
+    'units, ports, ...'
+    """
+    shown: list[str] = []
+    for topic in dict.fromkeys(topics):
+        if shown and len(", ".join([*shown, topic])) > width:
+            return ", ".join([*shown, "..."])
+        shown.append(topic)
+    return ", ".join(shown)

@@ -1,0 +1,191 @@
+"""What a night ends with: on the terminal, at the top of its report, and on GitHub."""
+
+import subprocess
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from nomad_testkit.baseline.difference import Difference
+from nomad_testkit.nightly import session
+from nomad_testkit.nightly.all_examples import facts, last_lines
+from nomad_testkit.nightly.build import Built, Start
+from nomad_testkit.nightly.culprit import Investigation
+from nomad_testkit.nightly.culprit.repository import traced
+from nomad_testkit.nightly.night import Night, Step
+from nomad_testkit.nightly.outputs import write_outputs
+from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.report.closing import Culprit
+from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord
+from nomad_testkit.report.page import render
+from nomad_testkit.results.acceptances import Accepted, utc_today
+from nomad_testkit.results.result import DEFECT, FAILED, Result
+from nomad_testkit.results.verdict import judge
+from nomad_testkit.substitutions import of_stand_in
+
+GONE = Difference("clients", "units", "old.service", True, None, is_loss=True).result()
+NEW = Difference("clients", "units", "new.service", None, True, is_loss=False).result()
+CULPRIT = Culprit("main.tf:3", ("~ main.tf:3 (uncommitted)", "    - unit = <old>"), (GONE.id,), "main.tf", 3)
+FINDINGS = tuple(
+    {"rule": rule, "status": "warning", "hosts": [], "found": "so", "remedy": "", "known": known}
+    for rule, known in (("swap-on", False), ("no-drain", True))
+)
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def defect(subject: str, cause: str = "") -> Result:
+    return Result(DEFECT, subject, FAILED, cause or f"{subject} is broken", "Mend it.", ("found",))
+
+
+def night_with(*results: Result, accepted: Sequence[Result] = (), substituted: str = "a for b") -> Night:
+    tests = (TestRecord("a", "passed", findings=FINDINGS),)
+    report = RunReport("passed", 0, 1, tests, origin=Origin("b" * 40), substitutions=(substituted,))
+    acceptances = [Accepted(one.id, one.values, "Known.") for one in accepted]
+    return Night(
+        Request(),
+        Places.within(Path("out")),
+        [Step("suites", 0)],
+        built=Built({"": "ami-2"}, Start({"": "ami-1"}), commit="a" * 40),
+        tested=session.Tested(0, report),
+        verdict=judge((), [*results, *accepted], (), acceptances, utc_today()),
+    )
+
+
+def red_night() -> Night:
+    slower = Difference("clients", "config nomad", "Client.GCInterval", 60 * 10**9, 90 * 10**9, is_loss=False)
+    twice = [defect(name, "it leaks") for name in ("a", "b")]
+    night = night_with(defect("dns"), GONE, slower.result(), NEW, accepted=twice)
+    return replace(night, investigation=Investigation("culprit", "Proof.", culprits=(CULPRIT.name,), proven=(CULPRIT,)))
+
+
+def test_a_red_night_says_everything_once_and_in_order() -> None:
+    assert last_lines(red_night()) == [
+        "failed: 1 failure (dns) and 1 loss (units); it must not ship",
+        "tested: ami-2 at commit bbbbbbb against the last good ami-1 at commit aaaaaaa",
+        "lost: on clients, units: old.service is gone",
+        "   new there: new.service",
+        "   culprit: main.tf:3 (uncommitted)",
+        "     - unit = <old>",
+        f"   to accept it: nomad-testkit accept {GONE.id} --reason TEXT",
+        "failure: dns is broken",
+        "   remedy: Mend it.",
+        f"   to accept it: nomad-testkit accept {defect('dns').id} --reason TEXT",
+        "accepted failure: it leaks (Known.)",
+        "changed: on clients, config nomad: Client.GCInterval was 1 min, is 90 s",
+        "audit: 1 new warning: swap-on; 1 known warning",
+        "not tested: a for b",
+        "report: out/report.html",
+    ]
+
+
+def test_github_and_the_report_have_the_same_closing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    monkeypatch.setenv("GITHUB_STEP_SUMMARY", "summary.md")
+    monkeypatch.setenv("GITHUB_OUTPUT", "output")
+    night, said = red_night(), list[str]()
+    write_outputs(night, said.append)
+    assert [line.split("::")[1] for line in said] == [
+        "error file=main.tf,line=3,title=lost%3A units",
+        "error title=failure%3A dns",
+        "warning title=swap-on",
+    ]
+    assert Path("summary.md").read_text().split() == ["##", *" ".join(last_lines(night)).split()]
+    page = night.places.report.read_text().partition("<body>")[2]
+    texts = ["it must not ship", "ami-1 at commit", "unit = &lt;old&gt;", "Mend it.", "90 s", "a for b", "tests passed"]
+    assert sorted(texts, key=page.index) == texts
+
+
+def test_many_failures_fit_and_none_is_silent() -> None:
+    many = [Difference("clients", f"part{number:02}", "x", 1, 2, number < 20).result() for number in range(60)]
+    lines = last_lines(night_with(*many))
+    assert len(lines) <= 16
+    assert all(f"part{number:02}" in "".join(lines) for number in range(20))
+    assert lines[2].endswith(f"[{many[0].id}]")
+
+
+@pytest.mark.parametrize(
+    ("cause", "details", "parts"),
+    [
+        ("it would:", "- update a\n  - delete b", ["it would: update a", "delete b"]),
+        (
+            "a-0: no (and 1 more)",
+            "wanted: yes\n- a-0 (i-0123abcd): no\n- b-0 (i-4567abcd): slow",
+            ["a-0: no", "b-0: slow"],
+        ),
+    ],
+)
+def test_a_cause_does_not_end_where_its_subject_begins(cause: str, details: str, parts: list[str]) -> None:
+    night = night_with(replace(defect("a", cause), details=details))
+    assert last_lines(night)[2:4] == [f"failure: {parts[0]}", f"   also: {parts[1]}"]
+    assert [facts(night)[key][0]["cause"] for key in ("failures", "results")] == ["; ".join(parts)] * 2
+
+
+@pytest.mark.parametrize(
+    ("failure", "is_blamed"), [(defect("dns"), True), (defect("upgrade plan: a"), False), (GONE, False)]
+)
+def test_a_stand_in_is_blamed_only_for_what_an_image_can_cause(failure: Result, is_blamed: bool) -> None:
+    (line,) = (one for one in last_lines(night_with(failure, substituted=of_stand_in("Debian"))) if "Debian" in one)
+    assert line.startswith("this failed on a stand-in") == is_blamed
+
+
+def test_a_night_may_pass_without_a_build_or_a_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Night, "passed", True)
+    monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
+    night = replace(night_with(), built=None, tested=None, verdict=None)
+    write_outputs(night, print)
+    assert [line.partition(";")[0] for line in last_lines(night)] == ["passed: no test ran", "report: out/report.html"]
+
+
+@pytest.mark.parametrize(
+    ("section", "key", "value", "shown"),
+    [
+        ("config nomad", "Autopilot.LastContactThreshold", 200_000_000, "200 ms"),
+        ("config nomad", "Server.RaftSnapshotThreshold", 1_000_000, "1000000"),
+        ("config consul", "KVMaxValueSize", 524288, "512 KiB"),
+        ("limits nomad.service", "limit of memory", 1025, "1025 bytes"),
+        ("limits nomad.service", "limit of open files", 1024, "1024"),
+    ],
+)
+def test_a_unit_is_shown_but_never_accepted(section: str, key: str, value: int, shown: str) -> None:
+    result = Difference("clients", section, key, value, None, is_loss=True).result()
+    assert (result.cause.rpartition("was ")[2], result.values) == (shown, (f"is gone, was {value}",))
+
+
+def test_clusters_are_named_by_their_purpose() -> None:
+    tests = tuple(TestRecord(name, "passed", run_id=name, subject=f"test_{name}::a") for name in ("rollout", "audit"))
+    clusters = [ClusterRecord(test.run_id, "destroyed", 0, "terraform", ready_seconds=1) for test in tests]
+    tests += (TestRecord("ami", "passed", subject="test_ami::a"),)
+    page = render(RunReport("passed", 0, 1, tests, (*clusters, ClusterRecord("of-the-ami", "destroyed", 0))), Path())
+    assert '"cluster-rollout">Upgraded cluster<' in page
+    assert '"cluster-audit">Fresh cluster<' in page
+    assert "of-the-ami" not in page
+
+
+@pytest.mark.parametrize(
+    ("name", "changed", "place"),
+    [
+        ("/etc/nomad.service", "+ ProtectSystem=strict", ("packer/set up.sh", 3)),
+        ("jq", "", ("packer/set up.sh", 2)),
+        ("/usr/bin/tunnel", "", ("packer/tunnel", 1)),
+        ("/etc/other", "+ said in two places", ("", 0)),
+    ],
+)
+def test_a_change_of_the_ami_is_traced_to_the_one_line_that_fits(
+    name: str, changed: str, place: tuple[str, int]
+) -> None:
+    Path("packer").mkdir()
+    Path("packer/tunnel").write_text("a\nb\n")
+    Path("packer/set up.sh").write_text("set -e\ninstall curl\n")
+    for command in ("init -q", "add .", "-c user.name=a -c user.email=a@example.com commit -qm a", "rev-parse HEAD"):
+        commit = subprocess.check_output(["git", *command.split()], text=True)
+    Path("packer/tunnel").unlink()
+    Path("packer/set up.sh").write_text(
+        "set -e\ninstall curl jq\necho ProtectSystem=strict\n" + "said in two places\n" * 2
+    )
+    found = Investigation("culprit", "", proven=(Culprit(name, (name, f"    {changed}")),))
+    assert [(one.file, one.line) for one in traced(found, commit, Path("packer")).proven] == [place]
