@@ -10,8 +10,7 @@ import click
 from nomad_testkit.cli.group import FAILED, INTERRUPTED, WRONG_USAGE, answer, json_option, main, say, with_own_options
 from nomad_testkit.cli.grouped_help import GroupedHelp
 from nomad_testkit.cli.options import Duration, not_empty, settings_options, template_options
-from nomad_testkit.errors import TestkitError, UsageError, full_message
-from nomad_testkit.redaction import redact
+from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.settings import JOBS, table
 
 _EXAMPLES = ("example", "more_examples")
@@ -96,9 +95,12 @@ def run_and_exit(
     request = Request(name, suites, given, pytest_options, expect_last_good, as_json, culprit_seconds, verbose, base)
     night = run_night(request, say)
     errors = [step.error for step in night.failed_steps if isinstance(step.error, TestkitError)]
-    for error in errors:
-        say(f"Error: {redact(with_own_options(full_message(error)))}")
-    answer(all_examples.facts(night), "\n".join(all_examples.last_lines(night)), as_json=as_json)
+    closing = "\n".join(all_examples.last_lines(night))
+    if errors:
+        closing = with_own_options(closing)
+    if as_json:
+        say(closing)
+    answer(all_examples.facts(night), closing, as_json=as_json)
 
     context = click.get_current_context()
     if night.is_interrupted:

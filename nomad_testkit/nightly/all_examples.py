@@ -10,6 +10,7 @@ from typing import Any
 from nomad_testkit.nightly import summary
 from nomad_testkit.nightly.closing import closing_of
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.review.wording import review_facts
 from nomad_testkit.report.causes import causes
 from nomad_testkit.report.closing import of_example
 from nomad_testkit.report.model import ExampleRow, RunReport, TestRecord
@@ -29,7 +30,9 @@ def report_of(night: Night) -> RunReport:
         if found := causes(own):
             nodeid, cause = f"{summary.OF_A_STEP}example {name}", f"[{name}] {found[0].sentence}"
             message = "\n".join([*(one.sentence for one in found), f"report: {row.places.report}"])
-            test = TestRecord(nodeid, "failed", own.began, headline=cause, message=message, command=summary.COMMAND)
+            test = TestRecord(
+                nodeid, "failed", own.began, headline=cause, message=message, command=night.request.command
+            )
             failure = Result(STEP, f"the example {name}", FAILED, cause, tests=(nodeid,))
             report = replace(report, tests=(*report.tests, test), failures=(*(report.failures or ()), failure))
     return replace(report, examples=tuple(table(night)))
@@ -47,7 +50,7 @@ def facts(night: Night) -> dict[str, Any]:
         for key in ("culprits", "substitutions"):
             found[key] = list(dict.fromkeys([*found[key], *own[key]]))
         found["search"] = found["search"] or own["search"]
-    return {**found, "examples": list(map(asdict, table(night)))}
+    return {**found, "examples": list(map(asdict, table(night))), "review": review_facts(night)}
 
 
 def last_lines(night: Night) -> list[str]:

@@ -11,6 +11,9 @@ from nomad_testkit.errors import PackerError
 from nomad_testkit.nightly import news, remarks, summary
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.objections import objections
+from nomad_testkit.nightly.review import wording
+from nomad_testkit.nightly.review.change import Review
+from nomad_testkit.provision.terraform.changes.plan_verdict import OF_THE_PLAN
 from nomad_testkit.report.closing import Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import counted
@@ -56,6 +59,8 @@ def _verdict(night: Night, examples: Examples, failures: Sequence[Objection]) ->
         if night.is_interrupted:
             return f"interrupted in the step {step.name}", "nothing may ship", ""
         return f"failed in the step {step.name}", summary.as_test(step, night).headline, ""
+    if night.review:
+        return _verdict_of_review(night, night.review, examples, failures)
     if not night.passed:
         return "failed", _why_failed(failures), "it must not ship"
     reason = _why_passed(examples)
@@ -67,6 +72,19 @@ def _verdict(night: Night, examples: Examples, failures: Sequence[Objection]) ->
     return "passed", reason, f"it may ship, and is the last good {noun} of {night.project.name!r}"
 
 
+def _verdict_of_review(
+    night: Night, review: Review, examples: Examples, failures: Sequence[Objection]
+) -> tuple[str, str, str]:
+    if not night.passed:
+        return "failed", _why_failed(failures), "do not merge it yet"
+    reason = _why_passed(examples)
+    if not night.touched:
+        reason = f"no input has changed since {review.base}, so all is left to the night"
+    elif review.is_base_broken:
+        reason += ", but nothing was compared"
+    return "passed", reason, "only a night can ship it"
+
+
 def _versions(night: Night, report: RunReport) -> str:
     """Return the second line: what was tested against what."""
     if (built := night.built) is None:
@@ -74,6 +92,10 @@ def _versions(night: Night, report: RunReport) -> str:
     new = _version(built.amis, report.origin.commit)
     if not built.amis:
         new = f"the {new}"
+    if review := night.review:
+        old = review.version.amis if review.version else {}
+        own_amis = f", with {_version(old, '')}" if old and old != built.amis else ""
+        return f"{new} against {review.base}{own_amis}"
     if not built.start and built.baseline:
         return f"{new} against the baseline {built.baseline.name}"
     if not built.start:
@@ -93,6 +115,9 @@ def _further_lines(night: Night, examples: Examples, failures: Sequence[Objectio
             yield f"suspects, the likely ones first: {listed(found.suspects, 2 * _WIDTH_OF_TOPICS)}"
         yield from summary.stand_ins(example, report)
         yield from (of_example(name, line) for line in summary.warning_lines(example))
+        yield from (of_example(name, line) for line in wording.closing_lines(example, report))
+    if night.review:
+        yield from wording.acceptance_lines(night.review)
     if night.rows and night.project:
         first = Path(str(night.project.settings.example)).resolve().name
         every = [(first, night), *night.rows.items()]
@@ -100,20 +125,22 @@ def _further_lines(night: Night, examples: Examples, failures: Sequence[Objectio
 
 
 def _outcome_of(example: Night) -> str:
+    if example.is_untouched:
+        return "unchanged"
     if example.verdict:
         return "passed" if example.verdict.passed else "failed"
     return "failed" if any(step.error for step in example.steps) else "not judged"
 
 
 def _failures(night: Night, examples: Examples) -> list[Objection]:
-    """List those of all examples, first the ones with a culprit."""
+    """List those of all examples, first those of the upgrade's plan, and then the ones with a culprit."""
     ended_by = [summary.as_test(step, night) for step in night.failed_steps[-1:]]
     found = [
         replace(one, example=name, is_the_reason=any(test in one.cause.tests for test in ended_by))
         for name, example in examples.items()
         for one in objections(*example)
     ]
-    return sorted(found, key=lambda one: not one.culprits)
+    return sorted(found, key=lambda one: (one.topic != OF_THE_PLAN, not one.culprits))
 
 
 def _why_failed(failures: Sequence[Objection]) -> str:
@@ -128,6 +155,8 @@ def _why_passed(examples: Examples) -> str:
     tests = sum(report.count("passed", "xpassed", "xfailed") for _, report in examples.values())
     if not tests:
         return "no test ran"
+    if any(wording.inherited_failures(one) for one, _ in examples.values()):
+        return f"{counted(tests, 'test')} found no new failure"
     if any(one.verdict and one.verdict.accepted for one, _ in examples.values()):
         return f"{counted(tests, 'test')} found only what is accepted"
     return f"{counted(tests, 'test')} found no failure"

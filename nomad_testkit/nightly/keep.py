@@ -21,7 +21,7 @@ from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.baselines import Stored, own_file, subject_of
 from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.last_configuration import commit_of
-from nomad_testkit.nightly.night import Kept, Night
+from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.suite_record import as_text, suite_record, with_suites
@@ -142,23 +142,6 @@ def _prune(example: Night, needed: Collection[str | None], *, is_good: bool) -> 
         configurations.forget()  # from before the project had a template
     kept = [configurations.of_amis([ami.ami_id]) for ami in built.earlier if ami.ami_id in needed]
     configurations.prune(given, built.copy if is_good else None, *kept)
-
-
-def what_is_kept(night: Night) -> Kept:
-    """Describe what becomes of tonight's AMIs or configuration."""
-    project, _, built = night.subject
-    why = ", since only some tests ran" if night.passed else ""
-    if built.configuration and night.is_releasable:
-        return Kept(f"tonight's configuration is the last good one of {project.name!r}")
-    if built.configuration:
-        return Kept(f"tonight's configuration is not kept{why}")
-    if not built.new:
-        return Kept(", ".join(built.amis.values()))
-    names = " and ".join(f"{ami.ami_id} ({ami.role})" if ami.role else ami.ami_id for ami in built.new)
-    verb, noun = ("are", "AMIs") if len(built.new) > 1 else ("is", "AMI")
-    if night.is_releasable:
-        return Kept(f"{names} {verb} the last good {noun} of {project.name!r}")
-    return Kept(f"{names} {verb} kept until the next night{why}")
 
 
 def _ids(amis: Iterable[NightlyAmi]) -> set[str]:

@@ -10,6 +10,7 @@ from typing import Any
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIGURATION, SUITES, THE_AMI
 from nomad_testkit.nightly.build import Built
+from nomad_testkit.nightly.review.change import INHERITED
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED
 from nomad_testkit.report.causes import Failure, whole_parts
 from nomad_testkit.report.model import RunReport
@@ -114,7 +115,9 @@ def described_losses(verdict: Verdict) -> list[dict[str, Any]]:
 
 def described_acceptances(verdict: Verdict) -> list[dict[str, Any]]:
     """Return each acceptance with its state, in JSON types."""
-    used = dict.fromkeys(one for _, acceptances in verdict.accepted for one in acceptances if one.id)
+    used = dict.fromkeys(
+        one for _, acceptances in verdict.accepted for one in acceptances if one.id and one.reason != INHERITED
+    )
     return [
         {"id": one.id, "subject": one.subject, "reason": one.reason, "state": state}
         for state, some in (("used", list(used)), ("spent", verdict.spent), ("expired", verdict.expired))

@@ -31,14 +31,6 @@ class Step:
     error: BaseException | None = None
 
 
-@dataclass(frozen=True)
-class Kept:
-    """What became of tonight's AMIs or configuration."""
-
-    outcome: str
-    """In words, for the verdict."""
-
-
 @dataclass
 class Night:
     """A result is None if its step has failed or has not run. Those of the first example are its own."""
@@ -52,8 +44,8 @@ class Night:
     tested: Tested | None = None
     verdict: Verdict | None = None
     investigation: Investigation | None = None
-    kept: Kept | None = None
-    """Once this is set, the verdict is final."""
+    is_final: bool = False
+    """Whether nothing can change its verdict any more."""
     no_rollout: str = ""
     """Why no rollout was rehearsed."""
     is_waiting: bool = False

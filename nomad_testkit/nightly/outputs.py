@@ -16,7 +16,7 @@ from nomad_testkit.nightly import all_examples, junit, release, summary
 from nomad_testkit.nightly.closing import closing_of
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.remarks import audit_warnings
-from nomad_testkit.nightly.request import Places
+from nomad_testkit.nightly.request import LOG, Places
 from nomad_testkit.redaction import redact
 from nomad_testkit.report import github, page
 from nomad_testkit.report.closing import Objection
@@ -31,6 +31,7 @@ def clear_verdict(places: Places) -> None:
     inputs = [file for file in files if file.resolve() in places.inputs]
     _delete(file for file in files if file not in inputs)
     _delete(file for name in ("report.html", "junit.xml") for file in places.of_rows.glob(f"*/{name}"))
+    _delete(places.of_base / name for name in ("report.html", "junit.xml", "night.json", LOG))
     forget_substitutions(places.artifacts)
     if inputs:
         raise UsageError(f"{inputs[0]} is an input of the night, and also one of its outputs; use a copy of it")
@@ -101,6 +102,8 @@ def _write_junit(night: Night) -> None:
         junit.add_failures(night.places.junit, failed)
     elif night.verdict and night.verdict.passed and night.tested and night.tested.status:
         junit.mark_accepted(night.places.junit)
+    elif night.is_untouched:  # CI expects the file
+        junit.add_failures(night.places.junit, [])
     for name, row in night.rows.items():
         if row.verdict:
             _write_junit(row)

@@ -14,6 +14,7 @@ from nomad_testkit.baseline.sources.findings import rule_of
 from nomad_testkit.nightly import news, summary
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.objections import grouped, successors, topic_of
+from nomad_testkit.nightly.review.change import INHERITED
 from nomad_testkit.report.closing import Remark
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import counted
@@ -28,6 +29,9 @@ _LONGEST_TOPIC = 30
 def accepted(example: Night, report: RunReport) -> Iterator[Remark]:
     """Yield each accepted cause once, with the reasons."""
     pairs = example.verdict.accepted if example.verdict else ()
+    if example.review:  # these have their own lines
+        added = example.review.added_acceptances
+        pairs = [pair for pair in pairs if any(one.reason != INHERITED and one not in added for one in pair[1])]
     reasons = {result.id: [one.reason for one in acceptances] for result, acceptances in pairs}
     for cause in grouped(replace(report, clusters=(), failures=tuple(result for result, _ in pairs))):
         why = "; ".join(dict.fromkeys(reason for one in cause.results for reason in reasons[one.id]))

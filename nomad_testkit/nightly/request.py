@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -46,6 +47,13 @@ class Request:
     def may_release(self) -> bool:
         """Whether it can become the last good night."""
         return self.base is None and self.as_base is None
+
+    @property
+    def command(self) -> str:
+        """What runs it again."""
+        if self.base is None:
+            return "nomad-testkit nightly"
+        return f"nomad-testkit review --base {shlex.quote(self.base)}" if self.base else "nomad-testkit review"
 
     def kept_name(self) -> str:
         """Return the name of what it stores. Reviews have their own, so that they change nothing of a night's."""

@@ -14,9 +14,9 @@ from nomad_testkit.nightly.baselines import find_baseline
 from nomad_testkit.nightly.build import build, discarded_on_error
 from nomad_testkit.nightly.culprit import investigate
 from nomad_testkit.nightly.differences import with_differences
-from nomad_testkit.nightly.keep import commit_night, delete_earlier, locked_name, update_own_baseline, what_is_kept
+from nomad_testkit.nightly.keep import commit_night, delete_earlier, locked_name, update_own_baseline
 from nomad_testkit.nightly.last_configuration import note_versions, with_copy, with_last_configuration
-from nomad_testkit.nightly.night import Kept, Night
+from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.outputs import clear_records, clear_verdict, write_files, write_outputs
 from nomad_testkit.nightly.preflight import preflight, validated
 from nomad_testkit.nightly.project import read_project
@@ -44,7 +44,7 @@ def run_night(request: Request, progress: Progress) -> Night:
         try:
             _run_steps(night, lock, Screen(progress, verbose=request.verbose))
         except (TestkitError, KeyboardInterrupt):
-            if not (night.failed_steps or night.kept):  # it came between two steps
+            if not (night.failed_steps or night.is_final):  # it came between two steps
                 raise
         finally:
             with night.only_warning("while the verdict was written"), deferred(progress):
@@ -56,7 +56,7 @@ def run_night(request: Request, progress: Progress) -> Night:
 def _run_steps(night: Night, lock: ExitStack, screen: Screen) -> None:
     _preflight(night, lock, screen)
     if not night.touched:
-        night.kept = Kept("")
+        night.is_final = True
         return
     project, plan = night.planned
 
@@ -188,7 +188,7 @@ def _keep(night: Night, screen: Screen) -> None:
     with deferred(screen.say, "the verdict is being stored"), night.step("keep"):
         if night.is_releasable:
             commit_night(night, screen.say)
-        night.kept = what_is_kept(night)
+        night.is_final = True
         for example in night.examples if night.is_releasable else ():
             with night.only_warning("the repository's baseline is not updated"):
                 update_own_baseline(example, screen.say)

@@ -34,7 +34,6 @@ SINGLE = "default"
 """The name in the outputs of an AMI that is no part of a set."""
 OF_A_STEP = "nightly::"
 """Begins the id of a failed step among the tests."""
-COMMAND = "nomad-testkit nightly"
 
 
 def report_of(night: Night) -> RunReport:
@@ -53,7 +52,7 @@ def report_of(night: Night) -> RunReport:
         )
     outcome: RunOutcome = "passed" if night.passed else "failed"
     if night.verdict:
-        report = _with_verdict(report, night.verdict)
+        report = _with_verdict(report, night.verdict, night.request.command)
     steps = [as_test(step, night) for step in night.failed_steps]
     of_steps = [
         Result(STEP, short(one.nodeid), FAILED, one.headline, details=one.evidence, tests=(one.nodeid,), is_fatal=True)
@@ -69,7 +68,7 @@ def report_of(night: Night) -> RunReport:
     )
 
 
-def _with_verdict(report: RunReport, verdict: Verdict) -> RunReport:
+def _with_verdict(report: RunReport, verdict: Verdict, command: str) -> RunReport:
     """Add the verdict's failures to a report. One more test fails for those that no failed test has."""
     if verdict.passed:
         tests = tuple(replace(test, outcome="xfailed") if test.bad else test for test in report.tests)
@@ -80,7 +79,7 @@ def _with_verdict(report: RunReport, verdict: Verdict) -> RunReport:
         return replace(report, failures=failures)
     message = "\n".join(line for one in own for line in (one.cause, accept_command([one])) if line)
     began = report.began + report.seconds
-    test = TestRecord(nodeid, "failed", began, finished=True, headline=own[0].cause, message=message, command=COMMAND)
+    test = TestRecord(nodeid, "failed", began, finished=True, headline=own[0].cause, message=message, command=command)
     return replace(report, failures=failures, tests=(*report.tests, test))
 
 
@@ -110,7 +109,7 @@ def as_test(step: Step, night: Night) -> TestRecord:
         message=redact(message),
         evidence=redact(message) if message != cause else "",
         artifacts=str(night.places.packer_log.parent.absolute()) if has_log else "",
-        command=COMMAND,
+        command=night.request.command,
     )
 
 
@@ -155,7 +154,7 @@ def judged_rows(night: Night) -> dict[str, Night]:
 def _unused_sources(night: Night) -> list[str]:
     """Report the lines of nomad_sources that no build and no deployment has used."""
     reports = [one.tested.report for one in night.examples if one.tested and one.tested.report]
-    if not night.project or night.project.row or len(reports) < len(night.examples):
+    if not night.project or night.project.row or night.review or len(reports) < len(night.examples):
         return []
     of_sessions = [line for report in reports for line in report.substitutions]
     stated = "\n".join([*of_sessions, *stored_substitutions(night.places.artifacts)])

@@ -24,6 +24,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Annotate the failures and write the summary, if the session used clusters in GitHub Actions."""
     if os.environ.get("GITHUB_ACTIONS") != "true" or hasattr(terminalreporter.config, "workerinput"):
         return  # the controller of pytest-xdist reports for its workers
+    if is_night(terminalreporter.config):
+        return  # its verdict has the annotations and the summary
     stats: Mapping[str, list[Any]] = terminalreporter.stats
     reports = [report for kind in ("failed", "error") for report in stats.get(kind, ()) if hasattr(report, _ATTRIBUTE)]
     used = any(hasattr(report, _ATTRIBUTE) for kind in stats.values() for report in kind)
@@ -40,8 +42,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         for entry in _findings(report):
             if not (report.failed or entry.get("known")) and entry["status"] not in ("waived", "not checked"):
                 terminalreporter.write_line(warning(entry))
-    # `nightly` writes the summary itself, with its verdict first.
-    if (place := os.environ.get("GITHUB_STEP_SUMMARY")) and not is_night(terminalreporter.config):
+    if place := os.environ.get("GITHUB_STEP_SUMMARY"):
         from nomad_testkit.plugin.substitution_hooks import substitutions_of  # after pytest has loaded it as a plugin
 
         counts = {kind: len(stats.get(kind, ())) for kind in ("passed", "failed", "error", "skipped")}

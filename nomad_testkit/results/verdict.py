@@ -121,12 +121,12 @@ def _is_expected_again(earlier: Result) -> bool:
 
 
 def _no_longer_judged(result: Result) -> Result:
-    cause = f"{result.kind}s: {result.subject} was judged on the last good night, and is not tonight: {result.cause}"
+    cause = f"{result.kind}s: {result.subject} was judged before, and no longer is: {result.cause}"
     return replace(result, cause=cause, remedy=LOSS_REMEDY, values=(NOT_JUDGED,), is_loss=True)
 
 
 def _gone(earlier: Result) -> Result:
-    cause = f"{earlier.kind}s: {earlier.subject} passed on the last good night, and is gone"
+    cause = f"{earlier.kind}s: {earlier.subject} passed before, and is gone"
     return Result(earlier.kind, earlier.subject, NOT_JUDGED, cause, LOSS_REMEDY, (GONE,), is_loss=True)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 from nomad_testkit.amis.mix.changes import Change
 from nomad_testkit.amis.mix.likelihood import ranked
 from nomad_testkit.amis.mix.shown import change_lines, safe_name, shown_name
@@ -17,7 +19,9 @@ def bisect(bench: Bench, keys: frozenset[Key], known: frozenset[Key]) -> Investi
     versions, log = bench.trials.versions, bench.trials.log
     weights = ranked(versions.differences.values(), bench.symptom.text, bench.symptom.evidence)
     bench.trials.workspace.progress(f"searching {len(weights)} changes")
-    found = search(weights, keys, lambda some: bench.added(some).keys, lambda some: bench.removed(some).keys)
+    added = cache(lambda some: bench.added(some).keys)
+    found = search(weights, keys, added, lambda some: bench.removed(some).keys)
+    caused = [keys.intersection(added(frozenset(some)) or ()) for some in found.proven]
 
     def lines(change: Change) -> list[str]:
         return change_lines(change, versions.differences[change.role])
@@ -25,4 +29,4 @@ def bisect(bench: Bench, keys: frozenset[Key], known: frozenset[Key]) -> Investi
     wording = Wording(
         versions.old_name, versions.new_name, safe_name, shown_name, lines, "on the AMI's volumes or attributes"
     )
-    return conclusion(found, wording, log[-1], known, len(weights))
+    return conclusion(found, wording, log[-1], known, len(weights), caused)

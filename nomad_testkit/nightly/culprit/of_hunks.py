@@ -31,7 +31,7 @@ Try = Callable[[str, Path], Tried]
 """Tries the mix in a directory, and logs that under a description."""
 
 _MOST_LINES = 12
-_OLD, _NEW = "the earlier configuration", "tonight's configuration"
+_OLD, _NEW = "the earlier configuration", "the new configuration"
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ from nomad_testkit.nightly.culprit.inquiry import Inquiry
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.of_hunks import HunkSearch
 from nomad_testkit.nightly.culprit.quick_trials import QuickTrials
-from nomad_testkit.nightly.culprit.repository import changes_since
+from nomad_testkit.nightly.culprit.repository import changes_since, traced
 from nomad_testkit.nightly.culprit.session import workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
 from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
@@ -55,10 +55,11 @@ def investigate(
     failures = [one for one in failures if one.kind != STEP]  # no change has caused those
     if not (seconds and built.start and failures):
         return None
-    repository = partial(changes_since, built.commit, Path.cwd(), artifacts=project.places.artifacts)
-    versions = _versions(project, built)
+    start = "the last good night" if request.base is None else "the base"
+    repository = partial(changes_since, built.commit, Path.cwd(), artifacts=project.places.artifacts, start=start)
+    versions = _versions(request, project, built)
     if versions is None:
-        sentence = "No culprit is searched: the last good night has no counterpart to what tonight has tested."
+        sentence = f"No culprit is searched: {start} has no counterpart to what was tested."
         return Investigation("inconclusive", sentence, tuple(repository()))
 
     why_no_mixes = ""
@@ -84,7 +85,8 @@ def investigate(
             if not symptoms(report, gate):
                 return None
             size = smallest(plan.example, project.settings)
-            return Inquiry(trials, report, size, why_no_mixes, repository, of_hunks).run()
+            found = Inquiry(trials, report, size, why_no_mixes, repository, of_hunks).run()
+            return traced(found, built.commit, Path.cwd())
     except (TestkitError, OSError) as error:
         return Investigation("inconclusive", redact(f"No culprit is proven: the search failed: {headline(error)}"))
 
@@ -98,20 +100,22 @@ def _hunk_search(project: Project, plan: Plan, built: Built, trials: Trials) -> 
     return HunkSearch(hunks, trials, project.settings, built.commit)
 
 
-def _versions(project: Project, built: Built) -> Versions | None:
+def _versions(request: Request, project: Project, built: Built) -> Versions | None:
     start = built.start
-    earlier = "the given" if start.is_given else "the last good"
+    earlier, new = "the given" if start.is_given else "the last good", "tonight's"
+    if request.base is not None:
+        earlier, new = "the base's", "the branch's"
     if not built.amis:
         if start.example is None or project.overrides_example:
             return None
-        return Versions({}, {}, f"{earlier} configuration", "tonight's configuration", start.example)
+        return Versions({}, {}, f"{earlier} configuration", f"{new} configuration", start.example)
     # One AMI for all hosts may have become a set.
     amis = start.amis or built.amis  # only the configuration may have changed
     old = {role: amis.get(role) or amis.get("", "") for role in built.amis}
     if not all(old.values()):
         return None
     noun = "AMI" if len(old) == 1 else "set of AMIs"
-    return Versions(old, built.amis, f"{'the old' if start.is_given else earlier} {noun}", f"tonight's {noun}")
+    return Versions(old, built.amis, f"{'the old' if start.is_given else earlier} {noun}", f"{new} {noun}")
 
 
 def _first_pair(versions: Versions) -> str:

@@ -22,7 +22,7 @@ _SHORTEST_CLUE = 10
 """A shorter line, such as a brace or ``[Service]``, may be in any file."""
 
 
-def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
+def changes_since(commit: str, folder: Path, *, artifacts: Path, start: str = "the last good night") -> list[str]:
     """Return lines with the commits and files since a commit, including uncommitted ones, or why they are unknown."""
     found = re.match(r"[0-9a-f]{7,64}", commit)
     if not found:
@@ -50,10 +50,10 @@ def changes_since(commit: str, folder: Path, *, artifacts: Path) -> list[str]:
         if not Path(top, file).is_relative_to(artifacts.resolve())
     ]
     if not (commits or files):
-        return [f"The repository has not changed since the last good night ({since[:12]})."]
+        return [f"The repository has not changed since {start} ({since[:12]})."]
     return [
-        *_listed(f"Commits since the last good night ({since[:12]}):", commits),
-        *_listed("Files changed since the last good night:", files),
+        *_listed(f"Commits since {start} ({since[:12]}):", commits),
+        *_listed(f"Files changed since {start}:", files),
     ]
 
 

@@ -70,7 +70,6 @@ def run_base_night(review: Review, request: Request, amis: Mapping[str, str], sc
     # A branch that leaves AWS must not have its base deployed there.
     options = [*moved(request.pytest_options), *places.options(), f"--nomad-target={project.settings.target}"]
     own = Request(request.night_name(), request.suites, settings, options, verbose=True, culprit_seconds=0)
-    places.facts.unlink(missing_ok=True)
     run_task(Task(replace(own, as_base=review.of_base, reused=amis), folder, environ), screen)
     return _outcome(places.facts)
 

@@ -191,7 +191,7 @@ def test_a_night_does_not_replace_one_that_has_passed_meanwhile(
 def test_a_night_waits_for_another_of_its_name(nights: Nights) -> None:
     request, built_before = Request(settings={"target": "aws"}), []
     with ExitStack() as other:
-        other.enter_context(locked_name(read_project(request), print))
+        other.enter_context(locked_name(request, read_project(request), print))
 
         def progress(line: str) -> None:
             if "another night" in line:
