@@ -1,4 +1,4 @@
-"""Nights of the tutorial's repository: green, red with its culprit, and green again; and with Terraform itself."""
+"""The tutorial's repository: a green, a red and a green night, and two reviews; and nights with Terraform itself."""
 
 import json
 import os
@@ -11,11 +11,13 @@ from typing import Any
 
 import pytest
 from command_line import call
+from commits import commit_all
 from opentofu import cli_configuration, get_provider_mirror, get_terraform
 from tutorial import with_opentofu, write_tutorial
 from workflows import Runner
 
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.files.git import git
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import accepted_file, add_accepted
 from nomad_testkit.results.result import FACT, id_of
@@ -50,7 +52,7 @@ def runner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Runner]:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     own = {"NOMAD_TESTKIT_CACHE": str(Cache().root), "HOME": str(Path.home()), "NIGHTLY_CULPRIT_TIME": "30m"}
-    made = Runner(repository, tmp_path / "m", variables | own)
+    made = Runner(repository, tmp_path / "m", variables | own | {"GITHUB_BASE_REF": "main"})
     yield made
     shutil.rmtree(made.machine, ignore_errors=True)
     made.cache.unlink(missing_ok=True)
@@ -106,6 +108,7 @@ def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
     edit(runner, CONFIGURATION, "old-name:1d retired:2d", "new-name:1d")
     subject, values = "units: retired.service", ("on nomad_clients: is gone", "on nomad_servers: is gone")
     add_accepted(accepted_file(runner.repository), [Accepted(id_of(FACT, subject), values, "Unused.", None, subject)])
+    commit_all(runner.repository)
     again = night(runner, is_green=True)
     assert [one["state"] for one in again["acceptances"]] == ["used"]
     assert "the name of old-name.service" in str(again["changes"])
@@ -117,18 +120,35 @@ def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
     assert {one["key"] for one in of_views} == {"a part of user_data"}
     assert harmless in of_views[0]["new"]
 
+    git(runner.repository, "update-ref", "refs/remotes/origin/main", "HEAD")
+    _a_change_around_the_hosts_is_green(runner, again["ami"])
     _a_change_of_the_module_is_red(runner)
 
 
+def review(runner: Runner, *, is_green: bool) -> Any:
+    commit_all(runner.repository, then_branch="change")
+    assert runner.night("github", "pull_request") == is_green, runner.output
+    assert "there is nothing to destroy" in runner.output
+    assert "reusing the results of origin/main" in runner.output
+    return json.loads((runner.checkout / "nomad-artifacts/night.json").read_text())
+
+
+def _a_change_around_the_hosts_is_green(runner: Runner, ami: str) -> None:
+    edit(runner, CONFIGURATION, "  assume_role_policy", '  description = "Nomad"\n  assume_role_policy')
+    green = review(runner, is_green=True)
+    assert (green["ami"], green["releasable"], stored(runner)) == (ami, False, {ami})
+    assert {"build", "ami", "basics", "reboot"} <= set(green["review"]["left_to_night"])
+    assert "description" in [one["key"] for one in green["changes"]]
+    assert {one["subject"]: one["outcome"] for one in green["results"]}[UPGRADE] == "passed"
+
+
 def _a_change_of_the_module_is_red(runner: Runner) -> None:
-    only = "addopts = -k 'test_rollout or test_compare or test_timers'"
-    edit(runner, "pytest.ini", "nomad_servers", f"{only}\nnomad_servers")
     edit(runner, CONFIGURATION, SERVERS, f'{SERVERS}\n  name = "servers"')
     edit(runner, CONFIGURATION, r"#!/bin/sh\ntrue", "true")
     edit(runner, CONFIGURATION, " /usr/local/bin/tool", "")
     edit(runner, CONFIGURATION, ": ${var.password}", "echo ${var.password}")
     edit(runner, CONFIGURATION, "  ingress {", '  ingress {\n    cidr_blocks = ["0.0.0.0/0"]')
-    red = night(runner, is_green=False)
+    red = review(runner, is_green=False)
     for cause in (
         "aws_autoscaling_group.servers is replaced because of name, which loses Nomad's quorum",
         "chore.service on nomad_clients was succeeding, is unable to run",
@@ -139,6 +159,7 @@ def _a_change_of_the_module_is_red(runner: Runner) -> None:
         assert any(cause in one["cause"] for one in red["failures"]), cause
     line = (runner.repository / CONFIGURATION).read_text().splitlines().index(SERVERS) + 2
     assert red["culprits"] == [f"{CONFIGURATION}:{line}"]
+    assert f"::error file={CONFIGURATION},line={line}," in runner.output
     assert PASSWORD not in runner.output
     for file in (runner.checkout / "nomad-artifacts").rglob("*.*"):
         assert file.is_dir() or PASSWORD.encode() not in file.read_bytes(), file

@@ -67,6 +67,7 @@ def run_base_night(review: Review, request: Request, amis: Mapping[str, str], sc
         environ[setting.variable] = "" if setting.name in left_out else moved(environ[setting.variable])
 
     places = Places.within(project.places.of_base.absolute())
+    settings["artifacts"] = str(places.artifacts)  # also if its other settings cannot be read
     # A branch that leaves AWS must not have its base deployed there.
     options = [*moved(request.pytest_options), *places.options(), f"--nomad-target={project.settings.target}"]
     own = Request(request.night_name(), request.suites, settings, options, verbose=True, culprit_seconds=0)

@@ -163,7 +163,7 @@ def _add_tests(reach: Reach, project: Project, plan: Plan, top: Path) -> None:
     reach.add(*code, *scripts, *settings.jobs, *settings.job_var_file, settings.baseline, here / "requirements*.txt")
     reach.add(settings.consul_binary, settings.nomad_binary, *(script.parent for script in scripts))
     reach.add(top / ("*.py" if code else "*conftest.py"))
-    readers = [file for path in (*code, *jobs, *settings.job_var_file) for file in files_in(path)]
+    readers = [file for path in (*code, *settings.jobs, *jobs, *settings.job_var_file) for file in files_in(path)]
     if project.overrides_example:
         reach.add(top)
     elif isinstance(plan.example, TerraformExample):

@@ -100,7 +100,9 @@ class Repository:
     @cached_property
     def ignored(self) -> list[str]:
         """The files in reach that git ignores, such as secret var files. Both sides of a review get today's."""
-        files = [file for name in self._others("--ignored") for file in files_in(self.top / name)]
+        names = self._others("--ignored", "--directory")  # which may be as large as node_modules
+        entered = [name for name in names if any(reach.enters(name) for reach in self.reaches.values())]
+        files = sorted({file for name in entered for file in files_in(self.top / name)})
         return [name for file in files if any(self.parts_with(name := str(file.relative_to(self.top))))]
 
     def check_out(self, commit: str, folder: Path) -> Path:

@@ -1,0 +1,260 @@
+"""Reviews in a real repository, with made-up builds and sessions that behave as the files of their directory say."""
+
+import json
+import shutil
+from contextlib import chdir
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from command_line import call, json_answer
+from commits import commit_all, save
+
+from nomad_testkit.errors import ExampleError, TestkitError
+from nomad_testkit.files.git import git
+from nomad_testkit.nightly import preflight, suites
+from nomad_testkit.nightly.review import base_night
+from nomad_testkit.nightly.review.base_night import run_task
+from nomad_testkit.nightly.steps import run_night
+from nomad_testkit.report.model import TestRecord
+from nomad_testkit.results.result import DEFECT, FAILED, Result
+
+MAIN = 'variable "ami_id" {}\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
+INI = "[pytest]\nnomad_infrastructure = infra\nnomad_template = packer/a.pkr.hcl\n"
+FILES = {
+    ".gitignore": "state\nnomad-artifacts\n*.auto.tfvars\n",
+    "pytest.ini": INI,
+    "packer/a.pkr.hcl": "",
+    "infra/main.tf": MAIN,
+    "infra/class": "web",
+    "infra/boot.sh": "first",
+}
+
+
+def failing(module, name, value, **more):
+    nodeid = f"{module}.py::{name}"
+    failure = Result(DEFECT, name, FAILED, f"it is {value}", values=(value,), tests=(nodeid,))
+    return TestRecord(nodeid, "failed", subject=f"{module}::{name}", results=(failure,), **more)
+
+
+class Sessions:
+    """A file `defect`, `outage` or `dead` in the deployed directory fails a test, the rollout or the deployment."""
+
+    def __init__(self, nights):
+        self.nights, self.deployed, self.told, self.meanwhile = nights, [], {}, {}
+
+    def __call__(self, options, *, quiet, watch):
+        nights = self.nights
+        nights.options = options
+        folder = Path(["infra", *nights.given("--nomad-infrastructure")][-1])
+        files = {file.name: file.read_text() for file in folder.iterdir()}
+        self.deployed.append(files)
+        for file in nights.given("--nomad-review"):
+            self.told = json.loads(Path(file).read_text())
+        nights.node_class, nights.tests = files["class"], []
+        if "defect" in files:
+            nights.tests.append(failing("test_cluster", "a", files["defect"]))
+        if "outage" in files and nights.given("--nomad-from-infrastructure"):
+            nights.tests.append(TestRecord("test_rollout.py::a", "passed", subject="test_rollout::a"))
+            nights.tests.append(failing("test_rollout", "b", files["outage"]))
+        if "dead" in files:
+            nights.tests.append(TestRecord("a::b", "error", headline="no leader", reporter="a::b"))
+        save(self.meanwhile)
+        tested = nights.run_session(options, quiet=quiet)
+        return replace(tested, status=1, report=replace(tested.report, outcome="failed")) if nights.tests else tested
+
+    @property
+    def versions(self):
+        return [files["boot.sh"] for files in self.deployed]
+
+
+@pytest.fixture(autouse=True)
+def sessions(nights, monkeypatch):
+    def in_this_process(task, screen):
+        with chdir(task.folder):
+            run_night(task.request, screen.output)
+
+    nights.example = "Terraform"
+    monkeypatch.setattr(base_night, "run_task", in_this_process)
+    monkeypatch.setattr(suites, "run_session", made := Sessions(nights))
+    save(FILES)
+    commit_all(Path())
+    return made
+
+
+def on_main(files):
+    save(files)
+    commit_all(Path())
+
+
+def review(files, *options, exits=0):
+    save(files)
+    return json_answer("review", "--target", "aws", *options, exits=exits)
+
+
+def screen(*options):
+    return call("review", "--target", "aws", *options).stdout
+
+
+def test_the_base_is_tested_once_and_shares_its_ami(nights, sessions):
+    commit_all(Path(), then_branch="change")
+    save({"infra/boot.sh": "second"})
+    commit_all(Path())
+    first = review({"infra/new.tf": "", "infra/secret.auto.tfvars": ""})
+    assert (first["passed"], first["releasable"], first["from_ami"]) == (True, False, first["ami"])
+    assert sessions.deployed[1].keys() - sessions.deployed[0].keys() == {"new.tf"}
+    assert (nights.old_user_data, sessions.told["may_leave"]) == (["first"], True)
+
+    second = review({"infra/boot.sh": "third", "infra/class": ""}, exits=1)
+    assert [one["key"] for one in second["losses"]] == ["node_class"]
+    assert (sessions.versions, nights.amis() - nights.others) == (["first", "second", "third"], {first["ami"]})
+    assert second["review"]["left_to_night"] == ["build"]
+    assert not Path("nomad-artifacts/amis.env").exists()
+
+
+def test_a_night_is_reused_and_stays_the_last_good_one(nights, sessions):
+    def contents():
+        folders = (".git", "state/nights", "state/baselines")
+        return {file: file.read_bytes() for one in folders for file in Path(one).rglob("*") if file.is_file()}
+
+    good = nights.night(True)
+    on_main({"README.md": "a later commit"})
+    before = contents()
+    built = [review({"packer/install.sh": text}) for text in ("a", "b", "b")]
+    assert [one["from_ami"] for one in built] == [good["ami"]] * 3
+    assert (len(sessions.deployed), sessions.told["may_leave"], built[0].keys()) == (4, False, good.keys())
+    assert (contents(), nights.amis() - nights.others) == (before, {good["ami"], built[1]["ami"]})
+    assert nights.night(True)["from_ami"] == good["ami"]
+
+
+@pytest.mark.parametrize("why", ["main has moved", "another option", "another secret", "damaged", "edited meanwhile"])
+def test_a_night_of_another_version_is_not_reused(nights, sessions, why):
+    sessions.meanwhile = {"infra/boot.sh": "edited"} if why == "edited meanwhile" else {}
+    nights.night(True, *(["--job-settle-time", "1"] if why == "another option" else []))
+    sessions.meanwhile = {}
+    if why == "main has moved":
+        on_main({"infra/boot.sh": "merged"})
+    if why == "another secret":
+        save({"infra/a.auto.tfvars": ""})
+    for file in Path("state/versions").rglob("*.json") if why == "damaged" else ():
+        file.write_text("[]")
+    review({"infra/boot.sh": "second"})
+    assert len(sessions.deployed) == 3
+
+
+def test_a_change_of_no_input_needs_nothing(nights, sessions):
+    answer = review({"infra/README.md": "text", "pytest.ini": f"{INI}# a comment\n"})
+    assert (answer["review"]["left_to_night"], sessions.deployed, nights.amis()) == (["everything"], [], nights.others)
+    assert Path("nomad-artifacts/junit.xml").exists()
+
+
+def test_only_the_changed_example_is_tested(nights, sessions):
+    more = {"more/main.tf": MAIN, "more/class": "web", "more/boot.sh": "more"}
+    on_main({**more, "pytest.ini": f"{INI}nomad_more_examples = more more\n"})
+    (loss,) = review({"more/class": ""}, exits=1)["losses"]
+    assert (loss["example"], sessions.versions) == ("more", ["first", "more", "more"])
+    assert "the example more" in review({"pytest.ini": INI}, exits=1)["failures"][0]["cause"]
+
+
+def test_a_failure_of_the_base_is_not_the_branchs(sessions):
+    on_main({"infra/defect": "slow"})
+    answer = review({"infra/boot.sh": "second"})
+    assert ([one["cause"] for one in answer["review"]["inherited"]], answer["acceptances"]) == (["it is slow"], [])
+    assert sessions.told["inherited"][0]["values"] == ["slow"]
+    assert [line for line in screen().splitlines() if "slow" in line] == ["the base fails too: it is slow"]
+    review({"infra/defect": "down"}, exits=1)
+
+
+@pytest.mark.parametrize(("of_base", "exits"), [("long", 0), ("short", 1)])
+def test_a_failed_rollout_is_tried_on_the_base(sessions, of_base, exits):
+    on_main({"infra/outage": of_base})
+    review({"infra/outage": "long", "infra/boot.sh": "second"}, exits=exits)
+    assert sessions.versions == ["first", "second", "first"]
+
+
+def test_an_added_acceptance_is_shown_and_a_withdrawn_one_is_tested():
+    review({"infra/defect": "slow"}, exits=1)
+    assert call("accept", "--all", "--reason", "Known.").exit_code == 0
+    save({"pytest.ini": f"{INI}nomad_audit_waivers = no-drain: By hand.\n"})
+    lines = screen().splitlines()
+    assert [line for line in lines if "Known." in line] == ["the branch accepts: a (Known.)"]
+    assert (lines[0][:7], "the branch waives: no-drain: By hand." in lines) == ("passed:", True)
+    on_main({})
+    review({"nomad-accepted.toml": None}, exits=1)
+
+
+def test_a_branch_may_repair_its_base_but_not_share_a_fatal_failure():
+    on_main({"infra/dead": ""})
+    review({"infra/boot.sh": "second"}, exits=1)
+    assert review({"infra/dead": None})["not_compared"] == ["everything: the base gives no cluster: no leader"]
+
+
+def test_a_branch_may_repair_the_build(nights):
+    nights.builds = [None, TestkitError("no such package")]
+    assert "no such package" in review({"packer/install.sh": ""})["not_compared"][0]
+
+
+def test_a_base_that_cannot_be_tried_fails_closed(monkeypatch):
+    monkeypatch.setattr(base_night, "run_task", run_task)  # its settings are refused before any request
+    on_main({"pytest.ini": f"{INI}nomad_clients = many\n"})
+    (failure,) = review({"pytest.ini": INI}, exits=1)["failures"]
+    assert ("cannot be tested" in failure["cause"], "many" in failure["cause"], bool(failure["accept"])) == (True,) * 3
+
+
+def test_a_base_from_before_init_gets_todays_settings(nights):
+    on_main({"pytest.ini": None})
+    assert review({"pytest.ini": INI, "infra/class": ""}, exits=1)["losses"]
+    assert nights.old_user_data == ["first"]
+
+
+def test_a_given_ami_is_not_the_bases(nights):
+    given = review({"packer/install.sh": ""})["ami"]
+    shutil.rmtree("state")
+    assert review({"packer/install.sh": None}, "--ami", given)["from_ami"] not in (given, None)
+
+
+def test_an_invalid_configuration_is_bad_input_as_in_a_night(nights, monkeypatch):
+    def refuse(*_):
+        raise ExampleError("it is invalid")
+
+    nights.night(True)
+    monkeypatch.setattr(preflight, "validate_example", refuse)
+    review({"infra/dead": ""}, exits=2)
+
+
+def test_an_interrupted_review_keeps_no_ami(nights):
+    nights.verdict = KeyboardInterrupt()
+    save({"packer/install.sh": ""})
+    call("review", "--target", "aws")
+    assert nights.amis() == nights.others
+
+
+@pytest.mark.parametrize(
+    ("how", "remedy"),
+    [
+        ("no repository", "run `git init`"),
+        ("no git", "install it"),
+        ("no commit", "commit first"),
+        ("no default branch", "--base REF"),
+        ("no such base", "fetch it"),
+        ("--depth=1 --single-branch", "fetch-depth: 0"),
+        ("--depth=1 --no-single-branch", "does not reach the merge base with origin/main; run `git fetch --unshallow`"),
+    ],
+)
+def test_a_missing_base_gets_one_sentence(how, remedy, monkeypatch):
+    if how in ("no repository", "no commit"):
+        shutil.rmtree(".git")
+    if how == "no commit":
+        git(Path(), "init", "-q")
+    if how == "no git":
+        monkeypatch.setenv("PATH", "")
+    if how == "no default branch":
+        git(Path(), "branch", "-m", "ours")
+    if how.startswith("--"):
+        commit_all(Path(), then_branch="change")
+        commit_all(Path())
+        git(Path(), "switch", "-q", "main")
+        git(Path(), "clone", "-q", "-b", "change", *how.split(), Path.cwd().as_uri(), "clone")
+        monkeypatch.chdir("clone")
+    (failure,) = review({}, *(["--base=--all"] if how == "no such base" else []), exits=2)["failures"]
+    assert (remedy in failure["cause"], failure["details"]) == (True, ""), failure

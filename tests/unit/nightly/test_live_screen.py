@@ -1,0 +1,64 @@
+"""What the terminal and the log get while a real session of pytest runs."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from nomad_testkit.nightly.screen import LiveTests, Screen
+from nomad_testkit.nightly.session import Watch, run_session
+from nomad_testkit.nightly.verdict import left_suites
+from nomad_testkit.results.result import ERROR, id_of
+
+OURS = """
+import os, time
+def test_first():
+    print("password=" + "made-up-0f-" + "the-test")
+    raise ValueError("broken")
+def test_ends_once_that_is_shown():
+    for _ in range(3000):
+        if os.path.exists("shown"):
+            return
+        time.sleep(0.02)
+    raise TimeoutError
+"""
+OPTIONS = ["--nomad-tests=test_ours.py", "--nomad-planned=nomad_tests", "--nomad-report=report.html"]
+
+
+def test_a_failure_is_shown_at_once_and_the_log_has_the_rest(pytester):
+    def terminal(line):
+        lines.append(line.split(maxsplit=3)[2:])
+        if "FAILED" in line:
+            Path("shown").touch()
+
+    pytester.makepyfile(test_ours=OURS)
+    lines: list[list[str]] = []
+    screen = Screen(terminal, verbose=False)
+    screen.begin_log(Path("log"))
+    run_session([*OPTIONS, "-m", "nomad_tests"], watch=Watch(screen.output, LiveTests(screen, [])))
+    assert [name for name, _ in lines] == ["tests", "FAILED"]
+    assert "broken" in lines[1][1]
+    assert "1 failed, 1 passed" in Path("log").read_text()
+    assert "made-up-0f-the-test" not in Path("log").read_text()
+
+
+@pytest.mark.parametrize(
+    ("verbose", "log", "is_shown"), [(False, "log", False), (True, "log", True), (False, "", True)]
+)
+def test_the_terminal_gets_all_on_request_or_without_a_log(tmp_path, verbose, log, is_shown):
+    lines: list[str] = []
+    screen = Screen(lines.append, verbose=verbose)
+    screen.begin_log(tmp_path / log)
+    screen.detail("packer: connected")
+    screen.detail("warning: not validated")
+    assert ("packer: connected" in lines, lines[-1]) == (is_shown, "warning: not validated")
+
+
+def test_a_reviews_session_leaves_the_ami_alone_and_expects_the_bases_failure(pytester):
+    pytester.makepyfile(test_ours=OURS)
+    pytester.makeconftest("import pytest\n@pytest.fixture(scope='session')\ndef nomad_target(): raise OSError")
+    Path("shown").touch()
+    known = {"id": id_of(ERROR, "test_ours.py::test_first"), "values": ["ValueError: broken"], "reason": "the base"}
+    Path("review").write_text(json.dumps({"may_leave": True, "inherited": [known]}))
+    report = run_session([*OPTIONS, "-m", "ami or nomad_tests", "--nomad-review=review"]).require_verdict()
+    assert (report.outcome, report.count("xfailed"), left_suites(report)) == ("passed", 1, ["ami"])
