@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -71,7 +72,7 @@ class Difference:
         if self.section == REACH and (self.old, self.new) == (True, False):
             return f"{REACH}: {self.key} is gone{detail}"
         old, new = (with_unit(self.section, self.key, value) for value in (self.old, self.new))
-        return f"{self.section}: {self.key} {self._change(old, new)}{detail}"
+        return f"{self.section}: {self.key} {self._change(old, _without_same(old, new))}{detail}"
 
     def cause(self) -> Cause:
         """Return it as the cause of a failure."""
@@ -105,6 +106,20 @@ class Difference:
         """Return it as JSON types."""
         described = {"group": self.group, "section": self.section, "key": self.key, "old": self.old, "new": self.new}
         return {**described, "id": self.result().id, "hosts": list(self.hosts), "detail": self.detail}
+
+
+def _without_same(old: str, new: str) -> str:
+    """Shorten the new version of a block to the attributes that differ, if it has the same ones.
+
+    >>> _without_same("{name=a b port=0 self=true}", "{name=a b port=1025 self=true}")
+    '{... port=1025}'
+    """
+    if not all(re.fullmatch(r"\{[^{}]*\}", text) for text in (old, new)):
+        return new
+    before, now = (re.split(r" (?=\w+=)", text[1:-1]) for text in (old, new))
+    differing = [one for one in now if one not in before]
+    has_same_names = [one.partition("=")[0] for one in before] == [one.partition("=")[0] for one in now]
+    return f"{{... {' '.join(differing)}}}" if has_same_names and 0 < len(differing) < len(now) else new
 
 
 def _at(place: str) -> str:

@@ -11,7 +11,7 @@ _LINES = 15
 _LINES_OF_FAILURES = 10
 """If they need more, they share one command to accept."""
 _MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_IDS = 8, 4, 3, 2
-_WIDTH, _WIDTH_OF_FAILURES, _WIDTH_OF_TOPICS = 180, 300, 100
+_WIDTH, _LONGEST, _WIDTH_OF_TOPICS = 180, 300, 100
 
 
 def screen_lines(closing: Closing) -> list[str]:
@@ -56,7 +56,7 @@ def failure_lines(failures: Sequence[Objection]) -> list[str]:
 def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator[str]:
     shown: set[Culprit] = set()
     for one in failures:
-        first, *others = (shortened(part, _WIDTH_OF_FAILURES) for part in one.cause.parts or [one.cause.sentence])
+        first, *others = (shortened(part, _LONGEST) for part in one.cause.parts or [one.cause.sentence])
         ids = _few_ids(one) if is_brief else ""
         yield f"{one.label}: {first} [{ids}]" if ids else f"{one.label}: {first}"
         yield from (f"   also: {part}" for part in others[:_MOST_PARTS])
@@ -88,17 +88,18 @@ def _culprit_lines(culprit: Culprit) -> list[str]:
 
 
 def _shared(sections: Mapping[str, Sequence[Remark]], lines: int) -> dict[str, int]:
-    """Give each section a line, and then further ones in turn: warnings first, and what is accepted last."""
+    """Give each section a line, and then further ones in turn: warnings first. What is accepted is no news."""
     room = {label: min(len(remarks), 1) for label, remarks in sections.items()}
-    while sum(room.values()) < lines and (wanting := [one for one in room if room[one] < len(sections[one])]):
-        room[min(wanting, key=lambda label: (label == "accepted", label != "warning", room[label]))] += 1
+    growing = [label for label in room if label != "accepted"]
+    while sum(room.values()) < lines and (wanting := [one for one in growing if room[one] < len(sections[one])]):
+        room[min(wanting, key=lambda label: (label != "warning", room[label]))] += 1
     return room
 
 
 def _first_clauses(line: str) -> str:
     """Shorten a remark by whole clauses, if it has several."""
     clauses = line[:_WIDTH].rpartition("; ")[0]
-    return f"{clauses}; ..." if len(line) > _WIDTH and len(clauses) > _WIDTH // 2 else shortened(line, _WIDTH)
+    return f"{clauses}; ..." if len(line) > _WIDTH and len(clauses) > _WIDTH // 2 else shortened(line, _LONGEST)
 
 
 def _remark_lines(label: str, remarks: Sequence[Remark], room: int) -> list[str]:
