@@ -127,6 +127,8 @@ class AccessPath:
             if not self._listening(agent):  # it was down at the last survey, or another process has stored the route
                 self._survey()
             return self.tunnel(agent, timeout)
+        if self._is_local and not route and not self.inventory.listeners:
+            self._survey()  # a new host; this is quicker than the time-out of a closed port
         port = self._port(agent)
         is_quick = self._is_local and not route and self._listening(agent)
         try:

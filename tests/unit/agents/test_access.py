@@ -87,3 +87,18 @@ def test_a_port_that_has_moved_is_found(port: int) -> None:
         client = access.consul("127.0.0.1")
         assert client.leader() == "10.0.0.1:8300"
     client.close()
+
+
+def test_a_closed_port_of_a_new_local_host_costs_no_whole_time_out(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    access = AccessPath(Shell(port, EVERYWHERE), agents=[Agent("consul", http_port=port)], is_local=True)
+    waits: list[float] = []
+
+    def dropped(agent: str, address: str, timeout: float) -> socket.socket:
+        waits.append(timeout)
+        raise TimeoutError
+
+    monkeypatch.setattr(access, "_direct", dropped)
+    client = access.consul(ELSEWHERE)
+    assert client.leader() == "10.0.0.1:8300"
+    client.close()
+    assert sum(waits) < 1
