@@ -25,6 +25,8 @@ from nomad_testkit.baseline.record import (
 )
 from nomad_testkit.baseline.wording import general
 
+UNIT_FAILURE = "a failure"
+"""The key among a unit's errors that says that the unit itself fails."""
 _COME_AND_GO = (UNITS, PORTS)
 """A timer or a request may start a unit for a moment."""
 
@@ -74,7 +76,7 @@ def _add_failed_units(found: HostFacts, looks: Sequence[Look]) -> None:
         keeps_failing = before is not None and (unit.restarts > before.restarts or (unit.is_down and before.is_down))
         if not (unit.is_down or unit.restarts):
             continue
-        section, key = f"{ERRORS} {general(unit.name)}", "a failure"
+        section, key = f"{ERRORS} {general(unit.name)}", UNIT_FAILURE
         found.add(section, key, True if keeps_failing else AT_TIMES, looks[-1].last_lines.get(unit.name, ""))
         if not keeps_failing and (unit.is_down or before is None):
             found.doubtful.add((section, key))

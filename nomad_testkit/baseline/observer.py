@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -13,6 +14,7 @@ from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.baseline import merging
 from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.difference import Difference
+from nomad_testkit.baseline.finality import is_final
 from nomad_testkit.baseline.look import Look, agents_of, general_for, look_at, metrics_of, metrics_section
 from nomad_testkit.baseline.record import (
     AT_TIMES,
@@ -63,9 +65,12 @@ class Observer:
         self._intervals: dict[tuple[Host, AgentName], dict[str, Facts]] = {}
         self._unread: dict[tuple[Host, AgentName], str] = {}
         self._report: Report | None = None
+        self._times: list[float] = []
+        """When each look began."""
 
     def look(self) -> None:
         """Look at every host once more."""
+        self._times.append(time.monotonic())
         self._on_each_host(self._look_at)
 
     def audit(self) -> Report:
@@ -81,19 +86,23 @@ class Observer:
     def compared_with(
         self, old: Record, *, within: float = LOSS_SECONDS, is_intended: Callable[[Difference], bool] | None = None
     ) -> Comparison:
-        """Compare the cluster with a record; look again while a lost fact may be late, or a new error may recur."""
+        """Compare the cluster with a record; look again while a lost fact may be late, or a new error may recur.
+
+        A fact has `within` seconds from the first look, and an error as many from now.
+        """
         deadline, old = Deadline.after(within), without_log_text(old)
+        too_late = Deadline(min(self._times[0] + within, deadline.at))
         while True:
             found = compare(old, self.record())
             losses = [loss for loss in found.losses if not (is_intended and is_intended(loss))]
             kinds = {kind_of(loss.section) for loss in losses}
-            is_final = found.is_of_another_cluster or any(kind in _NEVER_LATE for kind in kinds)
-            if is_final or deadline.passed:
+            if found.is_of_another_cluster or any(kind in _NEVER_LATE for kind in kinds) or deadline.passed:
                 return found
-            if not losses and not self._may_have_a_new_error(old):
+            may_be_late = self._times[-1] < too_late.at and not all(is_final(loss, self._hosts) for loss in losses)
+            if not may_be_late and not self._may_have_a_new_error(old):
                 return found
             one_more_interval = {agent: len(seen) + 1 for agent, seen in self._intervals.items()}
-            self._await_metrics(deadline, one_more_interval)
+            self._await_metrics(too_late if may_be_late else deadline, one_more_interval)
             self.look()
             if FINDINGS in kinds:
                 self.audit()
@@ -128,7 +137,7 @@ class Observer:
             return Ok(None) if is_done else Pending("an agent has not published them")
 
         with suppress(WaitTimeout):  # with a longer interval, no name counts as regular
-            wait_until("the next metrics", probe, deadline=deadline if wanted else deadline.child(10), interval=2.0)
+            wait_until("the next metrics", probe, deadline=deadline if wanted else deadline.child(10), interval=1.0)
 
     def _on_each_host(self, do: Callable[[Host], T]) -> list[T]:
         with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-baseline") as pool:

@@ -259,18 +259,18 @@ class Baseline:
             )
         _require_all(judges, accepted)
         _require_all([lambda: cluster.require(*self._settled(), within=within)], accepted)
+        observer = _observing(cluster) if self.record else None  # now, so that a finding and a loss share their time
         findings = partial(self._lasting_findings, tuple(waivers), within, accepted)
         comparisons = [
             partial(self._require, "NoNewFinding", "no new audit finding", findings),
-            partial(self._require_same_behaviour, accepted, within),
+            partial(self._require_same_behaviour, observer, accepted, within),
         ]
         _require_all(comparisons, accepted)
 
-    def _require_same_behaviour(self, accepted: Acceptance, within: float) -> None:
-        if self.record is None:
+    def _require_same_behaviour(self, observer: Observer | None, accepted: Acceptance, within: float) -> None:
+        if self.record is None or observer is None:
             return
-        began, observer = time.time(), Observer(self.cluster)
-        observer.look()
+        began = time.time()
         found = observer.compared_with(self.record, within=min(within, LOSS_SECONDS), is_intended=accepted.covers)
         losses = [loss for loss in found.losses if not accepted.covers(loss)]
         wanted = "no loss of what the old hosts had"
