@@ -99,7 +99,7 @@ class Observer:
             if found.is_of_another_cluster or any(kind in _NEVER_LATE for kind in kinds) or deadline.passed:
                 return found
             may_be_late = self._times[-1] < too_late.at and not all(is_final(loss, self._hosts) for loss in losses)
-            if not may_be_late and not self._may_have_a_new_error(old):
+            if not may_be_late and not self.may_have_a_new_error(old):
                 return found
             one_more_interval = {agent: len(seen) + 1 for agent, seen in self._intervals.items()}
             self._await_metrics(too_late if may_be_late else deadline, one_more_interval)
@@ -120,7 +120,7 @@ class Observer:
                     details[name, section, key] = text
         return Record(groups, self._cluster.target.name, recorded_name(self._cluster.example), details)
 
-    def _may_have_a_new_error(self, old: Record) -> bool:
+    def may_have_a_new_error(self, old: Record) -> bool:
         """Return whether an error occurs now that `old` does not have, and that counts if it recurs."""
         for host in self._hosts:
             for section, key in merging.over_time(self._looks[host]).doubtful:
@@ -213,8 +213,13 @@ def _add_outcome(facts: merging.HostFacts, task: Started) -> None:
 
 
 @contextmanager
-def probed(cluster: Cluster, waivers: Iterable[Waiver] = ()) -> Iterator[Observer]:
-    """Run a task with each driver on one client of each group, and yield an observer whose record is complete."""
+def probed(
+    cluster: Cluster, waivers: Iterable[Waiver] = (), is_enough: Callable[[Observer], bool] = lambda observer: False
+) -> Iterator[Observer]:
+    """Run a task with each driver on one client of each group, and yield an observer whose record is complete.
+
+    If the first look `is_enough`, the record has no metrics to rely on.
+    """
     probes: list[tuple[Host, Probe]] = []
     if cluster.has("nomad"):
         probes = [(client.host, probe) for client in one_client_a_group(cluster) for probe in client.probes]
@@ -222,6 +227,7 @@ def probed(cluster: Cluster, waivers: Iterable[Waiver] = ()) -> Iterator[Observe
         observer = Observer(cluster, tasks, waivers)
         observer.look()
         observer.audit()
-        # The interval of the first look has ended before the tasks started, and lacks their metrics.
-        observer.complete(whole_intervals=2)
+        if not is_enough(observer):
+            # The interval of the first look has ended before the tasks started, and lacks their metrics.
+            observer.complete(whole_intervals=2)
         yield observer

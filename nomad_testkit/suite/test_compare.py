@@ -17,7 +17,8 @@ import pytest
 from nomad_testkit import Cluster, Settings
 from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
-from nomad_testkit.baseline.host_news import differences_reach_hosts
+from nomad_testkit.baseline.glance import Glance
+from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_seconds, new_baseline_of, tell
@@ -51,15 +52,19 @@ def test_nothing_is_lost(
     def is_intended(loss: Difference) -> bool:
         return is_accepted(request.node, loss.result())
 
-    with probed(nomad_cluster, _nomad_waivers) as observer:
-        if earlier:
+    glance = Glance(nomad_cluster, earlier if may_leave(request.config) else None)
+    with probed(nomad_cluster, _nomad_waivers, is_enough=glance) as observer:
+        if earlier and not glance.record:
             observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
         record = observer.record()
-    views = views_of(nomad_cluster, record)
-    record = replace(record, views=views)
-    found = compare(earlier, record) if earlier else Comparison()
+    if glance.record:
+        record, found = glance.record, glance.found
+        tell(request.node, LEFT, ["metrics"])
+    else:
+        record = replace(record, views=views_of(nomad_cluster, record))
+        found = compare(earlier, record) if earlier else Comparison()
     if not (earlier and earlier.views):
-        note_results(request.node, leak_warnings(views))
+        note_results(request.node, leak_warnings(record.views))
     if file := new_baseline_of(request.config):
         write_record(record, file)
     if may_leave(request.config) and earlier and not differences_reach_hosts(earlier, record, found.differences):

@@ -26,12 +26,15 @@ from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.judging import Excused, tolerates
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import is_night, note_results
+from nomad_testkit.provision.terraform.provisioner import ENDS_WITH_ITS_CLOUD
+from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade, require_none
 from nomad_testkit.suite.own_clusters import hasten_votes, own_cluster
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 from nomad_testkit.targets import Target, as_target, open_target
+from nomad_testkit.targets.embedded.imported import home_of
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -89,7 +92,7 @@ def change(nomad_settings: Settings, nomad_example: Example, nomad_target: Targe
 
 
 @pytest.fixture(scope="module")
-def nomad_cluster(change: Change, nomad_target: Target) -> Iterator[Cluster]:
+def nomad_cluster(change: Change, nomad_target: Target, pytestconfig: pytest.Config) -> Iterator[Cluster]:
     """A cluster of the old AMIs, or of the earlier configuration."""
     with ExitStack() as stack:
         try:
@@ -99,6 +102,10 @@ def nomad_cluster(change: Change, nomad_target: Target) -> Iterator[Cluster]:
                 raise undeployable(error, change.earlier.folder) from None
             raise
         yield cluster
+        # The other worker proves that Terraform can destroy this configuration, and the night waits for this one.
+        has_own_cloud = not (change.before.ami and home_of(change.before.ami))
+        if pytestconfig.option.nomad_apart and has_own_cloud and not change.before.allow_outside:
+            Run.find(cluster.run_id).amend({ENDS_WITH_ITS_CLOUD: True})
 
 
 @pytest.fixture(scope="module")

@@ -202,7 +202,7 @@ def test_night_is_green(
     rollouts = [case for case in cases if "replaces_the_old_one" in case.attrib["name"]]
     assert any(case.find("skipped") is None for case in rollouts), "the rollout was skipped"
     assert repository.ami != old
-    table = repository.output.partition("jobs before and after the rollout")[2]
+    table = (folder / "nomad-artifacts/pytest.log").read_text().partition("jobs before and after the rollout")[2]
     for file in folder.glob("jobs/*"):
         (job,) = re.findall(r'^job "(.*)"', file.read_text(), re.MULTILINE)
         assert re.search(rf" {job} +works +works", table), repository.output

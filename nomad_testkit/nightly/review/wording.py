@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
+from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.objections import grouped, topic_of
 from nomad_testkit.nightly.review.change import INHERITED, Review
@@ -74,4 +75,5 @@ def _left(example: Night) -> list[str]:
         return []
     (project, plan, built), (report, _) = example.subject, example.judged
     suites = sorted(left_suites(report))
+    suites += [part for test in report.tests for name, part in test.properties if name == LEFT]
     return ["build", *suites] if plan.recipes and not (built.new or project.row) else suites

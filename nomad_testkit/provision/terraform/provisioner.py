@@ -37,6 +37,8 @@ from nomad_testkit.sweep.tag_search import Scope, home_clients
 from nomad_testkit.targets.base import is_real_account
 from nomad_testkit.wait import Deadline
 
+ENDS_WITH_ITS_CLOUD = "ends_with_its_cloud"
+"""Marks a run whose embedded EC2 is shut down next, which takes all of its resources along."""
 _SECONDS = 900.0
 """The AWS provider alone waits a minute for a load balancer."""
 _PARTIAL_SECONDS = 10.0
@@ -113,6 +115,10 @@ class Terraform(Ec2Provisioner):
     def destroy(self, progress: Progress) -> list[str]:
         """Destroy what is in Terraform's state, then whatever else has the run's tag, also if the first step fails."""
         Workspace.load(self.run.folder)  # raises, before anything is deleted, if a later release wrote it
+        if self.run.description().get(ENDS_WITH_ITS_CLOUD) and not is_real_account(self.target):
+            with suppress(TeardownError):
+                self.require_nothing_outside(self.run)
+                return []
         if self.run.description().get("state_is_behind"):
             # For minutes, `destroy` would retry the deletion of a network that holds something unknown to it.
             with suppress(TeardownError):
@@ -149,7 +155,7 @@ class Terraform(Ec2Provisioner):
     @classmethod
     def announce_teardown(cls, run: Run, progress: Progress) -> None:
         """Say so if something was applied."""
-        if made_by_terraform(run.folder):
+        if made_by_terraform(run.folder) and not run.description().get(ENDS_WITH_ITS_CLOUD):
             progress(f"Terraform is destroying the resources of {run.run_id}, which may take minutes")
 
     @classmethod
