@@ -35,7 +35,7 @@ _ENDS = (
     ),
     *(f"{kind}key" for kind in _KEYS.split("|")),
 )
-_QUALIFIERS = re.compile(r"(?:value|text|plain|plaintext|string|binary|data|base64|b64|new|old|current|previous|\d+)+$")
+_QUALIFIERS = re.compile(r"(?:value|text|plain|plaintext|string|binary|data|base64|b64|new|old|current|previous|\d)+$")
 _NOT_SECRET = re.compile(
     r"(?:next|pagination|continuation|idempotency|input|output|creation|lifecycleaction)token$|(?:http|max|min|num|prompt|completion|input|output)tokens$"
     r"|^(?:old)?pwd$|^nopassw|public|^ClientToken$|(?:^|_)clientrequesttoken$"
@@ -85,6 +85,8 @@ def is_secret_name(name: str) -> bool:
 
     >>> [is_secret_name(name) for name in ("gossip_key", "SecretAccessKey", "token_ttl", "password_file", "AccessorID")]
     [True, True, False, False, False]
+    >>> is_secret_name("token-" + "1" * 100), is_secret_name("1" * 100 + "a")
+    (True, False)
     """
     bare = re.sub(r"[^A-Za-z0-9]", "", name)
     squeezed = bare.lower()
