@@ -24,8 +24,9 @@ from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_seconds, new_baseline_of, tell
 from nomad_testkit.plugin.judging import is_accepted
 from nomad_testkit.plugin.review_hooks import leave, may_leave
-from nomad_testkit.plugin.session import note_results
+from nomad_testkit.plugin.session import note_results, usable_settings
 from nomad_testkit.scenarios.views import leak_warnings, views_of
+from nomad_testkit.suite.teardowns import spare_teardown
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -60,6 +61,7 @@ def test_nothing_is_lost(
     if glance.record:
         record, found = glance.record, glance.found
         tell(request.node, LEFT, ["metrics"])
+        spare_teardown(nomad_cluster, usable_settings(request.config), request.config)
     else:
         record = replace(record, views=views_of(nomad_cluster, record))
         found = compare(earlier, record) if earlier else Comparison()

@@ -26,15 +26,13 @@ from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.judging import Excused, tolerates
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import is_night, note_results
-from nomad_testkit.provision.terraform.provisioner import ENDS_WITH_ITS_CLOUD
-from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade, require_none
 from nomad_testkit.suite.own_clusters import hasten_votes, own_cluster
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
+from nomad_testkit.suite.teardowns import spare_teardown
 from nomad_testkit.targets import Target, as_target, open_target
-from nomad_testkit.targets.embedded.imported import home_of
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -102,10 +100,8 @@ def nomad_cluster(change: Change, nomad_target: Target, pytestconfig: pytest.Con
                 raise undeployable(error, change.earlier.folder) from None
             raise
         yield cluster
-        # The other worker proves that Terraform can destroy this configuration, and the night waits for this one.
-        has_own_cloud = not (change.before.ami and home_of(change.before.ami))
-        if pytestconfig.option.nomad_apart and has_own_cloud and not change.before.allow_outside:
-            Run.find(cluster.run_id).amend({ENDS_WITH_ITS_CLOUD: True})
+        if not may_leave(pytestconfig):  # then this worker is the first to finish
+            spare_teardown(cluster, change.before, pytestconfig)
 
 
 @pytest.fixture(scope="module")

@@ -1,3 +1,4 @@
+# mypy: allow-untyped-defs, allow-untyped-calls
 """Whether a plan or a comparison gives hosts anything new."""
 
 import pytest

@@ -1,3 +1,4 @@
+# mypy: allow-untyped-defs, allow-untyped-calls
 """What the terminal and the log get while a real session of pytest runs."""
 
 import json

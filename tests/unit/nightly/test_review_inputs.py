@@ -1,3 +1,4 @@
+# mypy: allow-untyped-defs, allow-untyped-calls
 """Which parts of a project a changed file belongs to."""
 
 from pathlib import Path
