@@ -34,6 +34,8 @@ HOST_LINKS = "eni-"
 """How the names of the links to hosts begin, within the cloud."""
 INTERNET_LINK = "internet"
 """The name of the link to everything else, in clouds that have it."""
+_DEAD_END = "dead-end"
+"""The name of the link to which a host's address leads once the host is gone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +202,24 @@ def route_hosts() -> None:
         (ipv4 / f"conf/{which}/send_redirects").write_text("0")
     (ipv4 / "conf/all/rp_filter").write_text("0")
     (ipv4 / "conf/default/rp_filter").write_text("1")  # a host cannot use the address of another
+    _reject_for_gone_hosts()
+
+
+def _reject_for_gone_hosts() -> None:
+    """Let each connection to a host that is gone fail at once, which a rollout relies on.
+
+    Without a route it would fail after 3 s in the same subnet, time out if there are many, or leave through the egress.
+    """
+    ip_commands(f"link add {_DEAD_END} up type veth peer name {_DEAD_END}-peer")
+    Path("/proc/sys/net/ipv4/icmp_ratemask").write_text("0")
+    apply_rules(f"""
+        table ip gone {{
+            chain hosts {{
+                type filter hook forward priority filter - 30;
+                oifname "{_DEAD_END}" reject with icmp net-unreachable
+            }}
+        }}
+    """)
 
 
 def link_device(private_ip: str) -> str:
@@ -249,6 +269,7 @@ class HostLink:
             f"link set {self.device} up",
             f"addr replace {self.gateway}/32 dev lo",
             f"route add {self.private_ip}/32 dev {self.device}",
+            f"route replace {self.private_ip}/32 dev {_DEAD_END} metric 1",  # it outlasts the device
         )
         # By default the kernel delays proxy ARP replies by up to 0.8 s.
         Path(f"/proc/sys/net/ipv4/neigh/{self.device}/proxy_delay").write_text("0")
