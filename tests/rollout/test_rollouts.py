@@ -122,8 +122,9 @@ def test_nomad_is_upgraded_without_a_lost_request(
         voters = [peer["Voter"] for peer in cluster.nomad.get("/v1/operator/raft/configuration")["Servers"]]
         seen.append((host.instance.group, sum(voters), len(cluster.clients)))
         if host in cluster.nomad_servers:
-            states = {member["Status"] for server in cluster.nomad_servers for member in server.nomad.members()}
-            assert "leaving" not in states, "gossip has not noticed the end of the last server"
+            members = [member for server in cluster.nomad_servers for member in server.nomad.members()]
+            leaving = {member["Name"] for member in members if member["Status"] == "leaving"}
+            assert len(leaving) <= 1, "clients would know three terminated servers"
         scale_in(cluster, instance_id)
 
     monkeypatch.setattr("nomad_testkit.operations.rollout.replacement.scale_in", watched)

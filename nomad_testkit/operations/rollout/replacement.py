@@ -19,7 +19,7 @@ from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.check import seen_in, verdicts
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.matching import HostIndex, gone_ids
+from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import step
@@ -34,6 +34,7 @@ from nomad_testkit.operations.health import await_leader, server_checks
 from nomad_testkit.operations.joining import DRIVER_MISSING
 from nomad_testkit.operations.rollout.balancing import Handover
 from nomad_testkit.operations.rollout.blame import blame
+from nomad_testkit.operations.rollout.gossip import Gossip
 from nomad_testkit.operations.rollout.new_hosts import await_new_hosts
 from nomad_testkit.operations.rollout.zones import launch_successors
 from nomad_testkit.operations.upgrades import warn_of_skipped_versions
@@ -42,7 +43,6 @@ from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 UNDO_DRAIN_SECONDS = 30.0
 """The deadline of the drain of new hosts that are given up; someone who has pressed Ctrl-C waits for it."""
 _DISCOVERY_SECONDS = 30.0
-_GOSSIP_SECONDS = 120.0
 
 
 def in_order(cluster: Cluster, hosts: Iterable[Host]) -> list[Host]:
@@ -75,7 +75,8 @@ class Replacer:
         """
         cluster, facts = self.cluster, scaling_group(self.cluster, group)
         known, desired, largest = list(members(facts)), facts["DesiredCapacity"], facts["MaxSize"]
-        self._await_gossip(candidates)
+        gossip = Gossip(cluster, candidates, self.within)
+        gossip.before_launch()
         old = in_order(cluster, candidates)[:count]
         allocations = {host: running_on(cluster, node) for host, node in self._nodes(candidates).items()}
         of_group = [alloc for own in allocations.values() for alloc in own]
@@ -99,6 +100,8 @@ class Replacer:
                     self._drain(self._nodes(new), UNDO_DRAIN_SECONDS)
 
             repairs.add("drain the new hosts", drain_surplus)
+            gossip.before_termination()
+            cluster.require(*server_checks(cluster), within=self.within)  # one may have failed meanwhile
             self._require(f"wait for the system jobs on {', '.join(map(str, new))}", system)
             handover.await_system_jobs(leaving, self.within)
             if self.drain and self._nodes(old):
@@ -122,7 +125,7 @@ class Replacer:
     @contextmanager
     def in_place(self, host: Host) -> Iterator[None]:
         """Drain a host that the block terminates before it launches a successor, and then wait for its jobs."""
-        self._await_gossip([host])
+        Gossip(self.cluster, [host], self.within).await_removal()
         nodes = self._nodes([host])
         leaving = [alloc for node in nodes.values() for alloc in running_on(self.cluster, node)]
         self._await_deployments(leaving)
@@ -157,19 +160,6 @@ class Replacer:
             probe = partial(_remove_dead_servers, self.cluster, agent)
             wait_until(f"{agent} to remove terminated servers", probe, deadline=Deadline.after(self.within))
         self.cluster.require(*server_checks(self.cluster), within=self.within)
-
-    def _await_gossip(self, hosts: Sequence[Host]) -> None:
-        """Before the next server is replaced, let gossip notice the end of the last one.
-
-        Until then a new server may wait a minute for it, and clients try it in vain. With two such servers a client
-        can miss its heartbeat and lose its allocations. On AWS the boot alone takes longer than this wait.
-        """
-        cluster = self.cluster
-        agents = [agent for agent in cluster.agents if set(hosts) & set(servers_of(cluster, agent))]
-        probe = partial(_noticed_by_gossip, cluster, agents)
-        if cluster.former_hosts and isinstance(waits := probe(), Pending):
-            with step(cluster, f"wait for gossip to miss {waits.seen}"), suppress(WaitTimeout):
-                wait_until("gossip", probe, deadline=Deadline.after(min(self.within, _GOSSIP_SECONDS)), interval=0.5)
 
     def _await_deployments(self, allocations: Iterable[Mapping[str, Any]]) -> None:
         """Let some allocations' deployments end: Nomad fails one if an allocation is drained before it is healthy."""
@@ -255,18 +245,6 @@ def _drivers(alloc: Mapping[str, Any]) -> list[str]:
     return [task["Driver"] for group in groups for task in group["Tasks"]]
 
 
-def _noticed_by_gossip(cluster: Cluster, agents: Iterable[AgentName]) -> Ok[None] | Pending:
-    """Name the former hosts that a server still takes for reachable; force-leave only marks them as leaving."""
-    index, gone = HostIndex.of(cluster), gone_ids(cluster)
-    listed: set[str] = set()
-    for agent in agents:
-        for server in servers_of(cluster, agent):
-            with suppress(AgentApiError):  # the health checks of the replacement name such a server
-                known = index.current(server.api(agent).members())
-                listed |= {key for key in gone & known.keys() if serf_status(known[key]) in ("alive", "leaving")}
-    return Pending(", ".join(sorted(cluster.names.get(key, key) for key in listed))) if listed else Ok(None)
-
-
 def _remove_dead_servers(cluster: Cluster, agent: AgentName) -> Ok[None] | Pending:
     """Remove terminated servers from gossip and Raft, as autopilot would once gossip had noticed: Nomad takes 40 s.
 
@@ -277,6 +255,9 @@ def _remove_dead_servers(cluster: Cluster, agent: AgentName) -> Ok[None] | Pendi
     former = {host.rpc_address(agent): host for host in cluster.former_hosts.values()}
     try:
         api = getattr(cluster, agent)
+        # Any other request would be forwarded to a terminated leader, and wait for a time-out of 10 s.
+        if (leader := api.leader()) in former.keys() - addresses:
+            return Pending(f"{former[leader]} is still taken for the leader")
         peers = api.get("/v1/operator/raft/configuration")["Servers"]
         dead = [peer for peer in peers if peer["Address"] in former.keys() - addresses]
         if not dead:
