@@ -67,7 +67,7 @@ class Request:
 
     def session_options(self) -> list[str]:
         """Return the options of a pytest session with these settings; reports show them to repeat a test."""
-        options = []
+        options = [] if self.may_release else ["--nomad-own-start"]
         for setting in (*table(), *TEMPLATE_SETTINGS):
             given = self.settings.get(setting.name)
             if given is True:

@@ -12,6 +12,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
+from nomad_testkit.report.closing import of_example
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
@@ -30,7 +31,7 @@ _SUITES = {
     "": ("tests", "running your own tests"),
 }
 """The line for each bundled module that begins a suite."""
-_MOST_OF_A_TEST = 5
+_MOST_AT_ONCE = 8
 
 
 class Screen:
@@ -40,6 +41,7 @@ class Screen:
         self._terminal, self._verbose = terminal, verbose
         self._began = time.monotonic()
         self._log: Path | None = None
+        self._failed: set[tuple[str, str]] = set()
 
     def begin_log(self, file: Path) -> None:
         """Write all further lines to a file too. If that fails, the terminal gets all."""
@@ -58,6 +60,15 @@ class Screen:
     def step(self, name: str, what: str) -> None:
         """Show that a step begins, with the time since the night's start."""
         self.say(f"{time.monotonic() - self._began:4.0f} s  {name:9} {printable(what)}")
+
+    def failures(self, example: str, failures: Sequence[Result]) -> None:
+        """Show those of an example's failures that were not shown yet."""
+        causes = list(dict.fromkeys(one.cause for one in failures if (example, one.id) not in self._failed))
+        self._failed.update((example, one.id) for one in failures)
+        if len(causes) > _MOST_AT_ONCE:
+            causes[_MOST_AT_ONCE:] = [f"{len(causes) - _MOST_AT_ONCE} more, which the verdict has"]
+        for cause in causes:
+            self.step("FAILED", of_example(example, shortened(cause)))
 
     def detail(self, line: str) -> None:
         """Log a line of progress, and show it if it is a warning."""
@@ -92,22 +103,23 @@ class LiveTests:
 
     screen: Screen
     acceptances: Sequence[Accepted]
-    _shown: set[str] = field(default_factory=set)
+    example: str = ""
+    awaits_plan: bool = False
+    """Whether other failures wait for those of the upgrade's plan, which another worker makes at the same time."""
+    _begun: set[str] = field(default_factory=set)
+    _waiting: list[Result] = field(default_factory=list)
 
     def __call__(self, test: TestRecord) -> None:
         """Take a test after each of its phases."""
-        if test.outcome == "passed" and test.bundled_module in _SUITES.keys() - self._shown:
-            self._shown.add(test.bundled_module)
+        if test.outcome == "passed" and test.bundled_module in _SUITES.keys() - self._begun:
+            self._begun.add(test.bundled_module)
             self.screen.step(*_SUITES[test.bundled_module])
-        if test.reporter in ("", test.nodeid):  # the others only lack its cluster
-            self.failures(results_of([test]))
-
-    def failures(self, results: Sequence[Result]) -> None:
-        """Show those among some results that are neither accepted nor shown yet."""
-        failed = judge((), results, (), self.acceptances, utc_today()).failures
-        causes = list(dict.fromkeys(one.cause for one in failed if one.id not in self._shown))
-        self._shown.update(one.id for one in failed)
-        if len(causes) > _MOST_OF_A_TEST:
-            causes[_MOST_OF_A_TEST:] = [f"and {len(causes) - _MOST_OF_A_TEST} more in the same test"]
-        for cause in causes:
-            self.screen.step("FAILED", shortened(cause))
+        if test.reporter not in ("", test.nodeid):  # it only lacks another test's cluster
+            return
+        failures = judge((), results_of([test]), (), self.acceptances, utc_today()).failures
+        if test.bundled_module == "test_rollout" and (test.finished or failures):
+            self.awaits_plan = False
+        if self.awaits_plan:
+            self._waiting += failures
+        else:
+            self.screen.failures(self.example, [*failures, *self._waiting])

@@ -54,7 +54,8 @@ def run_suites(request: Request, project: Project, plan: Plan, built: Built, scr
     options += request.session_options()
     if built.baseline:  # last, since the setting may name a file that does not exist yet
         options.append(f"--nomad-baseline={built.baseline}")
-    watch = replace(watch_of(project, screen), test=LiveTests(screen, project.acceptances))
+    awaits_plan = request.base is not None and bool(start.example) and "rollout" in plan.suites
+    watch = replace(watch_of(project, screen), test=LiveTests(screen, project.acceptances, project.row, awaits_plan))
     tested = run_session(options, quiet=request.quiet, watch=watch)
     if tested.report and not tested.report.planned:
         return replace(tested, report=replace(tested.report, planned=("the bundled tests",)))

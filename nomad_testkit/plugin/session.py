@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 import pytest
 
 from nomad_testkit.errors import ExampleError, SettingsError, near_miss
-from nomad_testkit.settings import Settings, table
+from nomad_testkit.settings import STARTS, Settings, every_spelling, table
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
 from nomad_testkit.settings.template_options import with_template_options
 
@@ -73,7 +73,10 @@ def ini_mistakes(config: pytest.Config) -> list[str]:
 def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ, *, with_own: bool = True) -> Settings:
     """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
     ini = ini_files_of(config, with_own=with_own)
-    settings = ini.settings(_options_of(config), environ)
+    skipped = STARTS if config.getoption("nomad_own_start", False) else ()
+    unread = {setting.variable for setting in every_spelling() if setting.name in skipped}
+    environ = {name: value for name, value in environ.items() if name not in unread}
+    settings = ini.settings(_options_of(config), environ, skip=skipped)
     if row := row_of(config):
         settings = _of_row(settings, row)
     if settings.amis or settings.from_amis:

@@ -26,7 +26,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.basics.leaks import secrets_of_agents
 from nomad_testkit.targets.base import Target, as_target
 
-Views = dict[str, Mapping[str, Group]]
+Views = Mapping[str, Mapping[str, Group]]
 
 _BOOT_LOGS = """
 for log in /var/log/cloud-init-output.log /var/log/*user*data*.log; do printf '\\036%s\\n' "$log"; cat "$log"; done

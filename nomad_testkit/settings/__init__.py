@@ -691,6 +691,8 @@ OF_EXAMPLE = (
     *("workspace", "amis", "from_amis", "from_example", "ami_for", "source_required", "remote_states"),
 )
 """The settings that fit only one example."""
+STARTS = ("from_ami", "from_amis", "from_example")
+"""What a rollout starts from."""
 SOURCES = ("source_mirror", "source_stand_in", "source_images")
 """Where the embedded EC2 gets the source AMIs of templates."""
 _RARELY_USED = ("audit_strict", "boot", "accept_losses", "source_required", *SOURCES)

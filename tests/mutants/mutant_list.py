@@ -421,8 +421,12 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("nightly/review/reach.py", "review_inputs"): [("has", " or self.names(name)", "")],
     ("nightly/review/tree.py", "review_inputs"): [("parts_with", "(name, *aliases)", "(name,)")],
     ("nightly/child.py", "live_screen"): [("_has_exited", "process.wait(_POLL_SECONDS)", "process.wait()")],
-    ("nightly/screen.py", "live_screen"): [("_write", "redact(text)", "text")],
+    ("nightly/screen.py", "live_screen"): [
+        ("_write", "redact(text)", "text"),
+        ("__call__", "if self.awaits_plan:", "if False:"),
+    ],
     ("plugin/review_hooks.py", "live_screen"): [("inherited", "in entries", "in ()")],
+    ("baseline/glance.py", "host_news"): [("__call__", "if compare(old, new).losses:", "if False:")],
     ("baseline/host_news.py", "host_news"): [("_reaches_hosts", "not _AROUND_HOSTS.match", "_HOSTS.match")],
     ("nightly/culprit/symptom.py", "culprit_inquiry"): [("keys_of", "one.kind in _BY_VALUE", "False")],
     ("scenarios/jobs/outages.py", "job_outages"): [("_why_uncovered", "in watch.drains", "in ()")],

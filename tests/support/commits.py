@@ -1,5 +1,6 @@
 """Commits in a test's own repository."""
 
+from collections.abc import Mapping
 from pathlib import Path
 
 from nomad_testkit.files.git import git
@@ -14,7 +15,7 @@ def commit_all(folder: Path, *, then_branch: str = "") -> None:
         git(folder, "switch", "-qC", then_branch)
 
 
-def save(files: dict[str, str | None]) -> None:
+def save(files: Mapping[str, str | None]) -> None:
     """Write files below the working directory, and delete those without a text."""
     for name, text in files.items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)

@@ -71,6 +71,7 @@ def investigate(
         )
     elif unstored := [ami for ami in (*versions.old.values(), *versions.new.values()) if not imported_image(ami)]:
         why_no_mixes = f"{unstored[0]} cannot be mixed, since it was not built or imported on this machine"
+    screen.failures(project.row, failures)  # those that no test has shown must not wait for the search
     screen.step("culprit", f"searching for the culprit, for at most {format_duration(seconds)}")
     try:
         with workspace(project.settings.target, screen.detail) as space:

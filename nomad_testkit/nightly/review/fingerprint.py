@@ -16,13 +16,13 @@ from nomad_testkit.nightly.review.tree import Repository, Tree
 from nomad_testkit.nightly.untracked import files_in
 from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.values import digest
-from nomad_testkit.settings import JOBS, every_spelling
+from nomad_testkit.settings import JOBS, STARTS, every_spelling
 from nomad_testkit.settings.ini_files import KEYS
 
 Fingerprint = Mapping[str, str]
 ACCEPTANCES = "acceptances"
 """One more part, besides those of `reach`."""
-_NO_INPUTS = ("artifacts", "report", "record", "accept_losses")
+_NO_INPUTS = ("artifacts", "report", "record", "accept_losses", *STARTS)
 _NOT_FOR_BUILDS = (
     *("servers", "clients", "var", "var_file", "provider_version", "terraform", "more_examples"),
     *("tests", "baseline", "audit_strict", "audit_waivers", *JOBS),

@@ -29,15 +29,14 @@ from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.verdict import judge
-
-_STARTS = ("from_ami", "from_amis", "from_example")
+from nomad_testkit.settings import STARTS
 
 
 def begin_review(night: Night, base: MergeBase, scratch: Path) -> Review:
     """Find out what has changed, and what is known of it. Raise TestkitError."""
     settings = night.planned[0].settings
     for name, source in settings.sources.items():
-        if name.partition(" ")[0] in _STARTS:
+        if name.partition(" ")[0] in STARTS:
             raise UsageError(f"{source}: a review starts from its base; leave it out, or choose another with --base")
     with _reading(base):
         review = Review.of(base, repository_for(night, base.top), night.request, scratch)

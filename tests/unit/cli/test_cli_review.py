@@ -259,3 +259,10 @@ def test_a_missing_base_gets_one_sentence(how, remedy, monkeypatch):
         monkeypatch.chdir("clone")
     (failure,) = review({}, *(["--base=--all"] if how == "no such base" else []), exits=2)["failures"]
     assert (remedy in failure["cause"], failure["details"]) == (True, ""), failure
+
+
+def test_the_nights_start_is_not_the_reviews(nights):
+    on_main({"pytest.ini": f"{INI}nomad_from_ami = ami-0123456789abcdef0\n"})
+    answer = review({"infra/boot.sh": "second"})
+    assert (answer["from_ami"], nights.recorded) == (answer["ami"], [])
+    assert "--base" in review({}, "--from-ami", answer["ami"], exits=2)["failures"][0]["cause"]

@@ -1,8 +1,12 @@
 # mypy: allow-untyped-defs, allow-untyped-calls
 """Whether a plan or a comparison gives hosts anything new."""
 
+from dataclasses import replace
+from unittest.mock import Mock
+
 import pytest
 
+from nomad_testkit.baseline import glance
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.host_news import differences_reach_hosts, plan_reaches_hosts
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Group, Record
@@ -38,3 +42,23 @@ def test_what_the_hosts_have_counts_too(section, reaches):
 
 def test_a_record_without_its_resources_is_no_evidence():
     assert differences_reach_hosts(Record({}), RECORD, [])
+
+
+@pytest.mark.parametrize(
+    ("sections", "has_new_error", "is_enough"),
+    [
+        ({}, False, True),
+        ({}, True, False),
+        ({"units": {}}, False, False),
+        ({"units": {"a.service": True, "b.service": True}}, False, False),
+        ({"errors nomad": {"denied": True}}, False, False),
+    ],
+)
+def test_one_look_is_enough_only_for_the_same_hosts(sections, has_new_error, is_enough, monkeypatch):
+    def cluster(more):
+        return replace(RECORD, groups={"clients": Group({"units": {"a.service": True}, **more})})
+
+    monkeypatch.setattr(glance, "views_of", lambda *_: RECORD.views)
+    judge = glance.Glance(Mock(), cluster({"metrics nomad": {"late": True}, "warnings nomad": {"later": True}}))
+    assert judge(Mock(record=lambda: cluster(sections), may_have_a_new_error=lambda _: has_new_error)) == is_enough
+    assert not judge.found.differences

@@ -9,6 +9,7 @@ import pytest
 from nomad_testkit.nightly.screen import LiveTests, Screen
 from nomad_testkit.nightly.session import Watch, run_session
 from nomad_testkit.nightly.verdict import left_suites
+from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.result import ERROR, id_of
 
 OURS = """
@@ -63,3 +64,11 @@ def test_a_reviews_session_leaves_the_ami_alone_and_expects_the_bases_failure(py
     Path("review").write_text(json.dumps({"may_leave": True, "inherited": [known]}))
     report = run_session([*OPTIONS, "-m", "ami or nomad_tests", "--nomad-review=review"]).require_verdict()
     assert (report.outcome, report.count("xfailed"), left_suites(report)) == ("passed", 1, ["ami"])
+
+
+def test_the_plans_failure_comes_first():
+    lines: list[str] = []
+    live = LiveTests(Screen(lines.append, verbose=False), [], awaits_plan=True)
+    for module in ("test_compare", "test_rollout", "test_reboot"):
+        live(TestRecord(module, "failed", subject=f"{module}::a", headline=module))
+    assert [line.split()[-1] for line in lines] == ["test_rollout", "test_compare", "test_reboot"]
