@@ -26,7 +26,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.basics.leaks import secrets_of_agents
 from nomad_testkit.targets.base import Target, as_target
 
-Views = Mapping[str, Mapping[str, Group]]
+Views = dict[str, Mapping[str, Group]]
 
 _BOOT_LOGS = """
 for log in /var/log/cloud-init-output.log /var/log/*user*data*.log; do printf '\\036%s\\n' "$log"; cat "$log"; done
@@ -64,7 +64,7 @@ def views_of(cluster: Cluster, record: Record) -> Views:
     return {**views, FILES: files}
 
 
-def leak_warnings(views: Views) -> list[Result]:
+def leak_warnings(views: Mapping[str, Mapping[str, Group]]) -> list[Result]:
     """Return a warning for each secret in a boot log: a first night has nothing to compare them with."""
     leaks = {leak for group in views[FILES].values() for leak in group.sections.get(LEAKS, ())}
     return [Result(CHECK, leak, WARNED, f"found {leak}; do not trace or print it") for leak in sorted(leaks)]
