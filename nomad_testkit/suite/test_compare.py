@@ -17,7 +17,6 @@ import pytest
 from nomad_testkit import Cluster, Settings
 from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
-from nomad_testkit.baseline.glance import Glance
 from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import Record, write_record
@@ -25,8 +24,9 @@ from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_
 from nomad_testkit.plugin.judging import is_accepted
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results, usable_settings
+from nomad_testkit.plugin.teardowns import spare_teardown
+from nomad_testkit.scenarios.glance import Glance
 from nomad_testkit.scenarios.views import leak_warnings, views_of
-from nomad_testkit.suite.teardowns import spare_teardown
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver

@@ -26,12 +26,12 @@ from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.judging import Excused, tolerates
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import is_night, note_results
+from nomad_testkit.plugin.teardowns import spare_teardown
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade, require_none
 from nomad_testkit.suite.own_clusters import hasten_votes, own_cluster
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
-from nomad_testkit.suite.teardowns import spare_teardown
 from nomad_testkit.targets import Target, as_target, open_target
 
 if TYPE_CHECKING:

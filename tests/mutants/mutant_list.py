@@ -426,7 +426,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("__call__", "if self.awaits_plan:", "if False:"),
     ],
     ("plugin/review_hooks.py", "live_screen"): [("inherited", "in entries", "in ()")],
-    ("baseline/glance.py", "host_news"): [("__call__", "if compare(old, new).losses:", "if False:")],
+    ("scenarios/glance.py", "host_news"): [("__call__", "if compare(old, new).losses:", "if False:")],
     ("baseline/host_news.py", "host_news"): [("_reaches_hosts", "not _AROUND_HOSTS.match", "_HOSTS.match")],
     ("nightly/culprit/symptom.py", "culprit_inquiry"): [("keys_of", "one.kind in _BY_VALUE", "False")],
     ("scenarios/jobs/outages.py", "job_outages"): [("_why_uncovered", "in watch.drains", "in ()")],

@@ -17,7 +17,7 @@ WORKFLOWS = sorted(path for path in examples_dir().glob("*/*.yml") if not path.n
 """Those of a release run their tests in the others."""
 PROGRAM = f"""#!/bin/sh
 case "${{0##*/}} $*" in
-  *nightly* | *pytest*) exec {sys.executable} -ISc '
+  *nightly* | *review* | *pytest*) exec {sys.executable} -ISc '
 import os, signal
 wanted = [signal.SIGINT, signal.SIGTERM]
 signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
@@ -34,7 +34,7 @@ def scripts(path: Path) -> tuple[str, list[str]]:
     definition = load(path)
     if "jobs" in definition:
         steps = [step for step in next(iter(definition["jobs"].values()))["steps"] if "run" in step]
-        (at,) = (at for at, step in enumerate(steps) if re.search("testkit nightly|pytest", step["run"]))
+        (at,) = (at for at, step in enumerate(steps) if re.search("testkit (nightly|review)|pytest", step["run"]))
         return steps[at]["run"], [step["run"] for step in steps[at:] if step.get("if") in ("always()", "cancelled()")]
     job = next(job for job in definition.values() if "script" in job)
     return "\n".join(line for line in job["script"] if not INSTALLS.search(line)), job.get("after_script", [])

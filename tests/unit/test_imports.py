@@ -63,7 +63,8 @@ INSIDE = {
     "own_clusters": "checks.per_agent faults.network plugin.attaching",
     "test_compare": (
         "baseline.comparison baseline.difference baseline.observer baseline.record plugin.baseline_hooks "
-        "plugin.judging plugin.session scenarios.views"
+        "plugin.judging plugin.session scenarios.views baseline.host_news scenarios.glance plugin.review_hooks "
+        "plugin.teardowns"
     ),
     "test_backups": "jobs.job suite.own_clusters",
     "test_encrypted": (
@@ -75,7 +76,8 @@ INSIDE = {
     "test_reboot": "scenarios.reboot scenarios.reboot.coming_back scenarios.jobs.verdicts suite.own_jobs",
     "test_rollout": (
         "scenarios.rollout.rehearsal scenarios.rollout.change suite.own_clusters suite.own_jobs baseline.acceptance "
-        "plugin.baseline_hooks plugin.judging plugin.session scenarios.rollout.upgrade"
+        "plugin.baseline_hooks plugin.judging plugin.session scenarios.rollout.upgrade plugin.review_hooks "
+        "plugin.teardowns"
     ),
     "test_terraform": "provision.terraform.changes.second_plan results.of_errors",
     "test_timers": "baseline.difference baseline.record plugin.baseline_hooks scenarios.timers",

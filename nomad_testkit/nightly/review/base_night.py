@@ -14,12 +14,10 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.nightly.child import followed, run_child
 from nomad_testkit.nightly.request import LOG, Places, Request
 from nomad_testkit.nightly.review.change import Review
@@ -76,26 +74,13 @@ def run_base_night(review: Review, request: Request, amis: Mapping[str, str], sc
 
 
 def run_task(task: Task, screen: Screen) -> None:
-    """Run `main` in another process. After Ctrl-C, wait for its clean-up and raise it."""
+    """Run a task in another process. After Ctrl-C, wait for its clean-up and raise it."""
     with tempfile.TemporaryFile() as file, followed(screen.output) as output:
         pickle.dump(task, file)
         file.seek(0)
-        command = [sys.executable, "-P", "-c", f"from {__name__} import main; main({file.fileno()})"]
+        command = [sys.executable, "-P", "-m", "nomad_testkit.nightly.review.base_process", str(file.fileno())]
         if run_child(command, log=output.file, follow=[output], inherited=[file.fileno()]).interrupted:
             raise KeyboardInterrupt
-
-
-def main(descriptor: int) -> None:
-    """Run the night of a task."""
-    from nomad_testkit.nightly.steps import run_night  # which imports this module
-
-    with open(descriptor, "rb") as file:
-        task: Task = pickle.load(file)  # noqa: S301 - the review runs this same code
-    os.chdir(task.folder)
-    os.environ.clear()
-    os.environ.update(task.environ)
-    with termination_raises():
-        run_night(task.request, partial(print, flush=True))
 
 
 def _outcome(file: Path) -> tuple[str, bool]:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import secrets
 from collections.abc import Iterator, Mapping
+from itertools import chain, islice
 
 from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.files.formats import this_release
@@ -27,6 +29,9 @@ _NOT_FOR_BUILDS = (
     *("servers", "clients", "var", "var_file", "provider_version", "terraform", "more_examples"),
     *("tests", "baseline", "audit_strict", "audit_waivers", *JOBS),
 )
+_MOST_FILES, _MOST_BYTES = 5000, 2**30
+_THIS_PROCESS = secrets.token_hex()
+"""Stands for more than that, such as all of /tmp around a template, so that nothing is reused."""
 _VALUES = re.compile(r"\.(tfvars|pkrvars|tf|tofu|pkr)\b")
 """The ignored files that count although nothing names them. Others, such as logs, would only prevent any reuse."""
 
@@ -51,8 +56,14 @@ def fingerprint(repository: Repository, tree: Tree, request: Request) -> Fingerp
 def _beyond_git(repository: Repository, reach: Reach) -> Iterator[str]:
     """These may be secret, so each adds only a short digest."""
     ignored = [name for name in repository.ignored if reach.names(name) or (reach.has(name) and _VALUES.search(name))]
-    for path in (*(repository.top / name for name in ignored), *reach.outside):
-        yield from (digest(hashlib.sha256(file.read_bytes()).hexdigest()) for file in files_in(path))
+    paths = [*(repository.top / name for name in ignored), *reach.outside]
+    files = list(islice(chain.from_iterable(map(files_in, paths)), _MOST_FILES))
+    if len(files) == _MOST_FILES or sum(file.stat().st_size for file in files) > _MOST_BYTES:
+        yield _THIS_PROCESS
+        return
+    for file in files:
+        with file.open("rb") as content:
+            yield digest(hashlib.file_digest(content, "sha256").hexdigest())
 
 
 def _of_the_caller(project: Project, request: Request) -> Iterator[tuple[str, str]]:

@@ -141,7 +141,8 @@ class Repository:
 
     @cached_property
     def _links(self) -> dict[Path, Path]:
-        return {Path(name): (self.top / name).resolve() for name in self._present if (self.top / name).is_symlink()}
+        links = [name for name in self._present if (self.top / name).is_symlink()]
+        return {Path(name): Path(os.path.realpath(self.top / name)) for name in links}  # `resolve` raises for a loop
 
     def _others(self, *options: str) -> Iterator[str]:
         """Yield the untracked files, without what tools and nights leave."""

@@ -49,7 +49,7 @@ def test_only_a_loss_that_may_be_late_gets_the_rest_of_its_minute(
     watching = observer.Observer(Mock(own_hosts=[host]))
     monkeypatch.setattr(watching, "record", Mock())
     monkeypatch.setattr(watching, "_look_at", Mock())
-    monkeypatch.setattr(watching, "_may_have_a_new_error", lambda _: may_recur)
+    monkeypatch.setattr(watching, "may_have_a_new_error", lambda _: may_recur)
     monkeypatch.setattr(watching, "_await_metrics", lambda *_: clock.sleep(10))
 
     watching.look()

@@ -48,7 +48,7 @@ def test_the_help_begins_with_the_night_and_has_each_command_under_one_purpose()
         ("up terraform -var-file=x", "has no option -var-file; did you mean --var-file?"),
         ("up terraform --nomad-servers 1", "did you mean --servers?"),
         ("up terraform --srevers 1", "did you mean --servers?"),
-        ("up terraform --jobs x", "it is an option of `ami bisect`, `nightly`, pytest (as --nomad-jobs)"),
+        ("up terraform --jobs x", "it is an option of `ami bisect`, `nightly`, `review`, pytest"),
         ("up --example terraform", "give INFRASTRUCTURE as an argument"),
         ("nightly --only a", "did you mean --template-only?"),
         ("nightly -k leader", "pytest's options go after --"),

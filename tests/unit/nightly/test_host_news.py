@@ -6,10 +6,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from nomad_testkit.baseline import glance
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.host_news import differences_reach_hosts, plan_reaches_hosts
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Group, Record
+from nomad_testkit.scenarios import glance
 
 RECORD = Record({}, views={CONFIGURATION: {}, CLOUD: {"clients": Group({"role": {}})}})
 

@@ -86,6 +86,7 @@ def test_a_setting_needs_a_build_unless_it_is_known_not_to(line, parts):
 def test_modes_and_the_targets_of_links_count():
     save({"shared/a.sh": ""})
     Path("packer/scripts").symlink_to("../shared")
+    Path("loop").symlink_to("loop")
     commit_all(Path())
     assert changed() == ""
     Path("shared/a.sh").chmod(0o755)

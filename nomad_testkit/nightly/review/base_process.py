@@ -1,0 +1,27 @@
+"""The process that tests a review's base; `base_night` starts it."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+from functools import partial
+
+from nomad_testkit.interrupts import termination_raises
+from nomad_testkit.nightly.review.base_night import Task
+from nomad_testkit.nightly.steps import run_night
+
+
+def main(descriptor: int) -> None:
+    """Run the night of the task in a file."""
+    with open(descriptor, "rb") as file:
+        task: Task = pickle.load(file)  # noqa: S301 - the review runs this same code
+    os.chdir(task.folder)
+    os.environ.clear()
+    os.environ.update(task.environ)
+    with termination_raises():
+        run_night(task.request, partial(print, flush=True))
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]))
