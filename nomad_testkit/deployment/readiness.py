@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
@@ -18,6 +18,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import LaunchFailures, group_names, named, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch
+from nomad_testkit.cluster.join_obstacles import JoinObstacles
 from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
@@ -155,7 +156,7 @@ class Readiness:
     def _await(self, phase: str, cluster: Cluster, first: Check[Any], *others: Check[Any]) -> None:
         """Wait for all checks; while the first one waits, make the others only once a second and at the deadline."""
         looked = self.deadline.clock()
-        grace = UserDataGrace()
+        grace, obstacles = UserDataGrace(), JoinObstacles(cluster, phase, self.deadline.clock)
 
         def probe() -> Verdict:
             nonlocal looked
@@ -165,7 +166,7 @@ class Readiness:
                 return verdict
             looked = moment
             combined = all_of([verdict, *(check.verdict(cluster) for check in others)])
-            return grace.applied_to(combined, cluster.hosts)
+            return obstacles.applied_to(grace.applied_to(combined, cluster.hosts), self._late(cluster.hosts))
 
         self.phase(phase, probe, lambda: diagnosis(cluster) + explained(cluster))
 
@@ -238,13 +239,16 @@ class Readiness:
                     except AgentApiError:
                         unanswered += 1
 
+    def _late(self, hosts: Iterable[Host]) -> list[Host]:
+        ready = {row.host.instance_id for row in self.boot.view().rows if row.ready}
+        return [host for host in hosts if host.instance_id not in ready]
+
     def _names(self) -> dict[str, str]:
         return group_names([(row.host.instance_id, row.host.group) for row in self.boot.view().rows])
 
     def _stuck(self, names: Mapping[str, str]) -> list[tuple[str, Host]]:
         """List the hosts that are not ready, with their names; all hosts if every one is ready."""
-        ready = {row.host.instance_id for row in self.boot.view().rows if row.ready}
-        waiting = [host for host in self._hosts if host.instance_id not in ready] or self._hosts
+        waiting = self._late(self._hosts) or self._hosts
         return [(names.get(host.instance_id, host.instance.group), host) for host in waiting]
 
     def _look(self, *, all_running: bool = True) -> Broken | None:

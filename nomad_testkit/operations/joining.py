@@ -17,6 +17,7 @@ from nomad_testkit.cluster.delivery import deliver
 from nomad_testkit.cluster.groups import named
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch
+from nomad_testkit.cluster.join_obstacles import JoinObstacles
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
@@ -133,6 +134,7 @@ class Joining:
         self._drivers = tuple(sorted(drivers))
         self.hosts: list[Host] = []
         self._grace = UserDataGrace()
+        self._slowness = slowness
         target = as_target(cluster.target)
         prepare = None
         if cluster.secrets and cluster.secrets.for_hosts:
@@ -162,8 +164,14 @@ class Joining:
 
     def wait(self, what: str, probe: Callable[[], Verdict], *, interval: float = _INTERVAL) -> None:
         """Wait until `probe` returns Ok, but not once a host has failed. Raises DeployError with the cause."""
+        obstacles = JoinObstacles(self._cluster, what, lambda: self._deadline.clock() / self._slowness)
+
+        def look() -> Verdict:
+            up = [host for host in self.hosts if self._watch.is_up(host)]
+            return self._watch.broken or obstacles.applied_to(probe_aws(probe), up)
+
         try:
-            wait_until(what, lambda: self._watch.broken or probe_aws(probe), deadline=self._deadline, interval=interval)
+            wait_until(what, look, deadline=self._deadline, interval=interval)
         except (BrokenError, WaitTimeout) as error:
             logs = ""
             if self.hosts and not self._watch.broken:  # a host that has failed has told why

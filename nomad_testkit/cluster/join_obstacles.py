@@ -1,0 +1,74 @@
+"""End a wait for agents that the cloud keeps apart: they would retry for ever, and their units never fail."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+
+from nomad_testkit.cluster.agent_logs import last_messages
+from nomad_testkit.cluster.check import Verdict
+from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
+from nomad_testkit.cluster.missing_rules import CONSUL_SERF, missing_rules, unused_ports
+from nomad_testkit.cluster.responses import agents_on
+from nomad_testkit.cluster.stuck_hosts import forbidden
+from nomad_testkit.errors import Cause, HostError, stable
+from nomad_testkit.targets.base import as_target
+from nomad_testkit.wait import Broken, Clock, Pending
+
+LOOK_SECONDS = 15.0
+LASTING_SECONDS = 60.0
+"""Two of the agents' default `retry_interval`: they may have another way to join, such as Consul or a fixed address."""
+_AUTO_JOIN = "discover-aws"
+_LINES_OF_AN_ATTEMPT = 10
+"""So many include the error of the last attempt, also while the next one is under way."""
+
+
+class JoinObstacles:
+    """Watches one wait, for `what`. Only on the embedded EC2: in an account, others may still change a rule."""
+
+    def __init__(self, cluster: Cluster, what: str, clock: Clock = time.monotonic) -> None:
+        self._cluster, self._what, self._clock = cluster, what, clock
+        self._looked = self._since = clock()
+        self._state: tuple[str, list[str]] = ("", [])
+
+    def applied_to(self, verdict: Verdict, hosts: Sequence[Host]) -> Verdict:
+        """Turn Pending into Broken once it has not changed for LASTING_SECONDS, with an obstacle for these hosts."""
+        now = self._clock()
+        if not isinstance(verdict, Pending) or now - self._looked < LOOK_SECONDS or not self._cluster.has("embedded"):
+            return verdict
+        self._looked = now
+        found = obstacles(self._cluster, hosts) if hosts else []
+        if (verdict.seen, found) != self._state:
+            self._state, self._since = (verdict.seen, found), now
+        if not found or now - self._since < LASTING_SECONDS:
+            return verdict
+        # The causes of a time-out, so that a trial with a shorter wait fails in the same way.
+        return Broken(f"{found[0]}; {verdict.seen}", verdict.causes or Cause("timeout", stable(self._what)))
+
+
+def obstacles(cluster: Cluster, hosts: Sequence[Host]) -> list[str]:
+    """List the closed ports and refused look-ups that keep hosts out; none while user data may still repair that."""
+    with suppress(HostError):
+        found = [*_closed_ports(cluster), *(refusal for host in hosts for refusal in _refusals(cluster, host))]
+        if found and all(host.unit_state(USER_DATA_UNIT).active == "active" for host in cluster.hosts):
+            return sorted(set(found))
+    return []
+
+
+def _closed_ports(cluster: Cluster) -> list[str]:
+    unused = unused_ports(agent for host in cluster.hosts for agent in host.known_agents.values())
+    # Consul's gossip forms a cluster over a part of its connections.
+    unused |= {port.number for port in CONSUL_SERF}
+    return missing_rules(as_target(cluster.target).client, cluster.run_id, cluster.roles, unused=unused)
+
+
+def _refusals(cluster: Cluster, host: Host) -> list[str]:
+    """List what IAM has refused to the last attempts of a host's agents to find their servers."""
+    found = []
+    for agent in agents_on(cluster, host):
+        attempts = [message.text for message in last_messages(host, agent) if _AUTO_JOIN in message.text]
+        found += forbidden("\n".join(attempts[-_LINES_OF_AN_ATTEMPT:]))
+    return found
