@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
@@ -16,6 +17,9 @@ from nomad_testkit.scenarios.actions.results import Action, Outcome, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 T = TypeVar("T")
+
+_LASTING = re.compile(r"/[^\s:]*: (read-only file system|permission denied|operation not permitted)")
+"""The kernel has refused a path to an agent that runs. Its mounts and its user do not change, so no retry can help."""
 
 
 class Stopped(Exception):
@@ -33,6 +37,8 @@ def until(look: Callable[[], T | Pending | Broken | NotLookedAt], within: float 
         try:
             return look()
         except AgentApiError as error:
+            if error.status is not None and _LASTING.search(error.message):
+                return Broken(str(error))
             if error.status != FORBIDDEN:
                 raise
             return _refusal(error)

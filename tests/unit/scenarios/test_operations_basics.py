@@ -141,6 +141,20 @@ def test_what_the_token_may_not_do_is_not_tried() -> None:
         assert isinstance(Attempt(MagicMock(), "alloc logs", steps, "").run().outcome, NotLookedAt)
 
 
+@pytest.mark.parametrize(
+    ("message", "is_final"),
+    [
+        ("failed to create snapshot file: open /tmp/snapshot12: read-only file system", True),
+        ("mkdir /opt/nomad/x: permission denied", True),
+        ("open /alloc/logs/probe.stdout.0: no such file or directory", False),
+        ("rpc error: Permission denied", False),
+    ],
+)
+def test_a_path_that_the_kernel_refuses_is_not_tried_again(message: str, is_final: bool) -> None:
+    request = MagicMock(side_effect=[AgentApiError("nomad", "url", 500, message), "it works"])
+    assert Attempt(MagicMock(), "snapshot save", lambda: until(request), "").run().failed == is_final
+
+
 def test_a_wait_that_ends_pending_stops_the_attempt() -> None:
     with pytest.raises(Stopped, match="not yet after 0 s"):
         until(lambda: Pending("not yet"), 0)
