@@ -27,13 +27,6 @@ _NO_CLUSTER = ("test_it_forms", "test_it_boots_and_joins")
 """The bundled tests whose failure means that there is no cluster, or no host."""
 
 
-class Excused(pytest.skip.Exception):  # type: ignore[misc,name-defined]
-    """Skips a test for a reason that says nothing about what is tested, so that a night counts no loss."""
-
-    # pytest puts the type's name before the reason, and its readers remove only this one.
-    __module__, __qualname__ = "builtins", "Skipped"
-
-
 def is_accepted(item: pytest.Item, result: Result) -> bool:
     """Return whether the project accepts a failure that a test has found."""
     return bool(accepting(_completed(item, result), acceptances_of(item.config), utc_today()))

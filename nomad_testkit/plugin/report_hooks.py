@@ -24,7 +24,7 @@ from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import CAUSES, EVIDENCE, NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
 from nomad_testkit.plugin.planning import planned_tests, subject_of
-from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, ini_mistakes, is_night, redacted
+from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, Excused, ini_mistakes, is_night, redacted
 from nomad_testkit.settings import Settings
 from nomad_testkit.substitutions import closing_lines, stand_in_warnings
 
@@ -111,7 +111,7 @@ def pytest_runtest_makereport(
     facts["results"] = [
         asdict(one) for one in judging.judge_phase(item, report, raised, map(as_event, facts["events"]))
     ]
-    facts["is_excused"] = call.excinfo is not None and isinstance(call.excinfo.value, judging.Excused)
+    facts["is_excused"] = call.excinfo is not None and isinstance(call.excinfo.value, Excused)
     if call.when == "call" and FINDINGS in item.stash:
         facts["findings"] = item.stash[FINDINGS]
     if _page in item.config.stash or report.failed:

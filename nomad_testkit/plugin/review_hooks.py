@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.session import Excused
 
 if TYPE_CHECKING:
     from nomad_testkit.results.acceptances import Accepted
@@ -61,6 +62,5 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test that is left to the night, before its fixtures."""
     if any(map(item.get_closest_marker, item.config.stash.get(_LEFT, ()))) and topologies.bundled_module(item.path):
         from nomad_testkit.baseline.host_news import LEFT
-        from nomad_testkit.plugin.judging import Excused
 
         raise Excused(LEFT)

@@ -45,6 +45,13 @@ LINES = "nomad_testkit"
 """The key of the channel for progress in a worker's input, and of the lines left for the end in its output."""
 
 
+class Excused(pytest.skip.Exception):  # type: ignore[misc,name-defined]
+    """Skips a test for a reason that says nothing about what is tested, so that a night counts no loss."""
+
+    # pytest puts the type's name before the reason, and its readers remove only this one.
+    __module__, __qualname__ = "builtins", "Skipped"
+
+
 def ini_files_of(config: pytest.Config, *, with_own: bool = True) -> IniFiles:
     """Return pytest's file as pytest has read it, and nomad-testkit.ini unless -c names a file. Raise SettingsError."""
     files: dict[Path, Callable[[str], object]] = {

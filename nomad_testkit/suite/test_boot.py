@@ -15,7 +15,7 @@ import pytest
 
 from nomad_testkit import Cluster, Settings, substitutions
 from nomad_testkit.amis.inspection.defects import BOOT_RULES, Defect, finds, require_none
-from nomad_testkit.plugin.judging import Excused
+from nomad_testkit.plugin.session import Excused
 from nomad_testkit.scenarios.boot import NOT_BOOTED
 from nomad_testkit.scenarios.boot.client import NotBooted, NoVirtualMachines, VirtualClient, virtual_client
 

@@ -23,9 +23,9 @@ from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged
 from nomad_testkit.plugin.baseline_hooks import baseline_of
-from nomad_testkit.plugin.judging import Excused, tolerates
+from nomad_testkit.plugin.judging import tolerates
 from nomad_testkit.plugin.review_hooks import leave, may_leave
-from nomad_testkit.plugin.session import is_night, note_results
+from nomad_testkit.plugin.session import Excused, is_night, note_results
 from nomad_testkit.plugin.teardowns import spare_teardown
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal

@@ -51,7 +51,7 @@ INSIDE = {
     "test_ami": "amis.inspection amis.inspection.defects audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
     "test_basics": "scenarios.basics audit.waivers plugin.audit_hooks",
-    "test_boot": "amis.inspection.defects scenarios.boot scenarios.boot.client substitutions plugin.judging",
+    "test_boot": "amis.inspection.defects scenarios.boot scenarios.boot.client substitutions plugin.session",
     "test_cluster": (
         "targets.base agents.agent scenarios.actions checks.entry plugin.audit_hooks "
         "scenarios.jobs.verdicts suite.own_jobs targets.aws.scaling_groups"
