@@ -48,7 +48,7 @@ class Screen:
         try:
             private_folder(file.parent)
             replace_private(file, "")
-            self._log = file
+            self._log = file.absolute()  # a build changes the working directory
         except OSError as error:
             self._lose_log(file, error)
 

@@ -423,6 +423,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("nightly/child.py", "live_screen"): [("_has_exited", "process.wait(_POLL_SECONDS)", "process.wait()")],
     ("nightly/screen.py", "live_screen"): [
         ("_write", "redact(text)", "text"),
+        ("begin_log", "file.absolute()", "file"),
         ("__call__", "if self.awaits_plan:", "if False:"),
     ],
     ("plugin/review_hooks.py", "live_screen"): [("inherited", "in entries", "in ()")],

@@ -72,3 +72,11 @@ def test_the_plans_failure_comes_first():
     for module in ("test_compare", "test_rollout", "test_reboot"):
         live(TestRecord(module, "failed", subject=f"{module}::a", headline=module))
     assert [line.split()[-1] for line in lines] == ["test_rollout", "test_compare", "test_reboot"]
+
+
+def test_the_log_stays_in_place_while_a_build_is_elsewhere(pytester, tmp_path, monkeypatch):
+    screen = Screen(print, verbose=False)
+    screen.begin_log(Path("log"))
+    monkeypatch.chdir(tmp_path)
+    screen.detail("building")
+    assert (pytester.path / "log").read_text() == "building\n"
