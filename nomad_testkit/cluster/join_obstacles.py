@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -66,9 +67,23 @@ def _closed_ports(cluster: Cluster) -> list[str]:
 
 
 def _refusals(cluster: Cluster, host: Host) -> list[str]:
-    """List what IAM has refused to the last attempts of a host's agents to find their servers."""
+    """List why the last attempts of a host's agents have found no server."""
     found = []
     for agent in agents_on(cluster, host):
         attempts = [message.text for message in last_messages(host, agent) if _AUTO_JOIN in message.text]
-        found += forbidden("\n".join(attempts[-_LINES_OF_AN_ATTEMPT:]))
+        found += forbidden("\n".join(attempts[-_LINES_OF_AN_ATTEMPT:])) or _empty_lookups("\n".join(attempts))
     return found
+
+
+def _empty_lookups(log: str) -> list[str]:
+    r"""Report a tag for which repeated attempts have found nothing.
+
+    >>> _empty_lookups("Filter instances with Role=srv: agent_mode=client\n" * 2)
+    ['auto-join finds no instance with the tag Role=srv']
+    >>> _empty_lookups("Filter instances with Role=srv\nInstance i-0a has private ip 10.0.0.1\n" * 2)
+    []
+    """
+    tags = re.findall(r"(?m)Filter instances with (.+?)(?:: |$)", log)
+    if len(tags) < 2 or re.search(r"(?i)\binstance i-", log):
+        return []
+    return [f"auto-join finds no instance with the tag {tags[-1]}"]
