@@ -24,6 +24,8 @@ from nomad_testkit.results.verdict import Verdict, judge
 from nomad_testkit.scenarios.boot import NO_KVM
 from nomad_testkit.substitutions import unused_image
 
+UPGRADE = "test_rollout::test_the_upgrade_destroys_nothing"
+
 
 def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -> Verdict:
     """Judge a night by the report of its suites."""
@@ -89,5 +91,5 @@ def why_no_rollout(request: Request, project: Project, plan: Plan, built: Built,
             f"no earlier night of {project.name!r} has passed here, or the cache that kept it is lost; "
             "--from-ami names an AMI to start from"
         )
-    rollouts = [test for test in report.tests if test.bundled_module == "test_rollout"][-1:]
+    rollouts = [test for test in report.tests if test.bundled_module == "test_rollout" and test.subject != UPGRADE]
     return "; ".join(dict.fromkeys(test.headline for test in rollouts if test.outcome in ("skipped", "xfailed")))

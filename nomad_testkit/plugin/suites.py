@@ -61,6 +61,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """
     modules = {item: topologies.bundled_module(item.path) for item in items}
     rollout = [item for item in items if modules[item] == "test_rollout"]
+    if config.option.nomad_apart and not config.option.nomad_review:
+        # A night waits for its rollout, which plans while its jobs settle. The test of the upgrade then has that plan.
+        rollout.reverse()
     compare = [item for item in items if modules[item] == "test_compare"]
     others = sorted((item for item in items if item not in (*rollout, *compare)), key=topologies.disruption)
     first = next((at for at, item in enumerate(others) if topologies.used_by(item)), len(others))

@@ -145,10 +145,11 @@ def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, re
     try:
         if upgrade.why_too_small:
             upgrade.apply_at_once(accepted.accepts)
-        elif not may_leave(request.config):
+        elif may_leave(request.config):
+            if upgrade.apply_around_hosts(accepted.accepts):
+                leave(request.config, "rollout")
+        elif not upgrade.verdicts:  # the rollout may have run first
             upgrade.plan()
-        elif upgrade.apply_around_hosts(accepted.accepts):
-            leave(request.config, "rollout")
     finally:
         note_results(request.node, [*upgrade.warnings, *upgrade.failures])
     require_none(upgrade.failures)
@@ -167,7 +168,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     request: pytest.FixtureRequest,
 ) -> None:
     require_none(upgrade.obstacles(accepted.accepts))
-    reported = {one.id for one in upgrade.failures}
+    reported: set[str] = set()
     try:
         hosts = change.outdated(nomad_cluster)
         assert hosts, f"no host runs {change.old_amis()}; expected an example that takes its AMI from a variable"
@@ -186,6 +187,9 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
         ):
 
             def begin() -> None:
+                if change.after.from_example:  # the test of the upgrade reports the first plan
+                    require_none(upgrade.obstacles(accepted.accepts))
+                    reported.update(one.id for one in upgrade.failures)
                 begin_rehearsal()
                 used.take_snapshots()  # now with the jobs
 
