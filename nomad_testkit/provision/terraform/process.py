@@ -10,17 +10,17 @@ import logging
 import os
 import signal
 import subprocess
+import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from nomad_testkit.errors import TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.files.private import owner_only
 from nomad_testkit.interrupts import deferred
-from nomad_testkit.programs import run
 from nomad_testkit.provision.terraform.messages import Failure, Output
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -31,6 +31,7 @@ GRACE_SECONDS = 120.0
 """For an interrupted program to finish its current operation and write its state."""
 _FORCED_SECONDS = 10.0
 _ANSWER_SECONDS = 120.0
+_LAST_LINES = 25
 
 
 @dataclass(frozen=True)
@@ -99,26 +100,31 @@ class Runner:
 
     def ask(self, *arguments: str, deadline: Deadline | None = None, stdin: str = "") -> str:
         """Run a short command and return its output; the log gets none of it. Raise TerraformError if it fails."""
-        return run(
-            self.tool.path,
-            *arguments,
-            error=TerraformError,
-            stdin=stdin,
-            seconds=max(_ANSWER_SECONDS, deadline.remaining() if deadline else 0),
-            cwd=self.directory,
-            env=self.environment,
-        )
+        seconds = max(_ANSWER_SECONDS, deadline.remaining() if deadline else 0)
+        with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
+            # Like a long one, since `show` and `console` start providers, which outlive a killed program.
+            with self._started(arguments, output, stdin=subprocess.PIPE, stderr=errors) as process:
+                try:
+                    process.communicate(stdin.encode(errors="replace"), seconds)
+                except subprocess.TimeoutExpired:
+                    raise TerraformError(f"`{self._name(arguments)}` did not end within {seconds:.0f} s") from None
+            if process.returncode:
+                said = "\n".join((_text_of(errors) or _text_of(output)).strip().splitlines()[-_LAST_LINES:])
+                raise TerraformError(f"`{self._name(arguments)}` ended with status {process.returncode}: {said}")
+            return _text_of(output)
 
     @contextlib.contextmanager
-    def _started(self, arguments: Sequence[str], output: Any) -> Iterator[subprocess.Popen[bytes]]:
+    def _started(
+        self, arguments: Sequence[str], output: Any, stdin: int = subprocess.DEVNULL, stderr: Any = subprocess.STDOUT
+    ) -> Iterator[subprocess.Popen[bytes]]:
         try:
             process = subprocess.Popen(
                 [str(self.tool.path), *arguments],
                 cwd=self.directory,
                 env=dict(self.environment),
-                stdin=subprocess.DEVNULL,
+                stdin=stdin,
                 stdout=output,
-                stderr=subprocess.STDOUT,
+                stderr=stderr,
                 start_new_session=True,  # Ctrl-C reaches it once, from this process
             )
         except OSError as error:
@@ -141,6 +147,11 @@ class Runner:
 
     def _not_run(self, error: OSError) -> TerraformError:
         return TerraformError(f"{self.tool.path} cannot be run in {self.directory}: {error.strerror or error}")
+
+
+def _text_of(file: IO[bytes]) -> str:
+    file.seek(0)
+    return file.read().decode(errors="replace")
 
 
 def _interrupt(process: subprocess.Popen[bytes], progress: Progress) -> int:

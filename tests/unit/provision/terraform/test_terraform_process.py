@@ -1,0 +1,22 @@
+"""A short command of Terraform leaves no provider behind."""
+
+from pathlib import Path
+
+import pytest
+from eventually import eventually
+
+from nomad_testkit.files.locks import FileLock
+from nomad_testkit.interrupts import termination_raises
+from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.tool import Tool
+
+PROGRAM = "read -r line; exec 9>lock; flock 9; sleep 200 >&- 2>&- & kill -TERM $PPID"
+
+
+def test_an_interrupt_ends_the_providers_too(tmp_path: Path) -> None:
+    runner = Runner(Tool(Path("/bin/sh"), "OpenTofu", "1.11.5"), tmp_path, {}, tmp_path / "log")
+    with pytest.raises(KeyboardInterrupt), termination_raises():
+        runner.ask("-c", PROGRAM, stdin="now\n")
+    lock = FileLock(tmp_path / "lock")
+    eventually("the provider's exit", lock.try_acquire, seconds=30)
+    lock.release()
