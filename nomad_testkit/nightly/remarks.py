@@ -45,6 +45,8 @@ def changed(example: Night, report: RunReport) -> Iterator[Remark]:
     mentioned = [one for cause in grouped(report) for one in successors(cause.results, changes)]
     gone = {one.key for one in news.differences_of(report.failures or ()) if one.new is None}
     mentioned += [one for one in changes if one.group.startswith(THE_AMI) and one.new is None and one.key in gone]
+    culprits = example.investigation.culprits if example.investigation else ()
+    mentioned += [one for one in changes if one.group.startswith(THE_AMI) and one.key in culprits]
     views = []
     for some in news.by_view(one for one in changes if one not in mentioned).values():
         # By section, and two at a time, so that the halves of a rename stay together.
