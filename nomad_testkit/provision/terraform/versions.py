@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git
@@ -22,22 +23,34 @@ _OVERRIDE = f"{GENERATED}modules_override.tf.json"
 _COMMIT = re.compile("[0-9a-f]{40}")
 
 
+class _Call(NamedTuple):
+    folder: Path
+    name: str
+    key: str
+    """As in modules.json, such as ``cluster.servers``."""
+    source: str
+
+
 def versions_in(directory: Path) -> dict[str, str]:
     """Return those of an initialized configuration; the version of a module from git is its commit."""
     found = {PROVIDER + address: version for address, version in _LOCKED.findall(_lock_of(directory))}
     index = directory / ".terraform/modules/modules.json"
-    for entry in json.loads(index.read_text())["Modules"] if index.exists() else ():
+    entries = json.loads(index.read_text())["Modules"] if index.exists() else []
+    # `init` clones a repository once, and copies it without `.git` for all later calls.
+    commits = {}
+    for entry in entries:
         download = directory / ".terraform/modules" / entry["Key"]
-        if entry.get("Version"):
-            found[MODULE + entry["Key"]] = entry["Version"]
-        elif entry["Key"] and (download / ".git").exists() and not download.is_symlink():
+        if entry["Key"] and not entry.get("Version") and (download / ".git").exists() and not download.is_symlink():
             with suppress(TestkitError):
-                found[MODULE + entry["Key"]] = git(download, "rev-parse", "HEAD").strip()
+                commits[_package(entry["Source"])] = git(download, "rev-parse", "HEAD").strip()
+    for entry in entries:
+        if version := entry.get("Version") or commits.get(_package(entry["Source"])):
+            found[MODULE + entry["Key"]] = version
     return found
 
 
 def pin_versions(directory: Path, versions: Mapping[str, str]) -> None:
-    """Make `init` choose these versions in a copy. What a downloaded module calls follows its own constraints."""
+    """Make `init` choose these versions in a copy, for its providers and the calls in its own modules."""
     if not versions:
         return
     blocks = {(match[1], match[2]): match[0] for match in _LOCKED.finditer(_lock_of(directory))}
@@ -48,20 +61,48 @@ def pin_versions(directory: Path, versions: Mapping[str, str]) -> None:
             # The team's own entry has checksums.
             lock.append(blocks.get((address, version), f'provider "{address}" {{\n  version = "{version}"\n}}\n'))
     replace_private(directory / LOCK_FILE, "\n".join(lock))
-    for module in Module.read(directory).walk():
-        calls = {}
-        for name in {block.labels[0] for block in module.of_kind("module")} - module.children.keys():
-            key = ".".join([*module.prefix.split(".")[1::2], name])
-            if pinned := versions.get(MODULE + key):
-                calls[name] = _pinned_call(unquoted(str(module.merged("module", name).get("source"))), pinned)
-        if calls:
-            replace_private(module.folder / _OVERRIDE, json.dumps({"module": calls}))
+    pin_calls(Module.read(directory).walk(), versions)
+
+
+def pin_calls(modules: Iterable[Module], versions: Mapping[str, str]) -> bool:
+    """Give the calls in some modules their versions, and return whether that has changed a file."""
+    calls = [call for module in modules for call in _remote_calls(module)]
+    pins = {call: versions.get(MODULE + call.key, "") for call in calls}
+    # Release 0.7 has stored a commit only for the first call of each repository.
+    commits = {_package(call.source): pin for call, pin in pins.items() if _COMMIT.fullmatch(pin)}
+    overrides: dict[Path, dict[str, dict[str, str]]] = {}
+    for call in calls:
+        if pin := pins[call] or commits.get(_package(call.source)):
+            overrides.setdefault(call.folder / _OVERRIDE, {})[call.name] = _pinned_call(call.source, pin)
+    texts = {file: json.dumps({"module": pinned}, sort_keys=True) for file, pinned in overrides.items()}
+    changed = [file for file, text in texts.items() if not file.exists() or file.read_text() != text]
+    for file in changed:
+        replace_private(file, texts[file])
+    return bool(changed)
 
 
 def pinned_source(folder: Path, name: str) -> str:
     """Return the source that `pin_versions` has given a call in a module; empty if it has not."""
     calls = json.loads((folder / _OVERRIDE).read_text())["module"] if (folder / _OVERRIDE).exists() else {}
     return str(calls.get(name, {}).get("source", ""))
+
+
+def _remote_calls(module: Module) -> Iterator[_Call]:
+    for name in dict.fromkeys(block.labels[0] for block in module.of_kind("module")):
+        source = unquoted(str(module.merged("module", name).get("source")))
+        if not source.startswith(("./", "../")):
+            yield _Call(module.folder, name, ".".join([*module.prefix.split(".")[1::2], name]), source)
+
+
+def _package(source: str) -> str:
+    """Return the address of what is downloaded for a source.
+
+    >>> _package("git::https://example.com/infra.git//modules/group?ref=main")
+    'git::https://example.com/infra.git?ref=main'
+    """
+    place, mark, query = source.partition("?")
+    scheme, separator, path = place.rpartition("://")
+    return scheme + separator + path.partition("//")[0] + mark + query
 
 
 def _pinned_call(source: str, version: str) -> dict[str, str]:
