@@ -21,6 +21,11 @@ _HOSTS = re.compile(r"aws_(\w*instance|launch_|autoscaling_|\w*fleet)")
 _TAGS = {"tags", "tags_all"}
 
 
+def changes_nothing(change: Mapping[str, Any]) -> bool:
+    """Return whether a plan at most reads a resource, or opens an ephemeral one. An unknown action is a change."""
+    return change["actions"] in (["no-op"], ["read"], ["open"])
+
+
 def plan_reaches_hosts(plan: Mapping[str, Any]) -> bool:
     """Return whether a plan may give hosts anything new."""
     for resource in plan.get("resource_changes", ()):
@@ -28,9 +33,9 @@ def plan_reaches_hosts(plan: Mapping[str, Any]) -> bool:
         before, after = change.get("before") or {}, change.get("after") or {}
         differing = {name for name in (*before, *after) if before.get(name) != after.get(name)}
         only_tags = change["actions"] == ["update"] and bool(differing) and differing <= _TAGS
-        if change["actions"] not in (["no-op"], ["read"]) and _reaches_hosts(resource["type"], only_tags=only_tags):
+        if not changes_nothing(change) and _reaches_hosts(resource["type"], only_tags=only_tags):
             return True
-    return False
+    return bool(plan.get("action_invocations"))
 
 
 def differences_reach_hosts(old: Record, new: Record, differences: Iterable[Difference]) -> bool:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.baseline.host_news import changes_nothing
 from nomad_testkit.errors import Lacking
 from nomad_testkit.provision.terraform.config.providers import aws_providers
 from nomad_testkit.provision.terraform.deploy import running_again
@@ -39,7 +40,7 @@ class Change:
     address: str
     """Such as ``module.servers.aws_instance.this[0]`` or ``output.url``."""
     action: str
-    """``create``, ``update``, ``replace`` or ``delete``."""
+    """``create``, ``update``, ``replace``, ``delete``, ``forget`` or ``invoke``."""
     attributes: Mapping[str, str]
     """Each attribute that differs, such as ``tags.Name``, with its old and new value as text, without secrets."""
 
@@ -84,7 +85,16 @@ def plan(workspace: Workspace, runner: Runner, deadline: Deadline) -> list[Chang
         document = saved_plan(workspace, replace(runner, log=Path(scratch, "log")), Path(scratch, "plan"), deadline)
     if document is None:
         return []
-    return changes_in(document, Output(workspace.secrets).hide) or [Change("the state", "update", {})]
+    changes = changes_in(document, Output(workspace.secrets).hide)
+    return changes if changes or _only_reads(document) else [Change("the state", "update", {})]
+
+
+def _only_reads(document: Mapping[str, Any]) -> bool:
+    """Return whether reads explain why a plan without changes is not empty, as with the data source of a check."""
+    resources = document.get("resource_changes", ())
+    if any("previous_address" in one or "importing" in one["change"] for one in resources):
+        return False
+    return any(one["change"]["actions"] != ["no-op"] for one in resources)
 
 
 def changes_in(document: Mapping[str, Any], hide: Callable[[str], str]) -> list[Change]:
@@ -93,9 +103,9 @@ def changes_in(document: Mapping[str, Any], hide: Callable[[str], str]) -> list[
     planned |= {f"output.{name}": change for name, change in document.get("output_changes", {}).items()}
     changes = []
     for address, change in planned.items():
-        action = "replace" if len(change["actions"]) > 1 else change["actions"][0]
-        if action in ("no-op", "read"):
+        if changes_nothing(change):
             continue
+        action = "replace" if len(change["actions"]) > 1 else change["actions"][0]
         before, after, unknown = map(change.get, ("before", "after", "after_unknown"))
         marks = map(change.get, ("before_sensitive", "after_sensitive"))
         secret = address.startswith("output.") and is_secret_name(address.removeprefix("output."))
@@ -108,6 +118,7 @@ def changes_in(document: Mapping[str, Any], hide: Callable[[str], str]) -> list[
             elif action == "update" or not how.endswith(_UNKNOWN):  # a replacement computes everything anew
                 attributes[hide(name)] = how
         changes.append(Change(hide(address), action, attributes))
+    changes += [Change(hide(one["address"]), "invoke", {}) for one in document.get("action_invocations") or ()]
     return changes
 
 
