@@ -25,11 +25,12 @@ from nomad_testkit.deployment.teardown import destroy
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import DeployError, ExampleError, TeardownError
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform
+from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform, running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards import adopted, ownership, resource_types
 from nomad_testkit.provision.terraform.guards.listings import LISTINGS
-from nomad_testkit.provision.terraform.state_bucket import restored
+from nomad_testkit.provision.terraform.state_bucket import restored, state_kept
+from nomad_testkit.provision.terraform.workspace import PLAN, Workspace, apply_plan, saved_plan
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import expiry_tags
 from nomad_testkit.targets import open_target
@@ -241,6 +242,45 @@ def test_what_a_wrong_table_lets_a_run_adopt_is_never_destroyed(account, tmp_pat
     assert set(left) == {*taken, 'aws_iam_role_policy.both["old"]', 'aws_iam_role_policy.both["new"]'}
     assert (inventory(), client("s3").list_buckets()["Buckets"]) == (before, [])
     assert client("sns").list_tags_for_resource(ResourceArn=topic)["Tags"] == []
+
+
+FORGETTING = """
+variable "ami" {}
+resource "aws_instance" "server" {
+  ami           = var.ami
+  instance_type = "t3.micro"
+}
+"""
+GROUPS = """
+resource "aws_iam_group" "own" { name = "own" }
+resource "aws_iam_group" "imported" { name = "operators" }
+import {
+  to = aws_iam_group.imported
+  id = "operators"
+}
+"""
+
+
+@pytest.mark.extensive
+def test_another_machine_destroys_what_a_removed_block_forgets_unless_it_was_imported(account, tmp_path):
+    client, run, target = account.target.client, account.run, account.target
+    client("iam").create_group(GroupName="operators")
+    account = replace(account, settings=replace(account.settings, allow_outside=("import",)))
+    applied(write(tmp_path / "mine", main=FORGETTING, groups=GROUPS), account)
+    workspace, deadline = Workspace.load(run.folder), Deadline.after(900)
+    assert workspace is not None
+    removed = "removed {{\n from = aws_iam_group.{}\n lifecycle {{ destroy = false }}\n}}\n"
+    write(workspace.directory, groups=removed.format("own") + removed.format("imported"))
+    with running_again(workspace, run.run_id, target, account.tags) as runner:
+        saved_plan(workspace, runner, workspace.folder / PLAN, deadline)
+        with state_kept(workspace, account):
+            apply_plan(workspace, runner, deadline, log.info)
+        assert workspace.in_state(runner) == ["aws_instance.server"]
+    shutil.rmtree(run.folder)
+    elsewhere = restored(run.run_id, client, target.endpoint_url)
+    assert elsewhere is not None
+    destroy(elsewhere, target=target, progress=log.info)
+    assert [one["GroupName"] for one in client("iam").list_groups()["Groups"]] == ["operators"]
 
 
 STAGED = """

@@ -6,6 +6,7 @@ test_terraform_cluster.py has what happens when it is interrupted or its process
 import json
 import re
 import shutil
+import subprocess
 from pathlib import Path
 from uuid import uuid4
 
@@ -16,8 +17,11 @@ from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
 from nomad_testkit.provision.terraform.changes.second_plan import plan
 from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.copy.nested_calls import pin_nested_calls
+from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.provision.terraform.tool import Tool
-from nomad_testkit.provision.terraform.workspace import STATE, saved_plan
+from nomad_testkit.provision.terraform.versions import pin_versions, versions_in
+from nomad_testkit.provision.terraform.workspace import PLAN, STATE, apply_plan, saved_plan
 from nomad_testkit.wait import Deadline
 
 SECRET = "kept-from-everybody"
@@ -290,6 +294,99 @@ output "size" { value = var.size }
     assert (one.workspace.directory / "terraform.tfstate").read_text() == state
     assert not list(one.workspace.folder.glob("plan-*"))
     assert len(one.destroy()) == 3
+
+
+CHECKED = """
+resource "terraform_data" "first" {}
+check "other" {
+  data "terraform_remote_state" "other" {
+    backend = "local"
+    config  = { path = "other.json" }
+  }
+  assert {
+    condition     = data.terraform_remote_state.other.outputs != null
+    error_message = "It has no outputs."
+  }
+}
+"""
+
+
+def test_a_plan_that_only_reads_is_empty_and_one_that_moves_is_not(tool: Tool, tmp_path: Path) -> None:
+    other = json.dumps({"version": 4, "outputs": {}, "resources": []})
+    one = applying(tool, write(tmp_path / "mine", main=CHECKED, **{"other.json": other}), tmp_path / "run")
+    one.apply()
+    assert saved_plan(one.workspace, one.runner, tmp_path / "plan", Deadline.after(60)), "the program sees a change"
+    assert plan(one.workspace, one.runner, Deadline.after(60)) == []
+    moved = "moved {\n from = terraform_data.first\n to = terraform_data.second\n}"
+    write(one.workspace.directory, main=CHECKED.replace('"first"', '"second"'), moved=moved)
+    assert list(map(str, plan(one.workspace, one.runner, Deadline.after(60)))) == ["update the state"]
+
+
+KEPT = """
+resource "terraform_data" "kept" { count = 2 }
+resource "terraform_data" "user" { input = terraform_data.kept[*].id }
+module "inner" { source = "./inner" }
+"""
+REMOVED = 'resource "terraform_data" "user" {}\n' + "".join(
+    f"removed {{\n from = {address}\n lifecycle {{ destroy = false }}\n}}\n"
+    for address in ("terraform_data.kept", "module.inner")
+)
+
+
+@pytest.mark.parametrize("is_applied", [True, False], ids=["applied", "killed before the apply"])
+def test_what_a_plan_forgets_is_destroyed_after_its_users(tool: Tool, tmp_path: Path, is_applied: bool) -> None:
+    one = applying(tool, write(tmp_path / "mine", main=KEPT, **{"inner/main.tf": FIRST}), tmp_path / "run")
+    one.apply()
+    workspace, deadline = one.workspace, Deadline.after(120)
+    write(workspace.directory, main=REMOVED)
+    for _ in range(2):
+        saved_plan(workspace, one.runner, workspace.folder / PLAN, deadline)
+    if is_applied:
+        apply_plan(workspace, one.runner, deadline, one.said.append)
+        assert one.state == ["terraform_data.user"]
+    workspace.take_back_forgotten(workspace.folder, one.runner, deadline=deadline, progress=one.said.append)
+    one.said.clear()
+    one.destroy()
+    order = re.findall(r"terraform_data\.([a-z]+)\S*: Destruction complete", "\n".join(one.said))
+    assert sorted(order) == ["first", "kept", "kept", "user"]
+    assert order.index("user") < order.index("kept")
+
+
+def test_a_stored_copy_gets_the_old_commit_in_every_call(tool: Tool, tmp_path: Path) -> None:
+    def source(repository: str, path: str = "") -> str:
+        return f'source = "git::file://{tmp_path / repository}{path}?ref=main"'
+
+    def publish(release: int) -> None:
+        output = f'output "release" {{ value = {release} }}\n'
+        nested = f'module "deep" {{ {source("inner")} }}\noutput "deep" {{ value = module.deep.release }}\n'
+        files = {"inner": {"main": output}, "outer": {"a/main.tf": output, "b/main.tf": output + nested}}
+        for repository, texts in files.items():
+            git = ["git", "-c", "user.name=team", "-c", "user.email=team@example.com"]
+            place = write(tmp_path / repository, **texts)
+            for words in (["init", "-b", "main"], ["add", "-A"], ["commit", "-m", "next"]):
+                subprocess.run([*git, *words], cwd=place, check=True, capture_output=True)
+
+    def releases(name: str, versions: dict[str, str]) -> list[int]:
+        one = applying(tool, folder, tmp_path / name)
+        Inputs(".", versions=versions).write(one.workspace.directory)
+        pin_versions(one.workspace.directory, versions)
+        pin_nested_calls(one.workspace, one.runner, Deadline.after(120))
+        return list(one.apply()["releases"])
+
+    calls = {"clients": "//a", "servers": "//a", "vault": "//b"}
+    main = "".join(f'module "{name}" {{ {source("outer", path)} }}\n' for name, path in calls.items())
+    main += (
+        f'output "releases" {{ value = [{"".join(f"module.{name}.release, " for name in calls)}module.vault.deep] }}'
+    )
+    folder = write(tmp_path / "mine", main=main)
+    publish(1)
+    first = applying(tool, folder, tmp_path / "first")
+    first.prepare()
+    stored = versions_in(first.workspace.directory)
+    publish(2)
+    assert sorted(stored) == ["module clients", "module servers", "module vault", "module vault.deep"]
+    assert releases("old", stored) == [1, 1, 1, 1]
+    assert releases("of-0.7", {name: stored[name] for name in ("module clients", "module vault.deep")}) == [1, 1, 1, 1]
 
 
 IN_WORKSPACE = """

@@ -31,6 +31,7 @@ from nomad_testkit.provision.terraform.ami_sets.giving import give_amis
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
+from nomad_testkit.provision.terraform.copy.nested_calls import pin_nested_calls
 from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
 from nomad_testkit.provision.terraform.copy.refused import leave_out_refused, without_refused
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
@@ -48,6 +49,7 @@ from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
+from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.stand_in import (
     choose_stand_in,
     report_recorded,
@@ -210,6 +212,7 @@ def guarded_copy(
         before_init(workspace)
         # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
         runner = _runner(workspace, tool, run_id, target, context.tags)
+        pin_nested_calls(workspace, runner, deadline)
         for line in lift_old_versions(workspace, runner, deadline):
             substitutions.state(line, context.progress)
         if not submits_jobs and (jobs := stand_in_for_jobs(workspace, runner, deadline)):
@@ -256,6 +259,7 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str
         if (workspace.directory / STATE).exists() and run.description().get("restored"):
             workspace.prepare(runner, deadline=deadline, progress=progress)
         remedy = f"Run `python -m nomad_testkit down {down or run.run_id}` again once the cause is removed."
+        workspace.take_back_forgotten(run.folder / FOLDER, runner, deadline=deadline, progress=progress)
         still_tagged = release(workspace, runner, run, target, deadline)
         lift_prevent_destroy(workspace)
         strays = [] if still_tagged else terminate_strays(workspace, runner, target, run.run_id)

@@ -92,6 +92,12 @@ class Planned:
         return marks is True or "True" in str((marks or {}).get(attribute))
 
 
+def forgotten_by(plan: Mapping[str, Any]) -> set[str]:
+    """Return the addresses in the state that a plan drops without destroying them."""
+    dropped = [one for one in plan.get("resource_changes", ()) if "forget" in one["change"]["actions"]]
+    return {one.get("previous_address") or one["address"] for one in dropped}
+
+
 def without_indices(address: str) -> str:
     """Return the address of the block that an instance belongs to."""
     return _INDEX.sub("", address)

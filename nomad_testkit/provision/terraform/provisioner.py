@@ -161,8 +161,11 @@ class Terraform(Ec2Provisioner):
     @classmethod
     def require_nothing_outside(cls, run: Run) -> None:
         """Raise TeardownError if the state has resources of other providers."""
-        workspaces = filter(None, map(Workspace.load, (run.folder, *homes(run))))
-        if left := [address for workspace in workspaces for address in workspace.elsewhere()]:
+        left = []
+        for place in (run.folder, *homes(run)):
+            if workspace := Workspace.load(place):
+                left += workspace.elsewhere(place / FOLDER)
+        if left:
             raise TeardownError(
                 f"{run.run_id}: the embedded EC2 has ended, but Terraform's state lists resources outside it: "
                 f"{', '.join(left)}. Its state is below {run.folder}: destroy them, then remove that folder"

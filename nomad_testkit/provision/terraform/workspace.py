@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
+from nomad_testkit.errors import ExampleError, TeardownError, TerraformError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.locks import FileLock
@@ -23,8 +23,16 @@ from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
 from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, SELECTION, SUFFIXES
 from nomad_testkit.provision.terraform.environment import variable_text
+from nomad_testkit.provision.terraform.forgotten import (
+    FORGOTTEN,
+    forgotten_files,
+    forgotten_in,
+    note_forgotten,
+    with_forgotten,
+)
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import require_own_backend, yield_to_overrides
+from nomad_testkit.provision.terraform.planned import forgotten_by
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.provider_cache import prune_providers
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
@@ -317,6 +325,33 @@ class Workspace:
                 return self.state(runner)
         return State()
 
+    def state_document(self, runner: Runner) -> dict[str, Any]:
+        """Return the whole state as JSON, with secrets. Raise TerraformError."""
+        with suppress(OSError, ValueError):
+            if "resources" in (document := json.loads((self.directory / STATE).read_text())):
+                return dict(document)
+        return dict(json.loads(runner.ask("state", "pull", *_early_variables(self, runner))))  # it is encrypted
+
+    def take_back_forgotten(self, top: Path, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
+        """Put what the run's plans have dropped into the state again; `top` is the folder of its first workspace.
+
+        Raise TeardownError if that fails.
+        """
+        if not (files := forgotten_files(top)):
+            return
+        try:
+            self.await_state(deadline)
+            state = with_forgotten(self.state_document(runner), forgotten_in(files))
+            runner.ask("state", "push", _LOCK_TIMEOUT, *_early_variables(self, runner), "-", stdin=json.dumps(state))
+            self.prepare(runner, deadline=deadline, progress=progress)  # the configuration may have lost their provider
+        except (TestkitError, OSError, ValueError, KeyError) as error:
+            raise TeardownError(
+                f"what a removed block has dropped from the state cannot be put back: {error}\n"
+                f"Nothing was destroyed. The resources are listed in {', '.join(map(str, files))}."
+            ) from error
+        for file in files:
+            file.unlink()
+
     def forget(self, addresses: Sequence[str], runner: Runner, deadline: Deadline) -> None:
         """Drop resources from the state, so that `destroy` leaves them. Raise TerraformError."""
         arguments = ["state", "rm", "-no-color", _LOCK_TIMEOUT, *_early_variables(self, runner), *addresses]
@@ -339,6 +374,9 @@ class Workspace:
             if not before and not locked:
                 return []
             arguments = ["destroy", "-auto-approve", *self.options()]
+            if any(FORGOTTEN in address for address in before):
+                # Only the state knows what has to go before these, and a refresh would drop that.
+                runner.work([*arguments, "-refresh=false"], deadline=deadline, progress=progress)
             status, said = runner.work(arguments, deadline=deadline, progress=progress)
             if status and said.failures and not said.has_plan:
                 # It first reads every data source, also those that made the apply fail.
@@ -360,11 +398,15 @@ class Workspace:
             )
         return before
 
-    def elsewhere(self) -> list[str]:
-        """List the addresses in the state that did not end with an embedded cloud, such as files."""
+    def elsewhere(self, top: Path | None = None) -> list[str]:
+        """List the addresses in the state that did not end with an embedded cloud, such as files.
+
+        With `top`, as for `take_back_forgotten`, also list those that a plan has dropped.
+        """
         try:
             state = json.loads((self.directory / STATE).read_text())
-            resources = state["resources"]
+            dropped = forgotten_in(forgotten_files(top) if top else [])
+            resources = [*state["resources"], *(entry["resource"] for entry in dropped)]
         except FileNotFoundError:
             return []
         except (ValueError, KeyError, OSError):
@@ -476,7 +518,11 @@ def saved_plan(
         workspace.refuse_invalid(runner, deadline=deadline, progress=lambda line: None)
         raise _failed("plan", workspace, runner, said.own_words(), again=bool(workspace.in_state(runner)))
     shown = runner.ask("show", "-json", *_early_variables(workspace, runner), str(file), deadline=deadline)
-    return dict(json.loads(shown))
+    plan = dict(json.loads(shown))
+    # Before any apply, so that neither a kill nor the loss of this machine leaves them in the account.
+    if dropped := forgotten_by(plan):
+        note_forgotten(workspace.folder, workspace.state_document(runner), dropped)
+    return plan
 
 
 def partial_plan(workspace: Workspace, runner: Runner, deadline: Deadline) -> tuple[dict[str, Any], str]:

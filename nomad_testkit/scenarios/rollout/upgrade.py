@@ -143,7 +143,7 @@ class Upgrade:
         resources, renewed, singles = plan.get("resource_changes", ()), renewals(plan), {}
         for one in resources:
             host, address = hosts.get(instance_of(one)), one["address"]
-            if host is None or one["change"]["actions"] == ["delete"]:
+            if host is None or one["change"]["actions"] in (["delete"], ["forget"]):
                 continue
             if address in renewed or host.instance.image_id in self.old_amis:
                 # Replaced even if it would be restarted: user data runs only at the first boot.

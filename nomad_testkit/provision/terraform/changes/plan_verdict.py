@@ -125,7 +125,7 @@ def _failure(resource: Json, lost: str, resources: Sequence[Json], loss: Loss | 
         how = f"is destroyed and created anew as {successor}"
         remedy = f"Add a moved block with from = {resource['address']} and to = {successor}."
     else:
-        how, remedy = "is destroyed", "Restore it, or let go of it with a removed block."
+        how, remedy = "is destroyed", "Restore it, or let go of it with a removed block that has destroy = false."
     cause = f"in the upgrade, {resource['address']} {how}, which loses {lost}"
     return Result(DEFECT, _subject(resource), FAILED, cause, remedy, (without_indices(how),))
 

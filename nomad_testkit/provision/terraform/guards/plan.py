@@ -172,7 +172,8 @@ class _Judge:
         """Record what exists of each type that the plan creates; refuse one for which AWS does not say."""
         failures: dict[tuple[str, str], str] = {}
         for resource in (one for one in self.ownership.planned if one.is_managed):
-            if resource.is_imported:
+            # After a `removed` block, the run may import what it has created itself.
+            if resource.is_imported and identity(resource.type, resource.change["before"]) not in self.existing.own:
                 self.existing.imported.append(identity(resource.type, resource.change["before"]))
             if not (resource.is_created and can_be_listed(resource)):
                 continue
