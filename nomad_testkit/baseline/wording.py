@@ -6,11 +6,13 @@ import hashlib
 import re
 from collections.abc import Iterable
 
+from nomad_testkit.baseline.owners import without_owners
 from nomad_testkit.baseline.record import Value
 from nomad_testkit.redaction import HIDDEN, is_secret_name, redact
 
+_RUN = r"\bnt-\d{8}-\w+"
 _OF_ONE_DEPLOYMENT = (
-    (r"\bnt-\d{8}-\w+", "<run>"),
+    (_RUN, "<run>"),
     (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "<id>"),
     (r"\b(i|ami|vpc|subnet|sg|vol|eni|lt|fs)-[0-9a-f]{8,17}\b", "<id>"),
     (r"\b(ip|ec2)(-\d{1,3}){4}(\.([a-z0-9-]+\.)?(ec2|compute)\.internal|\.[a-z0-9.-]+\.amazonaws\.com)?", "<host>"),
@@ -43,14 +45,30 @@ def general(text: str, own_names: Iterable[str] = ()) -> str:
 
 
 def general_but_networks(text: str) -> str:
-    """Like `general`, but keep the blocks of addresses, which a configuration chooses.
+    """Replace only the run's id, in a policy of the bundled modules. Its networks, dates and ids are the user's choice.
 
-    >>> general_but_networks("10.0.3.7 in 10.0.0.0/16")
-    '<address> in 10.0.0.0/16'
+    >>> general_but_networks("parameter/nt-20261231-a1b2c3/* from 10.0.0.0/16")
+    'parameter/<run>/* from 10.0.0.0/16'
     """
+    return re.sub(_RUN, "<run>", text)
+
+
+def by_patterns(text: str) -> str:
+    """Replace all that looks chosen, but for blocks of addresses. Release 0.7 has stored every policy in this form.
+
+    >>> by_patterns("key/<id of aws_kms_key.a> at 10.0.3.7 in 10.0.0.0/16")
+    'key/<id> at <address> in 10.0.0.0/16'
+    """
+    text = re.sub(r"\(hidden:\w+\)", HIDDEN, without_secret_suffixes(without_owners(text)))
+    text = re.sub(r"\b[a-z]+(-[a-z]+)?-[0-9a-f]{17}\b|(?<=/)[0-9a-f]{16,32}\b", "<id>", text)
     pieces = re.split(r"(\b\d{1,3}(?:\.\d{1,3}){3}/\d\d?\b)", text)
     pieces[::2] = map(general, pieces[::2])
     return "".join(pieces)
+
+
+def without_secret_suffixes(text: str) -> str:
+    """Replace the six characters that Secrets Manager appends to an ARN by the wildcard that policies use for them."""
+    return re.sub(r"(:secret:[\w/+=.@<>-]+)-[A-Za-z0-9]{6}(?![\w/+=.@<*?-])", r"\1-??????", text)
 
 
 def checksum(text: str, digits: int) -> str:

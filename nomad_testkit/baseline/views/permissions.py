@@ -1,7 +1,8 @@
 """What the role of some hosts may do.
 
 Two roles are compared by asking the evaluator of policies for everything that either one mentions. A wildcard is asked
-for as it is written, so only a pattern that is at least as wide allows it.
+for as it is written, so only a pattern that is at least as wide allows it. What no such request shows is a loss too,
+unless a rule of the new role covers it.
 """
 
 from __future__ import annotations
@@ -14,16 +15,21 @@ from typing import Any
 from nomad_testkit.baseline.record import Facts
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.delta import Delta, items_of
-from nomad_testkit.baseline.wording import in_words
+from nomad_testkit.baseline.views.rules import Doubt, Role, Rule, listed
+from nomad_testkit.baseline.wording import hidden, in_words
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate, is_about
-from nomad_testkit.redaction import HIDDEN, hide_known
+from nomad_testkit.redaction import hide_known
 
 Json = Mapping[str, Any]
 
 _POLICIES, _BOUNDARY = "statements", "boundary"
+_OF_AWS, _BOUNDARY_OF_AWS = "AWS's policy ", "AWS's boundary "
+"""Begin the keys of the policies that AWS manages. It changes them without a change of the team's."""
 _ALL_RESOURCES = re.compile(r"\*|arn:[^:]*:(s3:::|(?!s3:)[^:]*:[^:]*:[^:]*:([a-z-]+[/:])?)\*(/\*)?")
 _ON_DATA = re.compile(r"(?i)(s3|kms|secretsmanager|dynamodb|iam):(?!List|Describe)|sts:AssumeRole")
 """Actions that reach others' data or rights on every resource. Many other actions take no resource at all."""
+_WILDCARD = "a wildcard grant"
+_MOST_NAMED = 3
 
 
 def role_facts(iam: Any, profile_arn: str, general: General) -> Facts:
@@ -40,16 +46,27 @@ def role_facts(iam: Any, profile_arn: str, general: General) -> Facts:
     inline = iam.get_paginator("list_role_policies").paginate(RoleName=name).search("PolicyNames")
     documents = [iam.get_role_policy(RoleName=name, PolicyName=one)["PolicyDocument"] for one in inline]
     attached = iam.get_paginator("list_attached_role_policies").paginate(RoleName=name).search("AttachedPolicies")
-    documents += [_managed(iam, one["PolicyArn"]) for one in attached]
-    facts = {_POLICIES: statement_lines(documents, general)}
+    facts = {}
+    for arn in (one["PolicyArn"] for one in attached):
+        if name_at_aws := _name_at_aws(arn):
+            facts[_OF_AWS + name_at_aws] = statement_lines([_managed(iam, arn)], general)
+        else:
+            documents.append(_managed(iam, arn))
+    facts[_POLICIES] = statement_lines(documents, general)
     if boundary := role.get("PermissionsBoundary", {}).get("PermissionsBoundaryArn"):
-        facts[_BOUNDARY] = statement_lines([_managed(iam, boundary)], general)
+        key = _BOUNDARY_OF_AWS + _name_at_aws(boundary) if _name_at_aws(boundary) else _BOUNDARY
+        facts[key] = statement_lines([_managed(iam, boundary)], general)
     return facts
+
+
+def _name_at_aws(arn: str) -> str:
+    """Return the name of a policy that AWS manages; empty for one of the account."""
+    return arn.rpartition("/")[2] if ":iam::aws:policy/" in arn else ""
 
 
 def _trusts_ec2(document: Json) -> bool:
     """Conditions are taken as met: only AWS knows the context in which EC2 assumes a role."""
-    allowing = [{**one, "Condition": {}} for one in _listed(document.get("Statement")) if one["Effect"] == "Allow"]
+    allowing = [{**one, "Condition": {}} for one in listed(document.get("Statement")) if one["Effect"] == "Allow"]
     text, request = json.dumps({"Statement": allowing}), AccessRequest("sts:AssumeRole")
     return any(evaluate([text], request, f"ec2.amazonaws.{domain}") is Decision.ALLOWED for domain in ("com", "com.cn"))
 
@@ -68,30 +85,106 @@ def statement_lines(documents: Iterable[Json], general: General) -> list[str]:
         if isinstance(value, list):
             return sorted(cleaned(name, one) for one in value)
         if name.lower() in ("sts:externalid", "aws:referer", "aws:useragent"):
-            return HIDDEN
+            return hidden("", general(in_words(value)))
         # A policy variable has the same value for both roles, so it may stay a word.
         return hide_known(general(in_words(value))).replace("${", "{")
 
-    statements = [one for document in documents for one in _listed(document.get("Statement"))]
+    statements = [one for document in documents for one in listed(document.get("Statement"))]
     return sorted({json.dumps(cleaned("", one), sort_keys=True) for one in statements})
 
 
 def compare_roles(old: Facts, new: Facts) -> Iterator[Delta]:
-    """Yield each action with the resources on which it is no longer allowed, or newly."""
+    """Yield each action with the resources on which it is no longer allowed, or newly; and what AWS has changed."""
+    of_aws = {key: new[key] for key in old.keys() & new.keys() if key.startswith((_OF_AWS, _BOUNDARY_OF_AWS))}
+    for key, lines in sorted(of_aws.items()):
+        if lines != old[key]:
+            yield Delta(key, True, True, detail=_changed_by_aws({_POLICIES: old[key]}, {_POLICIES: lines}))
+    yield from _compare(merged_policies({**old, **of_aws}), merged_policies(new))
+
+
+def _changed_by_aws(old: Facts, new: Facts) -> str:
+    actions = [delta.key for delta in _compare(old, new)]
+    more = f" and {len(actions) - _MOST_NAMED} more" if len(actions) > _MOST_NAMED else ""
+    return f"AWS has changed {', '.join(actions[:_MOST_NAMED]) or 'its text'}{more}"
+
+
+def merged_policies(facts: Facts) -> Facts:
+    """Return the statements of all policies under one key, and those of the boundary under another."""
+    merged: dict[str, list[str]] = {}
+    for key, lines in facts.items():
+        part = _BOUNDARY if key.startswith((_BOUNDARY, _BOUNDARY_OF_AWS)) else _POLICIES
+        merged[part] = sorted({*merged.get(part, ()), *items_of(lines)})
+    return merged
+
+
+def _compare(old: Facts, new: Facts) -> list[Delta]:
     if old == new:
-        return
+        return []
+    deltas, lost, gained = _by_requests(old, new)
+    before, now = _role(old), _role(new)
+    for action, doubts in _by_action(before.not_proven_in(now), lost).items():
+        deltas[action] = _with_doubts(deltas.get(action), doubts, before, now)
+    for action, doubts in _by_action(now.not_proven_in(before), gained).items():
+        is_wide = any("*" in doubt.rule.action and doubt.denial is None for doubt in doubts)
+        if action not in deltas or (is_wide and not deltas[action].is_loss):
+            allowed = _rules_in_words(doubt.rule for doubt in doubts)
+            deltas[action] = Delta(doubts[0].action, None, allowed, is_wide, _WILDCARD if is_wide else "")
+    for rule in before.rules:
+        if rule.conditions and rule not in now.rules and not any(map(rule.is_about, [*lost, *gained])):
+            reworded = Delta(rule.action, True, True, detail="its conditions differ, and allow no less")
+            deltas.setdefault(rule.action.lower(), reworded)
+    return sorted(deltas.values(), key=lambda delta: delta.key)
+
+
+def _by_requests(old: Facts, new: Facts) -> tuple[dict[str, Delta], list[AccessRequest], list[AccessRequest]]:
+    """Return what requests show for each action in lower case, and the requests that are lost and gained."""
     lines = {line for facts in (old, new) for value in facts.values() for line in items_of(value)}
     statements = [json.loads(line) for line in sorted(lines)]
     actions = {action.lower(): action for one in statements for action in _mentioned(one, "Action")}
-    for action in sorted(actions.values()):
+    deltas, all_lost, all_gained = {}, [], []
+    for action in actions.values():
         requests = _requests(action, [one for one in statements if is_about(one, action)])
         before, now = ([one for one in requests if _allows(facts, one)] for facts in (old, new))
         lost, gained = [one for one in before if one not in now], [one for one in now if one not in before]
         on_everything = any(_ALL_RESOURCES.fullmatch(one.resource) and not one.context for one in gained)
         is_wide = bool(gained and "*" in action) or bool(on_everything and (before or _ON_DATA.match(action)))
         if lost or gained:
-            detail = "a wildcard grant" if is_wide else ""
-            yield Delta(action, _in_words(lost), _in_words(gained), bool(lost) or is_wide, detail)
+            detail = _WILDCARD if is_wide else ""
+            deltas[action.lower()] = Delta(action, _in_words(lost), _in_words(gained), bool(lost) or is_wide, detail)
+        all_lost += lost
+        all_gained += gained
+    return deltas, all_lost, all_gained
+
+
+def _role(facts: Facts) -> Role:
+    boundary = map(json.loads, items_of(facts[_BOUNDARY])) if _BOUNDARY in facts else None
+    return Role(map(json.loads, items_of(facts.get(_POLICIES))), boundary)
+
+
+def _by_action(doubts: Iterable[Doubt], shown: Sequence[AccessRequest]) -> dict[str, list[Doubt]]:
+    """Group the doubts that none of the `shown` requests explains."""
+    grouped: dict[str, list[Doubt]] = {}
+    for doubt in doubts:
+        if not any(map(doubt.is_about, shown)):
+            grouped.setdefault(doubt.action.lower(), []).append(doubt)
+    return grouped
+
+
+def _with_doubts(shown: Delta | None, doubts: Sequence[Doubt], old: Role, new: Role) -> Delta:
+    """Describe a loss by the old rules and by the new ones in their place, after what requests have `shown`."""
+    rules = [doubt.rule for doubt in doubts]
+    successors = [one for one in new.rules if one not in old.rules and any(map(one.overlaps, rules))]
+    was = [shown and shown.old, _rules_in_words(rules)]
+    now = [shown and shown.new, _rules_in_words(successors)]
+    return Delta(doubts[0].action, _joined(was), _joined(now), is_loss=True)
+
+
+def _rules_in_words(rules: Iterable[Rule]) -> str | None:
+    return _joined(f"{'allowed' if rule.allows else 'denied'} on {rule}" for rule in rules)
+
+
+def _joined(texts: Iterable[object]) -> str | None:
+    return "; ".join(dict.fromkeys(str(text) for text in texts if text)) or None
 
 
 def _requests(action: str, statements: Sequence[Json]) -> list[AccessRequest]:
@@ -107,7 +200,7 @@ def _contexts(statement: Json) -> Iterator[dict[str, list[str]]]:
     wanted, usual = [], {}
     for operator, keys in statement.get("Condition", {}).items():
         for key, values in keys.items():
-            for value in _listed(values):
+            for value in listed(values):
                 example = value.partition("/")[0] if "IpAddress" in operator else value
                 wanted.append((key, example))
                 if "Not" not in operator and (operator, value) != ("Null", "true"):
@@ -126,14 +219,8 @@ def _allows(role: Facts, request: AccessRequest) -> bool:
 
 def _mentioned(statement: Json, element: str) -> list[str]:
     if element in statement:
-        return _listed(statement[element])
-    return ["*", *_listed(statement.get(f"Not{element}"))]
-
-
-def _listed(value: Any) -> list[Any]:
-    if value is None:
-        return []
-    return value if isinstance(value, list) else [value]
+        return listed(statement[element])
+    return ["*", *listed(statement.get(f"Not{element}"))]
 
 
 def _in_words(requests: Sequence[AccessRequest]) -> str | None:

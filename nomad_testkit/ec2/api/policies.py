@@ -123,7 +123,7 @@ def _applies(statement: Mapping[str, Any], request: AccessRequest, principal: st
     elif not _covers(statement, request):
         return False
     return is_about(statement, request.action) and all(
-        _condition(operator, key, _list(values), request.context)
+        meets_condition(operator, key, _list(values), request.context)
         for operator, keys in statement.get("Condition", {}).items()
         for key, values in keys.items()
     )
@@ -153,7 +153,7 @@ def _concerns(statement: Mapping[str, Any], element: str, value: str, context: M
     patterns = _list(statement.get(f"Not{element}" if negated else element, []))
     # Actions are not case-sensitive.
     prepared = (pattern.lower() if context is None else _with_variables(pattern, context) for pattern in patterns)
-    return any(_like(pattern, value) for pattern in prepared) is not negated
+    return any(like(pattern, value) for pattern in prepared) is not negated
 
 
 def _with_variables(text: str, context: Mapping[str, Sequence[str]]) -> str:
@@ -174,7 +174,8 @@ def _pattern(pattern: str) -> re.Pattern[str]:
     return re.compile("".join({"*": ".*", "?": "."}.get(char) or re.escape(char) for char in pattern), re.DOTALL)
 
 
-def _like(pattern: str, value: str) -> bool:
+def like(pattern: str, value: str) -> bool:
+    """Return whether a value matches a pattern with the wildcards ``*`` and ``?``."""
     return _pattern(pattern).fullmatch(value) is not None
 
 
@@ -186,7 +187,8 @@ def _values(key: str, context: Mapping[str, Sequence[str]]) -> Sequence[str] | N
     return found
 
 
-def _condition(operator: str, key: str, wanted: list[Any], context: Mapping[str, Sequence[str]]) -> bool:
+def meets_condition(operator: str, key: str, wanted: list[Any], context: Mapping[str, Sequence[str]]) -> bool:
+    """Return whether the context of a request meets one condition; never if its operator is unknown."""
     qualifier, _, name = operator.rpartition(":")
     values = _values(key, context)
     expected = [_with_variables(_text(value), context) for value in wanted]
@@ -220,10 +222,11 @@ def _compared(compare: Callable[[str, str], bool], expected: str, value: str) ->
 def _arn_like(expected: str, value: str) -> bool:
     """Match two ARNs part by part, as `ArnLike` does."""
     parts = list(zip(expected.split(":", 5), value.split(":", 5), strict=False))
-    return len(parts) == 6 and all(_like(*part) for part in parts)
+    return len(parts) == 6 and all(like(*part) for part in parts)
 
 
-def _date(text: str) -> datetime:
+def parse_date(text: str) -> datetime:
+    """Parse the value of a condition on dates. Raise ValueError."""
     if re.fullmatch(r"\d+(\.\d+)?", text):
         return datetime.fromtimestamp(float(text), UTC)
     date = datetime.fromisoformat(text)
@@ -249,14 +252,14 @@ def _ordered(name: str, read: Callable[[str], Any]) -> dict[str, Callable[[str, 
 _OPERATORS: Mapping[str, Callable[[str, str], bool]] = {
     "StringEquals": lambda expected, value: expected == value,
     "StringEqualsIgnoreCase": lambda expected, value: expected.lower() == value.lower(),
-    "StringLike": _like,
+    "StringLike": like,
     "ArnEquals": _arn_like,
     "ArnLike": _arn_like,
     "Bool": lambda expected, value: expected.lower() == value.lower(),
     "BinaryEquals": lambda expected, value: expected == value,
     "IpAddress": lambda expected, value: ipaddress.ip_address(value) in ipaddress.ip_network(expected, strict=False),
     **_ordered("Numeric", float),
-    **_ordered("Date", _date),
+    **_ordered("Date", parse_date),
 }
 """https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_elements_condition_operators.html; an operator
 with Not is the opposite of the one without."""

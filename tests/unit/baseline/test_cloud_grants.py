@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import cache
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 from botocore.exceptions import ClientError
@@ -17,7 +17,8 @@ from nomad_testkit.baseline.record import CANNOT_RUN, CLOUD, SUITES, TIMERS, Gro
 from nomad_testkit.baseline.views.cloud import cloud_view
 from nomad_testkit.baseline.views.equipment import PUBLIC, compare_equipment
 from nomad_testkit.baseline.views.network import Firewalls, compare_ports
-from nomad_testkit.baseline.views.permissions import compare_roles, statement_lines
+from nomad_testkit.baseline.views.permissions import compare_roles, role_facts, statement_lines
+from nomad_testkit.baseline.wording import general_but_networks
 from nomad_testkit.cluster.missing_rules import Party
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 
@@ -92,6 +93,101 @@ OURS = {"StringEquals": {"aws:SourceVpc": "ours"}}
 def test_roles(old: Any, new: Any, found: Any) -> None:
     before, now = ({"statements": statement_lines([{"Statement": one}], str)} for one in (old, new))
     assert {one.key: one.is_loss for one in compare_roles(before, now)} == found
+
+
+def only_if(operator: str, *values: str, **more: Any) -> Any:
+    return grant(GET, Condition={operator: {"aws:Key": list(values)}}, **more)
+
+
+def role(*statements: Any, **more: Any) -> Any:
+    parts = {"statements": statements, **more}
+    return {key: statement_lines([{"Statement": list(some)}], general_but_networks) for key, some in parts.items()}
+
+
+def deny(resource: str, action: str = GET, **more: Any) -> Any:
+    return grant(action, resource, Effect="Deny", **more)
+
+
+KEY = "arn:aws:kms:us-east-1:123456789012:key/{}-1111-1111-1111-111111111111"
+NEW_YEAR = "20{}-01-01T00:00:00Z"
+WIDE_AND_NARROW = {
+    "a block of addresses": ([only_if("IpAddress", "10.0.0.0/8")], [only_if("IpAddress", "10.0.0.0/24")]),
+    "an IPv6 block": ([only_if("IpAddress", "::/0")], [only_if("IpAddress", "::/1")]),
+    "an excluded block": ([only_if("NotIpAddress", "10.0.0.0/24")], [only_if("NotIpAddress", "10.0.0.0/8")]),
+    "IfExists": ([grant(GET)], [only_if("StringEqualsIfExists", "eu-west-1")]),
+    "ForAllValues": ([grant(GET)], [only_if("ForAllValues:StringEquals", "a")]),
+    "an end date": ([only_if("DateLessThan", NEW_YEAR.format(31))], [only_if("DateLessThan", NEW_YEAR.format(30))]),
+    "a grant until a date": ([only_if("DateLessThan", NEW_YEAR.format(30))], []),
+    "a grant below a number": ([only_if("NumericLessThan", "10")], []),
+    "a minimum": ([only_if("NumericGreaterThan", "1.1")], [only_if("NumericGreaterThan", "1.2")]),
+    "the case": ([only_if("StringEqualsIgnoreCase", "web")], [only_if("StringEquals", "web")]),
+    "a wildcard in a value": ([only_if("StringLike", "web-*")], [only_if("StringEquals", "web-*")]),
+    "one character": ([grant(GET)], [grant(GET, "arn:aws:s3:::a/?")]),
+    "a denial that overlaps": ([grant(GET)], [grant(GET), deny("*/secret")]),
+    "a denied pattern of actions": ([grant("s3:Get*")], [grant("s3:Get*"), deny("*", "s3:*Object")]),
+    "a denial beyond a number": ([grant(GET)], [grant(GET), only_if("NumericGreaterThan", "5", Effect="Deny")]),
+    "an unknown operator": ([only_if("StringSoundsLike", "a")], []),
+    "a masked address": ([grant(GET)], [only_if("NotIpAddress", "<address>")]),
+}
+
+
+@pytest.mark.parametrize(("wide", "narrow"), WIDE_AND_NARROW.values(), ids=WIDE_AND_NARROW)
+def test_a_narrower_role_is_a_loss_and_a_wider_one_is_listed(wide: Any, narrow: Any) -> None:
+    assert any(one.is_loss for one in compare_roles(role(*wide), role(*narrow)))
+    assert {one.is_loss for one in compare_roles(role(*narrow), role(*wide))} == {False}
+    assert any(one.is_loss for one in compare_roles(role(grant("*", "*"), boundary=wide), role(*narrow)))
+    assert any(one.is_loss for one in compare_roles(role(*wide), role(grant("*", "*"), boundary=narrow)))
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (grant("kms:Decrypt", KEY.format("1" * 8)), grant("kms:Decrypt", KEY.format("2" * 8))),
+        (only_if("IpAddress", "192.0.2.1"), only_if("IpAddress", "192.0.2.2")),
+        (only_if("StringLike", "a*"), only_if("StringNotLike", "*b")),
+        (only_if("StringSoundsLike", "a"), only_if("StringSoundsLike", "b")),
+        tuple(grant(GET, Condition={"StringEquals": {"sts:ExternalId": word}}) for word in ("swordfish", "marlin")),
+    ],
+)
+def test_a_swapped_value_is_a_loss(old: Any, new: Any) -> None:
+    (delta,) = compare_roles(role(old), role(new))
+    assert (delta.is_loss, "swordfish" in str(delta)) == (True, False)
+
+
+def test_a_narrower_condition_is_shown_beside_the_old_one() -> None:
+    (delta,) = compare_roles(*(role(*one) for one in WIDE_AND_NARROW["a block of addresses"]))
+    assert delta[:3] == (GET, *(f"allowed on arn:aws:s3:::a/* if aws:Key IpAddress 10.0.0.0/{n}" for n in (8, 24)))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_listed"),
+    [
+        (role(only_if("NumericLessThan", "1", "2")), role(*(only_if("NumericLessThan", n) for n in "12")), False),
+        (role(grant(GET)), role(grant(GET), deny("arn:aws:s3:::b/*"), deny("*", PUT)), False),
+        (role(grant(GET)), role(grant(GET), boundary=[grant("s3:*", "*")]), False),
+        (role(grant([GET, PUT]), boundary=[grant(GET)]), role(grant(GET)), False),
+        (role(grant([GET, PUT]), deny("*", PUT)), role(grant(GET)), False),
+        (role(only_if("StringEquals", "a")), role(only_if("StringLike", "a")), True),
+    ],
+)
+def test_the_same_permissions_in_other_statements_are_no_loss(old: Any, new: Any, is_listed: bool) -> None:
+    assert [one.is_loss for one in compare_roles(old, new)] == ([False] if is_listed else [])
+
+
+def test_a_change_by_aws_is_listed_and_detaching_its_policy_is_a_loss() -> None:
+    def attached(arn: str, *actions: str) -> Any:
+        iam, trust = MagicMock(), {"Effect": "Allow", "Action": "*", "Principal": {"Service": "ec2.amazonaws.com"}}
+        iam.get_role.return_value = {"Role": {"AssumeRolePolicyDocument": {"Statement": trust}}}
+        iam.get_paginator().paginate().search.side_effect = [[], [{"PolicyArn": arn}]]
+        iam.get_policy_version.return_value = {"PolicyVersion": {"Document": {"Statement": grant(list(actions))}}}
+        return role_facts(iam, "instance-profile/web", str)
+
+    of_aws, own = "arn:aws:iam::aws:policy/service-role/Agent", "arn:aws:iam::123456789012:policy/Agent"
+    (delta,) = compare_roles(attached(of_aws, GET, PUT), attached(of_aws, GET, "ssm:*"))
+    assert (delta.key, delta.is_loss, delta.detail) == ("AWS's policy Agent", False, f"AWS has changed {PUT}, ssm:*")
+    assert not list(compare_roles(attached(of_aws, GET), attached(own, GET)))
+    for old, new in ((of_aws, own), (own, own), (of_aws, f"{of_aws}V2")):
+        assert [one.key for one in compare_roles(attached(old, GET, PUT), attached(new, GET)) if one.is_loss] == [PUT]
 
 
 @pytest.mark.parametrize(
