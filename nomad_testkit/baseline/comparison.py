@@ -9,6 +9,7 @@ from nomad_testkit.baseline.difference import PROBLEMS, Difference
 from nomad_testkit.baseline.losses import is_loss, is_same, is_set
 from nomad_testkit.baseline.record import (
     AT_TIMES,
+    CLOUD,
     CONFIG,
     FINDINGS,
     LIMITS,
@@ -32,6 +33,7 @@ from nomad_testkit.baseline.record import (
 from nomad_testkit.baseline.renaming import renamed_units, with_group_names, with_units, without_log_text
 from nomad_testkit.baseline.sources.agents import VERSION, respelled
 from nomad_testkit.baseline.sources.findings import is_new, known_as, rule_of
+from nomad_testkit.baseline.views.alignment import aligned
 from nomad_testkit.baseline.views.comparison import compare_view
 
 
@@ -93,7 +95,8 @@ def compare_views(old: Record, new: Record) -> Comparison:
             not_compared.append(f"{view}: the baseline is of an earlier release, which did not record that")
             continue
         partners = _partners(earlier, groups)
-        differences += compare_view(view, earlier, groups, partners)
+        before, now = aligned(old, new, partners) if view == CLOUD else (earlier, groups)
+        differences += compare_view(view, before, now, partners)
         for name, partner in partners.items():
             unseen = {**earlier[partner].unseen, **groups[name].unseen}
             not_compared += [f"{section} on {name}: {why}" for section, why in unseen.items()]

@@ -12,6 +12,7 @@ from nomad_testkit.baseline.record import (
     ERRORS,
     FINDINGS,
     REACH,
+    ROLE,
     SUITES,
     THE_AMI,
     WARNINGS,
@@ -21,7 +22,7 @@ from nomad_testkit.baseline.record import (
 from nomad_testkit.baseline.sources.findings import finding_value, rule_of
 from nomad_testkit.baseline.sources.host import INHERITED
 from nomad_testkit.baseline.units import with_unit
-from nomad_testkit.baseline.wording import in_words
+from nomad_testkit.baseline.wording import by_patterns, in_words
 from nomad_testkit.errors import Cause, CheckFailed
 from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import FACT, FAILED, FINDING, LOSS_REMEDY, PASSED, Result
@@ -88,6 +89,8 @@ class Difference:
                 value += f" {self.change}"
         elif self.section == "hosts" and self.new is None:  # the cluster no longer knows its place
             value = f"{self.group} {value}"
+        elif self.section == ROLE:
+            value = self._change_of_a_role()
         elif str(self.old).endswith(INHERITED):  # it depends on the machine
             value = f"is {in_words(self.new)}"
         return Result(
@@ -102,10 +105,21 @@ class Difference:
             differences=(asdict(self),),
         )
 
+    def _change_of_a_role(self) -> str:
+        """Leave out what acceptances of release 0.7 do not have, unless nothing else differs."""
+        old, new = (by_patterns(in_words(value)) for value in (self.old, self.new))
+        return self.change if old == new else self._change(_each_once(old), _each_once(new))
+
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types."""
         described = {"group": self.group, "section": self.section, "key": self.key, "old": self.old, "new": self.new}
         return {**described, "id": self.result().id, "hosts": list(self.hosts), "detail": self.detail}
+
+
+def _each_once(allowed: str) -> str:
+    """Drop the repeated resources in a text such as ``allowed on key/<id>, key/<id>``."""
+    verb, separator, resources = allowed.partition(" on ")
+    return verb + separator + ", ".join(dict.fromkeys(resources.split(", ")))
 
 
 def _without_same(old: str, new: str) -> str:

@@ -45,6 +45,10 @@ SUCCEEDS, RUNS_ON, CANNOT_RUN = "succeeding", "still running", "unable to run"
 """How the facts of TIMERS begin, but for other failures."""
 CLOUD, FILES, CONFIGURATION = "what the cloud grants", "the team's files", "the configuration"
 """The views of a record. The last has one group, of the same name."""
+ROLE = "role"
+"""The section of CLOUD with what a group's hosts may do."""
+_CLOUD_BY_OWNERS = f"{CLOUD}, by resource"
+"""The stored name of CLOUD since its values have owners. Release 0.7 would report each as a loss, and skips this."""
 THE_AMI = "the AMI"
 """Begins the group of a difference between two AMIs."""
 _LARGEST = 16 << 20
@@ -119,10 +123,14 @@ class Record:
     """The tests, jobs and checks that its night has judged."""
     views: Mapping[str, Mapping[str, Group]] = field(default_factory=dict)
     """The groups of each view; release 0.6 recorded none."""
+    names_owners: bool = True
+    """Whether CLOUD names each chosen value after its resource. Release 0.7 recognized such values by patterns."""
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, in an order that keeps the changes of its file small."""
         groups, views = _described(self.groups), {name: _described(view) for name, view in sorted(self.views.items())}
+        if CLOUD in views and self.names_owners:
+            views[_CLOUD_BY_OWNERS] = views.pop(CLOUD)
         results: dict[str, dict[str, str]] = {}
         for one in sorted(self.results, key=lambda one: (one.kind, one.subject)):
             results.setdefault(one.kind, {})[one.subject] = one.outcome
@@ -133,6 +141,9 @@ class Record:
         """Read the result of `describe`. Raise KeyError, TypeError, ValueError or AttributeError."""
         groups = _groups(facts["groups"])
         views = {name: _groups(view) for name, view in facts.get("views", {}).items()}
+        names_owners = CLOUD not in views
+        if _CLOUD_BY_OWNERS in views:
+            views[CLOUD] = views.pop(_CLOUD_BY_OWNERS)
         if not groups:
             raise ValueError("it has no group of hosts")
         results = tuple(
@@ -140,7 +151,8 @@ class Record:
             for kind, outcomes in facts.get("results", {}).items()
             for subject, outcome in outcomes.items()
         )
-        return cls(groups, str(facts.get("target", "")), str(facts.get("example", "")), results=results, views=views)
+        target, example = str(facts.get("target", "")), str(facts.get("example", ""))
+        return cls(groups, target, example, results=results, views=views, names_owners=names_owners)
 
 
 def _described(groups: Mapping[str, Group]) -> dict[str, Any]:

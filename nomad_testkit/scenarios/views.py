@@ -82,7 +82,7 @@ def _files_of(hosts: Sequence[Host], deployment: Rendered | None) -> Group:
 
     def of_one(host: Host) -> Group:
         own = general_for(host)
-        return files_of(_run(host, script()), lambda text: own(deployment.general(text) if deployment else text))
+        return files_of(_run(host, script()), lambda text: own(deployment.anonymous(text) if deployment else text))
 
     with ThreadPoolExecutor(thread_name_prefix="nomad-testkit-files") as pool:
         groups = list(pool.map(of_one, hosts))

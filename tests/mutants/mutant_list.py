@@ -263,7 +263,9 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("require_allowed", '("permissions boundary", principal.boundary)', '("permissions boundary", None)'),
         ("Authorizer._assume", "if not any(caller in trust for caller in callers):", "if False:"),
     ],
-    ("ec2/api/policies.py", "ec2_policies"): [("_condition", "return optional or negated", "return True or negated")],
+    ("ec2/api/policies.py", "ec2_policies"): [
+        ("meets_condition", "return optional or negated", "return True or negated")
+    ],
     ("ec2/api/signatures.py", "ec2_signatures"): [
         ("RequestSignature.verify", 'if unsigned or "host"', 'if "host"'),
         ("RequestSignature.verify", "key.expiration <= now", "False"),
@@ -369,8 +371,26 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_denied", "reversed(entries)", "entries"),
     ],
     ("baseline/views/permissions.py", "cloud_grants"): [
-        ("compare_roles", "bool(lost) or is_wide", "bool(lost)"),
+        ("_by_requests", "bool(lost) or is_wide", "bool(lost)"),
         ("_requests", "in _contexts(statement)", "in ()"),
+        ("compare_roles", "{**old, **of_aws}", "old"),
+        ("_name_at_aws", '":iam::aws:policy/" in arn', "arn"),
+    ],
+    ("baseline/views/rules.py", "cloud_grants"): [
+        ("Role.not_proven_in", " and _is_covered(both, other._limits)", ""),
+        ("Role.not_proven_in", "for one in denials if", "for one in () if"),
+    ],
+    ("baseline/views/conditions.py", "cloud_grants"): [
+        ("implies", "not all(map(_is_understood, [*given, wanted]))", "False"),
+        ("_around", "(-0.001, 0.001)", "()"),
+    ],
+    ("baseline/views/alignment.py", "rendered"): [
+        ("_after_moves", "if count <= added[type_]", "if False"),
+        ("_after_moves", "if count <= added[type_]", "if True"),
+        ("aligned", "_with_names_of(now[name], before[partner])", "before[partner]"),
+    ],
+    ("provision/terraform/rendered/generated.py", "rendered"): [
+        ("Generated.general", "self._literals_and_values", "()"),
     ],
     ("baseline/views/comparison.py", "cloud_grants"): [("_of_group", "None, True, why", "None, False, why")],
     ("baseline/views/file_losses.py", "own_files"): [("_successor", "not _IN_PATH.fullmatch(path)", "True")],

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from nomad_testkit.baseline.record import Facts, Group
+from nomad_testkit.baseline.record import ROLE, Facts, Group
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.balancers import Fronts, fronts_of
 from nomad_testkit.baseline.views.equipment import instance_facts, scaling_facts, volume_facts
@@ -21,7 +21,7 @@ from nomad_testkit.targets.base import Target, find_instances, group_of
 
 Json = Mapping[str, Any]
 
-INGRESS, EGRESS, ROLE, BALANCERS = "ingress", "egress", "role", "balancers"
+INGRESS, EGRESS, BALANCERS = "ingress", "egress", "balancers"
 _NETWORK = (INGRESS, EGRESS, f"{INGRESS} of {BALANCERS}", f"{EGRESS} of {BALANCERS}")
 
 
@@ -86,7 +86,7 @@ class _Reader:
             parties[f" of {BALANCERS}"] = Party(BALANCERS, hosts[name].address, tuple(fronts.security_groups))
         groups = security_groups(ec2, parties.values())
         lists = {one: _prefix_list(ec2, one) for one in _prefix_lists_in(groups.values())}
-        walls = Firewalls(groups, network_acls(ec2, parties.values()), lists, hosts, self._passing)
+        walls = Firewalls(groups, network_acls(ec2, parties.values()), lists, hosts, self._passing, self._general)
         return {
             way + whose: walls.facts(party, is_inbound=way == INGRESS)
             for whose, party in parties.items()

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import CONFIGURATION, FILES, OBSERVATION, Group, kind_of
-from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS, ROLE
+from nomad_testkit.baseline.record import CONFIGURATION, FILES, OBSERVATION, ROLE, Group, kind_of
+from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS
 from nomad_testkit.baseline.views.delta import Delta, unequal
 from nomad_testkit.baseline.views.equipment import compare_equipment
 from nomad_testkit.baseline.views.file_losses import compare_files

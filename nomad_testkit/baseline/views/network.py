@@ -5,11 +5,12 @@ The facts are the open ports for each peer. Blocks of addresses work as in a rou
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
 from typing import Any
 
+from nomad_testkit.baseline.owners import IPV6, PRIVATE, OwnedBlock
 from nomad_testkit.baseline.record import Facts
 from nomad_testkit.baseline.views.delta import Delta, items_of
 from nomad_testkit.baseline.views.ports import Ports
@@ -42,6 +43,8 @@ class Firewalls:
     """A host of each group."""
     passing: Collection[str]
     """The blocks that belong to this one deployment, such as a host's address."""
+    general: Callable[[str], str] = str
+    """Names a block that the cloud has chosen."""
 
     def facts(self, own: Party, *, is_inbound: bool) -> Facts:
         """Return the ports that are open in one direction."""
@@ -59,7 +62,7 @@ class Firewalls:
         for rule in [*rules, *(rule for rule, _ in entries)]:
             if rule.cidr and rule.cidr not in self.passing:
                 block = ip_network(rule.cidr, strict=False)
-                ports[str(block)] = _for_block(rules, block) - _denied(entries, block)
+                ports[self.general(str(block))] = _for_block(rules, block) - _denied(entries, block)
         return {peer: some.texts() for peer, some in ports.items()}
 
     def _rules(self, own: Party, is_inbound: bool) -> list[Rule]:
@@ -149,10 +152,22 @@ def _peers(old: Facts, new: Facts) -> Iterator[str]:
 
 
 def _open_for(facts: Facts, peer: str) -> Ports:
+    if chosen := OwnedBlock.parse(peer):
+        return _open_for_chosen(facts, chosen)
     if (block := _block(peer)) is None:
         return Ports.parse(items_of(facts.get(peer, facts.get(_NEIGHBOURS))))
     wider = {other.prefixlen: key for key in facts if (other := _block(key)) and _is_within(block, other)}
     return Ports.parse(items_of(facts[wider[max(wider)]])) if wider else Ports()
+
+
+def _open_for_chosen(facts: Facts, block: OwnedBlock) -> Ports:
+    """Its addresses are unknown, so only the blocks of its own network apply, and those of every host like it."""
+    blocks = {key: other.part for key in facts if (other := OwnedBlock.parse(key)) and other.name == block.name}
+    if wider := {other.prefixlen: key for key, other in blocks.items() if _is_within(block.part, other)}:
+        return Ports.parse(items_of(facts[wider[max(wider)]]))
+    if PRIVATE in block.name:
+        return _open_for(facts, _NEIGHBOURS)
+    return _open_for(facts, "::/0" if IPV6 in block.name else "0.0.0.0/0")
 
 
 def _block(peer: str) -> Block | None:

@@ -25,6 +25,7 @@ from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
+from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.copy.refused import inherit_refused, without_refused
 from nomad_testkit.provision.terraform.deploy import destroy_terraform, guarded_copy, made_by_terraform, running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -119,6 +120,19 @@ def homes(run: Run) -> list[Path]:
     """List the directories of a run that may have a workspace of these, in the order of their applies."""
     home = run.folder / HOME
     return [home, *(home / key for key in _order(home))]
+
+
+def states_below(run: Run, target: Target) -> list[tuple[State, Module]]:
+    """Return the state and the modules of each of a run's lower roots, and of its set-up. Raise TerraformError."""
+    if not uses_setup(run):
+        return []
+    found = []
+    with _locked(target):  # another run may have taken them over
+        places = [home for one in (run, *_sharing(run)) for home in homes(one)]
+        for workspace in filter(None, map(Workspace.load, places)):
+            with running_again(workspace, run.run_id, target, {}) as runner:
+                found.append((workspace.state(runner), Module.read(workspace.directory, installed=True)))
+    return found
 
 
 def _order(home: Path) -> list[str]:

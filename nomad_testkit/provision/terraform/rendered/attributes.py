@@ -21,7 +21,7 @@ _CONTENT = re.compile(r"user_data.*|.*content.*|value|.*_value|.*body|.*text|dat
 """Attributes that take any text, and so any secret."""
 _DEFAULT = re.compile(r"[A-Za-z_-]{1,24}\d?")
 """What a provider's default looks like; other texts that the configuration does not set are computed."""
-_PLACEHOLDERS = "id run host zone address time random this true false null"
+_PLACEHOLDERS = "id name network run host zone address time random this true false null"
 _ENCODED = re.compile(r"[A-Za-z0-9+/]{40,}={0,2}")
 _MOST_BYTES = 1 << 20
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 from nomad_testkit.baseline.record import Facts, Value
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.resources import NULL, OUTPUTS, RESOURCE, VERSIONS
 from nomad_testkit.files.git import is_likely_secret
+from nomad_testkit.hcl import var_files
 from nomad_testkit.hcl.syntax import read_text, unquoted
+from nomad_testkit.provision.terraform.account.setup import states_below
 from nomad_testkit.provision.terraform.config.interface import published_modules
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.copy.home_keys import PUBLIC_KEY
@@ -20,6 +24,7 @@ from nomad_testkit.provision.terraform.rendered.attributes import Attributes
 from nomad_testkit.provision.terraform.rendered.generated import Generated
 from nomad_testkit.provision.terraform.state import Resource
 from nomad_testkit.provision.terraform.stored import project_top
+from nomad_testkit.provision.terraform.variables.tfvars import tfvars_files
 from nomad_testkit.provision.terraform.versions import versions_in
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.redaction import HIDDEN, hide_known
@@ -36,6 +41,8 @@ class Rendered:
 
     sections: Mapping[str, Facts]
     general: General
+    """Names the generated parts of a text after their resources."""
+    anonymous: General
     """Takes the generated parts out of a name."""
     secrets: Mapping[str, str] = field(repr=False)
     """What each known secret is, by its value."""
@@ -51,15 +58,14 @@ def rendered(run: Run, target: Target) -> Rendered | None:
         state = workspace.state(runner)
         outputs = _outputs_of_modules(workspace, modules, runner)
     own = [str(workspace.directory), *(block for block in target.inbound_cidrs if block.endswith("/32"))]
-    for resource in state.resources:
-        own += [f"{resource.values[name]}/32" for name in ("private_ip", "public_ip") if resource.values.get(name)]
     if (key := workspace.folder / PUBLIC_KEY).exists():
         own.append(key.read_text().strip())
     source = _source(workspace, modules)
-    generated = Generated(state, modules, source, own)
+    values = "\n".join(map(var_files.read_text, [*tfvars_files(workspace.directory), *workspace.users_var_files()]))
+    generated = Generated(state, modules, source, own, values=values, below=states_below(run, target))
     attributes = Attributes(generated, source)
     sections = {
-        f"{RESOURCE} {hide_known(generated.general(one.address))}": attributes.of(_with_user_data(one, target))
+        f"{RESOURCE} {hide_known(generated.anonymous(one.address))}": attributes.of(_with_user_data(one, target))
         for one in state.resources
     }
     for name, value in state.outputs.items():
@@ -70,7 +76,7 @@ def rendered(run: Run, target: Target) -> Rendered | None:
             outputs[block.labels[0]] = NULL
     sections |= {OUTPUTS: outputs, VERSIONS: versions_in(workspace.directory)}
     secrets = dict.fromkeys(workspace.secrets, "a sensitive variable") | generated.secrets
-    return Rendered(sections, generated.general, secrets)
+    return Rendered(sections, generated.general, generated.anonymous, secrets)
 
 
 def _with_user_data(resource: Resource, target: Target) -> Resource:
@@ -95,7 +101,7 @@ def _source(workspace: Workspace, modules: Module) -> str:
     """Return the text of the modules, and of the scripts and templates in their directories."""
     texts: list[str] = []
     for folder in {module.folder for module in modules.walk()}:
-        texts += map(read_text, source_files(folder))
+        texts += map(read_text, source_files(_as_written(folder, workspace)))
     written = {workspace.directory / path for path in workspace.files_written()}
     code = "".join(texts)
     for file in workspace.folder.glob("source/**/*"):
@@ -103,6 +109,13 @@ def _source(workspace: Workspace, modules: Module) -> str:
         if is_template and file.is_file() and file.stat().st_size <= _LARGEST_TEMPLATE:
             texts.append(file.read_text(errors="replace"))
     return "\n".join(texts)
+
+
+def _as_written(folder: Path, workspace: Workspace) -> Path:
+    """Return the user's own directory of a module, if there is one: the copy has ids of this one deployment."""
+    path = os.path.relpath(folder.resolve(), workspace.directory.resolve())
+    own = workspace.origin.resolve() / path
+    return own if own.is_dir() and not path.startswith(".terraform") else folder
 
 
 def _outputs_of_modules(workspace: Workspace, modules: Module, runner: Runner) -> dict[str, Value]:

@@ -11,7 +11,13 @@ from typing import Any
 import pytest
 from configurations import write
 
+from nomad_testkit.baseline.comparison import compare_views
+from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Group, Record
+from nomad_testkit.baseline.views.network import Firewalls
+from nomad_testkit.baseline.views.permissions import statement_lines
 from nomad_testkit.baseline.views.resources import compare_resources
+from nomad_testkit.baseline.wording import by_patterns
+from nomad_testkit.cluster.missing_rules import Party
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.rendered.attributes import Attributes
 from nomad_testkit.provision.terraform.rendered.generated import Generated
@@ -71,6 +77,104 @@ def test_a_chosen_name_stays_and_a_sensitive_value_does_not(tmp_path: Path) -> N
 
 def test_secrets_are_masked(tmp_path: Path) -> None:
     assert not re.search("tac-yhs|swordfish|opensesame|x7Kq2mP9", str(deployment(tmp_path, "shy-cat")))
+
+
+GRANTED = """
+resource "aws_route53_zone" "ZONE" { name = "a.example" }
+resource "aws_kms_key" "a" {}
+resource "aws_kms_key" "b" {}
+resource "aws_s3_bucket" "a" { bucket_prefix = "uploads" }
+resource "aws_eip" "a" {}
+resource "aws_eip" "b" {}
+resource "aws_vpc" "VPC" { assign_generated_ipv6_cidr_block = true }
+"""
+SPELLED = "key/{}-0000-0000-0000-000000000000"
+
+
+def granted(folder: Path, night: int, resources: Any = (), peers: Any = (), names: Any = "a") -> Record:
+    """Return the record of a night whose role and rules have these, with the night's values in place of `{zone}`."""
+    values = {
+        "zone": f"hostedzone/Z{'ABCDEFGHIJKLMNOPQRST'[night:]}",
+        "key_a": f"key/{night:08}-aaaa-aaaa-aaaa-aaaaaaaaaaaa",
+        "key_b": f"key/{night:08}-bbbb-bbbb-bbbb-bbbbbbbbbbbb",
+        "bucket": f"uploads{night:026}",
+        "eip_a": f"198.51.{night}.1",
+        "eip_b": f"198.51.{night}.11",
+        "vpc": f"2600:1f18:{night}:a",
+    }
+    state = (
+        Resource("", "aws_route53_zone", names, None, {"id": values["zone"].partition("/")[2], "name": "a.example"}),
+        *(Resource("", "aws_kms_key", one, None, {"arn": f"arn:aws:kms:::{values[f'key_{one}']}"}) for one in "ab"),
+        Resource("", "aws_s3_bucket", "a", None, {"bucket": values["bucket"], "bucket_prefix": "uploads"}),
+        *(Resource("", "aws_eip", one, None, {"public_ip": values[f"eip_{one}"]}) for one in "ab"),
+        Resource("", "aws_vpc", names, None, {"ipv6_cidr_block": f"{values['vpc']}00::/56"}),
+    )
+    main = GRANTED.replace("ZONE", names).replace("VPC", names)
+    root, tfvars = Module.read(write(folder / str(night), main=main)), " ".join([*resources, *peers])
+    general = Generated(State(state), root, main, values=tfvars).general if night else by_patterns
+    statement = {"Effect": "Allow", "Action": "a:Use", "Resource": [one.format_map(values) for one in resources]}
+    rule = {"IpProtocol": "tcp", "FromPort": 1, "ToPort": 1}
+    rule["IpRanges"] = [{"CidrIp": one.format_map(values)} for one in peers]
+    host = Party("web", "172.31.0.5", ("sg-1",), "subnet-1")
+    walls = Firewalls({"sg-1": {"IpPermissions": [rule]}}, {}, {}, {}, (), general)
+    sections: Any = {"role": {"statements": statement_lines([{"Statement": statement}], general)}}
+    sections["ingress"] = walls.facts(host, is_inbound=True)
+    configuration = Group({f"resource {one.address}": {} for one in state})
+    views = {CLOUD: {"web": Group(sections)}, CONFIGURATION: {CONFIGURATION: configuration}}
+    # Night 0 is one of release 0.7.
+    return Record.from_description(Record({"web": Group({})}, views=views, names_owners=bool(night)).describe())
+
+
+ALL_CHOSEN = {
+    "resources": ["{zone}", "{key_a}", "{bucket}/*", SPELLED.format("1" * 8)],
+    "peers": ["{eip_a}/32", "{vpc}00::/56", "{vpc}01::/64"],
+}
+
+
+@pytest.mark.parametrize("first_night", [0, 1], ids=["after 0.7", "later"])
+@pytest.mark.parametrize(
+    ("old", "new", "lost"),
+    [
+        (ALL_CHOSEN, ALL_CHOSEN, ""),
+        (ALL_CHOSEN, {**ALL_CHOSEN, "names": "moved"}, ""),
+        ({"resources": ["{bucket}/*"]}, {"resources": ["uploads*"]}, ""),
+        ({"peers": ["{vpc}01::/64", "{eip_a}/32"]}, {"peers": ["::/0", "0.0.0.0/0"]}, "0.0.0.0/0 ::/0"),
+        ({"resources": ["{zone}", "{key_a}"]}, {"resources": ["{key_a}"]}, "a:Use"),
+        ({"resources": ["{zone}", "{bucket}/*"]}, {"resources": ["{zone}"]}, "a:Use"),
+        ({"peers": ["{eip_a}/32", "10.0.0.0/8"]}, {"peers": ["{eip_a}/32"]}, "10.0.0.0/8"),
+    ],
+)
+def test_chosen_values_are_no_loss(tmp_path: Path, first_night: int, old: Any, new: Any, lost: str) -> None:
+    losses = compare_views(granted(tmp_path, first_night, **old), granted(tmp_path, 2, **new)).losses
+    assert " ".join(one.key.removeprefix("access from ") for one in losses) == lost
+
+
+@pytest.mark.parametrize(
+    ("kind", "old", "new", "lost"),
+    [
+        ("resources", "{key_a}", "{key_b}", "key/<id of aws_kms_key.a>"),
+        ("resources", SPELLED.format("1" * 8), SPELLED.format("2" * 8), "key/11111111-"),
+        ("peers", "{eip_a}/32", "{eip_b}/32", "access from <address of aws_eip.a>/32 is gone"),
+        ("peers", "{vpc}00::/56", "{vpc}01::/64", "access from <IPv6 network of aws_vpc.a>/56 is gone"),
+        ("peers", "{vpc}01::/64", "{vpc}02::/64", "<IPv6 network of aws_vpc.a>+0:0:0:1::/64 is gone"),
+        ("peers", "{vpc}01::/64", "{vpc}00::/56", None),
+    ],
+)
+def test_a_value_of_another_resource_is_a_loss(tmp_path: Path, kind: str, old: Any, new: Any, lost: Any) -> None:
+    losses = compare_views(granted(tmp_path, 1, **{kind: [old]}), granted(tmp_path, 2, **{kind: [new]})).losses
+    assert [lost in str(one) for one in losses] == ([True] if lost else []), losses
+
+
+def test_a_value_of_a_resource_that_is_gone_keeps_its_name(tmp_path: Path) -> None:
+    old, new = granted(tmp_path, 1, ["{zone}", "{key_a}"]), granted(tmp_path, 2, ["{key_a}"], names="other")
+    (loss,) = compare_views(old, new).losses
+    assert loss.old == "allowed on hostedzone/<name of aws_route53_zone.a>"
+
+
+def test_a_loss_has_the_value_that_release_0_7_has_stored(tmp_path: Path) -> None:
+    old = granted(tmp_path, 1, ["{key_a}", "{key_b}", "{bucket}/*"])
+    (loss,) = compare_views(old, granted(tmp_path, 2)).losses
+    assert loss.result().values == ("is gone, was allowed on key/<id>, uploads<time>/*",)
 
 
 @pytest.mark.parametrize(
