@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from nomad_testkit.baseline.owners import NAME
 from nomad_testkit.baseline.record import (
     CONFIGURATION,
     ERRORS,
@@ -107,7 +108,7 @@ class Difference:
 
     def _change_of_a_role(self) -> str:
         """Leave out what acceptances of release 0.7 do not have, unless nothing else differs."""
-        old, new = (by_patterns(in_words(value)) for value in (self.old, self.new))
+        old, new = (by_patterns(in_words(value)).replace(f"<{NAME}>", "<id>") for value in (self.old, self.new))
         return self.change if old == new else self._change(_each_once(old), _each_once(new))
 
     def describe(self) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from nomad_testkit.baseline.record import CLOUD, Record
 from nomad_testkit.deployment.teardown import destroy
 from nomad_testkit.ec2.aws_services import SERVICES
 from nomad_testkit.provision.base import Request
-from nomad_testkit.provision.terraform.changes.second_plan import plan
+from nomad_testkit.provision.terraform.changes.second_plan import changes_in
 from nomad_testkit.provision.terraform.deploy import running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.process import Runner
@@ -57,7 +57,7 @@ def require_only_reads(workspace: Workspace, runner: Runner) -> None:
     """The check reads its data source in every plan, and the ephemeral resource is opened."""
     document = saved_plan(workspace, runner, workspace.folder / "second", Deadline.after(600)) or {}
     assert ["read"] in [one["change"]["actions"] for one in document["resource_changes"]]
-    assert plan(workspace, runner, Deadline.after(600)) == []
+    assert list(map(str, changes_in(document, str))) == []
     assert not plan_reaches_hosts(document)
 
 
@@ -72,5 +72,9 @@ def test_every_service_is_deployed_twice_without_a_difference(nomad_settings: Se
     assert SERVICES.keys() - WITHOUT_RESOURCES <= used, "add the new service to the configuration"
     (host,) = new.views[CLOUD].values()
     assert "<IPv6 network of aws_vpc.a>+0:0:0:1::/64" in host.sections["ingress"]
-    for text in ("hostedzone/<name of aws_route53_zone.a>", "key/<id of aws_kms_key.a[0]>", "key/11111111-2222-"):
+    for text in (
+        "hostedzone/<name of aws_route53_zone.a>",
+        "123456789012:key/<id of aws_kms_key.a[0]>",
+        "key/11111111-2222-",
+    ):
         assert text in str(host.sections["role"])

@@ -145,7 +145,9 @@ class Vpcs(Ec2Part):
     def create_nat_gateway(self, subnet_id: str, allocation_id: str, *args: Any, **kwargs: Any) -> Any:
         if allocation_id:
             self.address_by_allocation([allocation_id])  # which must exist
-        return super().create_nat_gateway(subnet_id, allocation_id, *args, **kwargs)
+        gateway = super().create_nat_gateway(subnet_id, allocation_id, *args, **kwargs)
+        gateway.availability_mode = "zonal"  # without it, version 6 of Terraform's provider reads no address
+        return gateway
 
     def delete_nat_gateway(self, nat_gateway_id: str) -> Any:
         gateway = self.nat_gateways.get(nat_gateway_id)

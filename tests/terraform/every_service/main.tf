@@ -156,7 +156,7 @@ resource "aws_elasticache_cluster" "a" {
 resource "aws_glue_catalog_database" "a" { name = "logs" }
 resource "aws_athena_workgroup" "a" { name = "logs" }
 # One of moto's other services.
-resource "aws_cognito_user_pool" "a" { name = "operators" }
+resource "aws_appconfig_application" "a" { name = "operators" }
 
 locals {
   trust = jsonencode({
@@ -173,13 +173,12 @@ locals {
     aws_sns_topic.a.arn, aws_sqs_queue.a.arn, aws_sns_topic_subscription.a.arn, aws_dynamodb_table.a.arn,
     aws_efs_file_system.a.arn, aws_efs_access_point.a.arn, aws_ecr_repository.a.arn, aws_lambda_function.a.arn,
     aws_elasticache_cluster.a.arn, aws_glue_catalog_database.a.arn, aws_athena_workgroup.a.arn,
-    aws_cognito_user_pool.a.arn,
+    aws_appconfig_application.a.arn,
   ])
   others = concat(aws_route53_zone.a.name_servers, [
     aws_iam_user.a.unique_id, aws_iam_role.other.unique_id, aws_iam_access_key.a.id, aws_vpc_endpoint.a.id,
     aws_vpc.a.default_security_group_id, aws_lb.a.dns_name, aws_efs_file_system.a.dns_name, aws_sqs_queue.a.url,
-    aws_elasticache_cluster.a.cache_nodes[0].address, aws_cognito_user_pool.a.endpoint, aws_eip.a.public_dns,
-    aws_network_interface.a.mac_address,
+    aws_eip.a.public_dns,
   ])
   ipv4 = formatlist("%s/32", [aws_eip.a.public_ip, aws_network_interface.a.private_ip, aws_efs_mount_target.a.ip_address])
   ipv6 = [aws_vpc.a.ipv6_cidr_block, aws_subnet.a[1].ipv6_cidr_block]

@@ -111,7 +111,7 @@ def test_what_is_in_use_cannot_be_deleted_and_the_rest_leaves_nothing(lab: Lab) 
     lab.ec2.attach_internet_gateway(InternetGatewayId=gateway, VpcId=vpc)
     address = lab.ec2.allocate_address(Domain="vpc")["AllocationId"]
     nat = lab.ec2.create_nat_gateway(SubnetId=subnet, AllocationId=address)["NatGateway"]
-    assert nat["NatGatewayAddresses"][0]["PrivateIp"] == "10.0.0.4"
+    assert (nat["NatGatewayAddresses"][0]["PrivateIp"], nat["AvailabilityMode"]) == ("10.0.0.4", "zonal")
     refused("DependencyViolation", lab.ec2.delete_subnet, SubnetId=subnet)
     lab.ec2.delete_nat_gateway(NatGatewayId=nat["NatGatewayId"])
     lab.ec2.release_address(AllocationId=address)

@@ -19,7 +19,7 @@ PART = re.compile(
     | (?P<id> \b[0-9a-f]{{8}}(-[0-9a-f]{{4}}){{3}}-[0-9a-f]{{12}}\b | (?<=/)[0-9a-f]{{16,32}}\b
         | \b[a-z]+(-[a-z]+)?-[0-9a-f]{{17}}\b | \b(i|ami|vpc|subnet|sg|vol|eni|lt|fs)-[0-9a-f]{{8,17}}\b )
     | (?P<address> \b\d{{1,3}}(\.\d{{1,3}}){{3}}\b | \b[0-9a-f]{{4}}(:[0-9a-f]{{0,4}}){{2,7}} )
-    | (?P<name> ((?!{_SUFFIX})[A-Za-z0-9])+ )
+    | (?P<name> ns-\d+\.awsdns-\d+\.[a-z.]*[a-z] | ((?!{_SUFFIX})[A-Za-z0-9])+ )
     """
 )
 """Splits a value into the parts that a policy, a rule or a script may use alone. The groups are their kinds."""
@@ -27,7 +27,8 @@ _OWN = ("id", "arn", "name", "bucket")
 """The attributes that describe the resource itself. The others may repeat what another resource has."""
 _ADDRESSES = re.compile(r"(\w+_)?(ip|ips|ip_address|ipv6_addresses)")
 _NETWORKS = ("cidr_block", "ipv6_cidr_block", "cidr")
-_SHORTEST_NAME, _SHORTEST_WITHOUT_DIGITS = 8, 16
+_ACCOUNT = re.compile(r"\d{12}")
+_SHORTEST_ID, _SHORTEST_NAME, _SHORTEST_WITHOUT_DIGITS = 6, 8, 16
 
 
 class Chosen:
@@ -44,7 +45,7 @@ class Chosen:
             for kind, part in _parts(text, given):
                 if kind != NAME:
                     self._names.setdefault(part, owned(kind, owner))
-                elif len(part) >= _SHORTEST_NAME and re.search(r"\d|[A-Z].*[A-Z]", part):
+                elif _ends_id(part, computed) or _looks_chosen(part):
                     start = kept if part.startswith(kept) else ""
                     self._names.setdefault(part, start + owned(kind, owner))
 
@@ -60,6 +61,10 @@ class Chosen:
                     names = [part for kind, part in _parts(text, given) if kind == NAME and _looks_chosen(part)]
                     for part in names:
                         self._names.setdefault(part, owned(NAME, owner))
+
+    def has(self, part: str) -> bool:
+        """Return whether the cloud has chosen a part."""
+        return part in self._names
 
     def name_of(self, part: re.Match[str]) -> str | None:
         """Return the name of a match of PART; None if the cloud has not chosen it."""
@@ -85,8 +90,15 @@ def parts_in(text: str) -> set[str]:
 
 def _parts(text: str, given: Collection[str]) -> Iterator[tuple[str, str]]:
     for found in PART.finditer(text):
-        if found[0] not in given and found.lastgroup != ADDRESS:
+        if found[0] not in given and found.lastgroup != ADDRESS and not _ACCOUNT.fullmatch(found[0]):
             yield str(found.lastgroup), found[0]
+
+
+def _ends_id(word: str, computed: Mapping[str, Any]) -> bool:
+    """Some services choose ids that are short, or have only letters."""
+    id_ = str(computed.get("id"))
+    is_in_arn = id_ != computed.get("arn") and id_ in str(computed.get("arn"))
+    return is_in_arn and id_.endswith(word) and len(word) >= _SHORTEST_ID
 
 
 def _looks_chosen(word: str) -> bool:

@@ -70,9 +70,7 @@ class Generated:
             if resource.type.startswith(_GENERATORS):
                 self._add_random(resource, computed)
             elif resource.type.startswith("aws_") and resource.type not in _OF_EVERY_ACCOUNT:
-                region_and_account = str(resource.values.get("arn")).split(":")[3:5]
-                given = parts_in(" ".join([*strings_in(inputs), *region_and_account]))
-                of_the_cloud.append((resource, computed, given))
+                of_the_cloud.append((resource, computed, parts_in(" ".join(strings_in(inputs)))))
         for resource, computed, given in of_the_cloud:
             prefix = resource.values.get("name_prefix") or resource.values.get("bucket_prefix") or ""
             self._chosen.add_own(owner_of(resource), computed, given, prefix)
@@ -80,7 +78,8 @@ class Generated:
             self._chosen.add_rest(owner_of(resource), computed, given)
 
     def _is_unique(self, value: str) -> bool:
-        return value not in self._random and len(value) >= LEAST and bool(re.search(r"\d|^arn:", value))
+        looks_unique = bool(re.search(r"\d|^arn:", value)) or self._chosen.has(value)
+        return value not in self._random and len(value) >= LEAST and looks_unique
 
     def _add_random(self, resource: Resource, computed: Mapping[str, Any]) -> None:
         for name, value in computed.items():

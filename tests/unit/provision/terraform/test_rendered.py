@@ -165,6 +165,22 @@ def test_a_value_of_another_resource_is_a_loss(tmp_path: Path, kind: str, old: A
     assert [lost in str(one) for one in losses] == ([True] if lost else []), losses
 
 
+@pytest.mark.parametrize(
+    ("values", "text", "named"),
+    [
+        ({"owner_id": "123456789012"}, "arn:aws:iam::123456789012:root", None),
+        ({"arn": "arn:aws:a:::autoScalingGroupName/a", "class": "STANDARD"}, "autoScalingGroupName/STANDARD", None),
+        ({"vpc_id": "vpc-0123456789abcdef0"}, "vpc-0123456789abcdef0", "<id>"),
+        ({"id": "abcdefg", "arn": "arn:aws:a:::apis/abcdefg"}, "apis/abcdefg/*", "apis/<name of aws_a.b>/*"),
+        ({"resource_id": "db-ABCDEFGHIJKLMNOPQRST"}, "db-ABCDEFGHIJKLMNOPQRST/web", "db-<name of aws_a.b>/web"),
+        ({"name_servers": ["ns-1.awsdns-2.co.uk"]}, "ns-1.awsdns-2.co.uk.", "<name of aws_a.b>."),
+    ],
+)
+def test_only_chosen_parts_get_a_name(tmp_path: Path, values: Any, text: str, named: str | None) -> None:
+    root = Module.read(write(tmp_path, main='resource "aws_a" "b" {}'))
+    assert Generated(State((Resource("", "aws_a", "b", None, values),)), root, "").general(text) == (named or text)
+
+
 def test_a_value_of_a_resource_that_is_gone_keeps_its_name(tmp_path: Path) -> None:
     old, new = granted(tmp_path, 1, ["{zone}", "{key_a}"]), granted(tmp_path, 2, ["{key_a}"], names="other")
     (loss,) = compare_views(old, new).losses
