@@ -8,17 +8,14 @@ from pathlib import Path
 import pytest
 
 from nomad_testkit.baseline.comparison import compare_views
-from nomad_testkit.baseline.host_news import plan_reaches_hosts
 from nomad_testkit.baseline.record import CLOUD, Record
 from nomad_testkit.deployment.teardown import destroy
 from nomad_testkit.ec2.aws_services import SERVICES
 from nomad_testkit.provision.base import Request
-from nomad_testkit.provision.terraform.changes.second_plan import changes_in
 from nomad_testkit.provision.terraform.deploy import running_again
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.provisioner import ENDS_WITH_ITS_CLOUD, Terraform
-from nomad_testkit.provision.terraform.workspace import Workspace, saved_plan
+from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.views import views_without_hosts
 from nomad_testkit.settings import Settings
@@ -46,19 +43,9 @@ def deployed(settings: Settings, *, is_second: bool) -> tuple[Record, list[str]]
             workspace = Workspace.load(run.folder)
             assert workspace is not None
             with running_again(workspace, run.run_id, target, {}) as runner:
-                if is_second:
-                    require_only_reads(workspace, runner)
                 return record, [str(one.values.get("arn")) for one in workspace.state(runner).resources]
         finally:
             destroy(run, target=target, progress=log.info)
-
-
-def require_only_reads(workspace: Workspace, runner: Runner) -> None:
-    """The check reads its data source in every plan, and the ephemeral resource is opened."""
-    document = saved_plan(workspace, runner, workspace.folder / "second", Deadline.after(600)) or {}
-    assert ["read"] in [one["change"]["actions"] for one in document["resource_changes"]]
-    assert list(map(str, changes_in(document, str))) == []
-    assert not plan_reaches_hosts(document)
 
 
 @pytest.mark.extensive

@@ -4,6 +4,7 @@ test_terraform_cluster.py has what happens when it is interrupted or its process
 """
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -13,6 +14,7 @@ from uuid import uuid4
 import pytest
 from configurations import OUTPUTS, applying, write
 
+from nomad_testkit.baseline.host_news import plan_reaches_hosts
 from nomad_testkit.errors import ExampleError, TeardownError, TerraformError
 from nomad_testkit.provision.terraform.changes.second_plan import plan
 from nomad_testkit.provision.terraform.config.configuration import Configuration
@@ -298,6 +300,7 @@ output "size" { value = var.size }
 
 CHECKED = """
 resource "terraform_data" "first" {}
+ephemeral "random_password" "token" { length = 8 }
 check "other" {
   data "terraform_remote_state" "other" {
     backend = "local"
@@ -313,9 +316,12 @@ check "other" {
 
 def test_a_plan_that_only_reads_is_empty_and_one_that_moves_is_not(tool: Tool, tmp_path: Path) -> None:
     other = json.dumps({"version": 4, "outputs": {}, "resources": []})
-    one = applying(tool, write(tmp_path / "mine", main=CHECKED, **{"other.json": other}), tmp_path / "run")
+    folder = write(tmp_path / "mine", main=CHECKED, **{"other.json": other})
+    one = applying(tool, folder, tmp_path / "run", environ={"TF_CLI_CONFIG_FILE": os.environ["TF_CLI_CONFIG_FILE"]})
     one.apply()
-    assert saved_plan(one.workspace, one.runner, tmp_path / "plan", Deadline.after(60)), "the program sees a change"
+    document = saved_plan(one.workspace, one.runner, tmp_path / "plan", Deadline.after(60))
+    assert document, "the program sees a change"
+    assert not plan_reaches_hosts(document)
     assert plan(one.workspace, one.runner, Deadline.after(60)) == []
     moved = "moved {\n from = terraform_data.first\n to = terraform_data.second\n}"
     write(one.workspace.directory, main=CHECKED.replace('"first"', '"second"'), moved=moved)

@@ -218,12 +218,3 @@ resource "aws_instance" "server" {
   iam_instance_profile   = aws_iam_instance_profile.host.name
   vpc_security_group_ids = [aws_security_group.host.id]
 }
-
-check "account" {
-  data "aws_caller_identity" "this" {}
-  assert {
-    condition     = length(data.aws_caller_identity.this.account_id) == 12
-    error_message = "This is no account."
-  }
-}
-ephemeral "aws_secretsmanager_random_password" "a" {}
