@@ -91,10 +91,11 @@ jobs:
         if: always()
         timeout-minutes: 15
         run: PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --wait 4m
+      # A run refuses a second artifact of one name, and a release has two nights.
       - uses: actions/upload-artifact@v7
         if: always()
         with:
-          name: nomad-artifacts
+          name: nomad-artifacts-${{ github.job }}-${{ github.run_attempt }}
           path: nomad-artifacts
           if-no-files-found: ignore
           retention-days: 7

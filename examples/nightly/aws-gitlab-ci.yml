@@ -1,6 +1,13 @@
 # Jobs for .gitlab-ci.yml: the whole night in an AWS account, in the pipelines of a schedule, and a sweep in those of
 # another schedule, which sets the variable SWEEP to "only".
 .nomad-aws:
+  # It must be one of your pipeline's stages, or GitLab rejects the whole pipeline. Later stages wait for this job.
+  stage: test
+  # It waits for no other job, and takes only the choice of a runner from the rest of the pipeline.
+  needs: []
+  inherit:
+    default: [tags]
+    variables: false
   image: debian:12
   timeout: 175 minutes
   # One night at a time.

@@ -41,6 +41,6 @@ jobs:
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
-          name: nomad-staging
+          name: nomad-artifacts-${{ github.job }}-${{ github.run_attempt }}
           path: nomad-artifacts
           retention-days: 7

@@ -1,6 +1,12 @@
 # A job for .gitlab-ci.yml: in the pipelines of a schedule, the checks, the audit and the harmless tests on an existing
 # cluster. Nomad's and Consul's own variables, such as NOMAD_ADDR and NOMAD_TOKEN, are those of the project.
-staging:
+nomad-staging:
+  # It must be one of your pipeline's stages, or GitLab rejects the whole pipeline. Later stages wait for this job.
+  stage: test
+  # It waits for no other job, and takes only the choice of a runner from the pipeline's defaults.
+  needs: []
+  inherit:
+    default: [tags]
   image: python:3.11
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"

@@ -100,7 +100,7 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          found=$(gh run list --workflow nomad --event schedule --status success --limit 1 --json number --jq length)
+          found=$(gh run list --workflow nomad.yml --event schedule --status success --limit 1 --json number --jq length)
           if [ "$found" != 0 ]; then echo NIGHTLY_EXPECT_LAST_GOOD=true >> "$GITHUB_ENV"; fi
       - name: Prepare the machine
         run: |
@@ -130,10 +130,11 @@ jobs:
       - name: Let the next step read the report
         if: always()
         run: if [ -d nomad-artifacts ]; then sudo chown -R "$(id -u)" nomad-artifacts; fi
+      # A run refuses a second artifact of one name, and a release has two nights.
       - uses: actions/upload-artifact@v7
         if: always()
         with:
-          name: nomad-artifacts
+          name: nomad-artifacts-${{ github.job }}-${{ github.run_attempt }}
           path: nomad-artifacts
           if-no-files-found: ignore
           retention-days: 7

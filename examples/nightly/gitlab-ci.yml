@@ -3,6 +3,13 @@
 # Create a pipeline schedule for the nights. After the first green one, give the schedule the variable
 # NIGHTLY_EXPECT_LAST_GOOD = true: the verdict then warns if the cache was lost.
 nomad-embedded:
+  # It must be one of your pipeline's stages, or GitLab rejects the whole pipeline. Later stages wait for this job.
+  stage: test
+  # It waits for no other job, and takes neither their artifacts nor the pipeline's defaults and variables.
+  needs: []
+  inherit:
+    default: false
+    variables: false
   image: debian:12
   # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
   # `privileged = true`, write its tag instead.
@@ -83,6 +90,8 @@ nomad-embedded:
 # A push starts from the last night, and saves nothing. Other branches get a review in their merge requests.
 nomad-push:
   extends: nomad-embedded
+  # Otherwise it would keep a newer commit from cancelling your pipeline.
+  interruptible: true
   rules:
     - if: $CI_PIPELINE_SOURCE == "push" && $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
       # Add other files that your AMI or cluster is made of. Every scheduled night tests all of them.
@@ -108,6 +117,6 @@ nomad-push:
         - ".gitlab-ci.yml"
         - ".gitlab/nomad.yml"
   cache:
-    - key: nomad-testkit-$CI_DEFAULT_BRANCH
+    - key: nomad-testkit-$CI_COMMIT_REF_SLUG
       paths: [nomad-testkit.tar.zst]
       policy: pull

@@ -11,6 +11,8 @@ permissions: {}
 jobs:
   embedded:
     uses: ./.github/workflows/nomad.yml
+    # A called workflow has no secrets otherwise, such as those that you give your template or your checkout.
+    secrets: inherit
     permissions:
       contents: read
       actions: read
@@ -18,6 +20,7 @@ jobs:
   aws:
     needs: embedded
     uses: ./.github/workflows/nomad-aws.yml
+    secrets: inherit
     permissions:
       contents: read
       id-token: write

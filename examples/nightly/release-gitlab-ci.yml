@@ -5,6 +5,8 @@ include:
   - local: .gitlab/nomad-aws.yml # aws-gitlab-ci.yml
 
 nomad-aws:
+  # A job cannot need one of a later stage, and this stage is the last of every pipeline.
+  stage: .post
   needs:
     # Without its artifacts, which name the embedded AMI.
     - job: nomad-embedded
@@ -12,6 +14,7 @@ nomad-aws:
 
 nomad-promote:
   extends: .nomad-aws
+  stage: .post
   needs: [nomad-aws]
   timeout: 55 minutes
   resource_group: nomad-production

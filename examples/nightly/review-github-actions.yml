@@ -76,7 +76,7 @@ jobs:
       - uses: actions/upload-artifact@v7
         if: always()
         with:
-          name: nomad-artifacts
+          name: nomad-artifacts-${{ github.job }}-${{ github.run_attempt }}
           path: nomad-artifacts
           if-no-files-found: ignore
           retention-days: 7

@@ -4,6 +4,13 @@
 # With this job, a merge request gets its own pipeline, and "Pipelines must succeed" checks only that one. Your other
 # jobs need the rule below too, if they are to block a merge.
 nomad-review:
+  # It must be one of your pipeline's stages, or GitLab rejects the whole pipeline. Later stages wait for this job.
+  stage: test
+  # It waits for no other job, and takes neither their artifacts nor the pipeline's defaults and variables.
+  needs: []
+  inherit:
+    default: false
+    variables: false
   image: debian:12
   # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
   # `privileged = true`, write its tag instead.
@@ -13,10 +20,6 @@ nomad-review:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
   # A newer commit cancels the job.
   interruptible: true
-  # It takes no artifacts from other jobs, and no tokens from the pipeline's defaults.
-  needs: []
-  inherit:
-    default: false
   variables:
     # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
     TOOLS: ""

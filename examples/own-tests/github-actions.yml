@@ -39,6 +39,6 @@ jobs:
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
-          name: nomad-artifacts
+          name: nomad-artifacts-${{ github.job }}-${{ github.run_attempt }}
           path: nomad-artifacts
           if-no-files-found: ignore

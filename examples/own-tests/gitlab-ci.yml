@@ -1,5 +1,12 @@
 # .gitlab-ci.yml: your own tests on every push. They boot a whole cluster on the runner, which needs root.
 nomad:
+  # It must be one of your pipeline's stages, or GitLab rejects the whole pipeline. Later stages wait for this job.
+  stage: test
+  # It waits for no other job, and takes neither their artifacts nor the pipeline's defaults and variables.
+  needs: []
+  inherit:
+    default: false
+    variables: false
   image: debian:12
   # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
   # `privileged = true`, write its tag instead.
