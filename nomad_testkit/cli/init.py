@@ -15,9 +15,7 @@ from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.onboarding.own_requirement import own_requirement
-from nomad_testkit.onboarding.scaffolding import adopt, job_settings, scaffold
-from nomad_testkit.onboarding.workflows import CI, is_set_up
-from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
+from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, pytest_file, read_keys
 
 if TYPE_CHECKING:
     from nomad_testkit.onboarding.obstacles.review import Review
@@ -38,7 +36,7 @@ _INFRASTRUCTURE_KEYS = ("nomad_infrastructure", "nomad_example")
 )
 @click.option(
     "--ci",
-    type=click.Choice([*CI, "none"]),
+    type=click.Choice(["github", "gitlab", "none"]),
     default="github",
     show_default=True,
     help="The CI system to write a workflow for.",
@@ -56,12 +54,15 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
 
-    In both cases the job files in FOLDER become the setting nomad_jobs.
+    In both cases the job files in FOLDER become the setting nomad_jobs. The workflows go to the top of the git
+    repository, and fit its submodules, its files in Git LFS and its GitLab pipeline.
 
     If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
     from nomad_testkit.onboarding.repository.settings import RepositorySettings
+    from nomad_testkit.onboarding.scaffolding import adopt, scaffold
     from nomad_testkit.onboarding.source_settings import choose_sources
+    from nomad_testkit.onboarding.workflows import is_set_up
 
     source, root = click.get_current_context().get_parameter_source, folder.resolve()
     chosen = source("example") != click.core.ParameterSource.DEFAULT
@@ -79,12 +80,14 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         written, command = adopt(folder, found, None if keeps_its_ci else ci, configured)
     else:
         (found := RepositorySettings(root)).add_jobs()
-        written, command = scaffold(folder, example, ci, job_settings(folder, found)), "pytest"
-    names = [str(path.relative_to(folder)) for path in written]
+        written, command = scaffold(folder, example, ci, found), "pytest"
+    names = sorted(os.path.relpath(path.resolve(), root) for path in written)
     text = [f"created in {root}:", *(f"  {name}" for name in names)] if names else ["nothing was written"]
     requirement = own_requirement()
     facts: dict[str, object] = {"folder": str(root), "files": names, "requirement": requirement.line}
     review = _review(found) if is_nightly else None
+    if ci != "none":
+        _check_workflows(found, review)
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
         if found.example:
@@ -125,6 +128,24 @@ def _review(found: RepositorySettings) -> Review:
     review = review_night(found.root, say)
     found.notes += review.notes
     return review
+
+
+def _check_workflows(found: RepositorySettings, night: Review | None) -> None:
+    """Add what keeps the workflows from running to the obstacles of the `night`, or without one to the notes."""
+    from nomad_testkit.onboarding.ci.layout import Layout
+    from nomad_testkit.onboarding.ci.obstacles import check_workflows
+    from nomad_testkit.onboarding.obstacles.review import Review, safe
+
+    review = Review(found.root, IniFiles({}))
+    check_workflows(review, Layout.of(found.root))
+    found.notes += review.notes
+    if night:
+        night.obstacles += review.obstacles
+        night.is_complete &= review.is_complete
+        return
+    for one in review.obstacles:
+        remedies = [": ".join([remedy.action, *remedy.lines]) for remedy in one.remedies]
+        found.notes.append(safe("; ".join([one.what, *remedies])))
 
 
 def _shown(review: Review) -> list[str]:

@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.files.ownership import inherit_owner, user_folder
 from nomad_testkit.onboarding.own_requirement import own_requirement
-from nomad_testkit.onboarding.workflows import CI, NIGHTLY, missing_workflows
+from nomad_testkit.onboarding.repository.settings import RepositorySettings
+from nomad_testkit.onboarding.workflows import NIGHTLY, missing_workflows, own_tests_workflow
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
-
-if TYPE_CHECKING:
-    from nomad_testkit.onboarding.repository.settings import RepositorySettings
 
 _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
@@ -37,7 +33,7 @@ def adopt(
     return _write(folder, files) if files else [], NIGHTLY + options
 
 
-def job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
+def _job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
     """Return the ini file for a repository that has jobs but no cluster, unless it has settings already."""
     if not found.jobs:
         return {}
@@ -49,8 +45,11 @@ def job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
     return {folder / OWN_INI: found.text()}
 
 
-def scaffold(folder: Path, example: str, ci: str, more: Mapping[Path, str] | None = None) -> list[Path]:
-    """Write all files, with some `more`, or none, and list them. Raises UsageError if one exists."""
+def scaffold(folder: Path, example: str, ci: str, found: RepositorySettings | None = None) -> list[Path]:
+    """Write all files, with settings for the jobs that were `found`, or none, and list them.
+
+    Raises UsageError if one exists.
+    """
     from nomad_testkit.examples.example import Example
     from nomad_testkit.modules.bundle import examples_dir
 
@@ -63,10 +62,10 @@ def scaffold(folder: Path, example: str, ci: str, more: Mapping[Path, str] | Non
         conftest = conftest.replace(_SIZES, "num_consul_servers=1, num_nomad_servers=1, num_nomad_clients=2")
     test = "test_cluster.py" if "nomad" in roles.agents else "test_consul.py"
     files = {folder / "conftest.py": conftest, folder / "test_cluster.py": (own / test).read_text()}
+    found = found or RepositorySettings(folder)
     if ci != "none":
-        name, place = CI[ci]
-        files[folder / place] = (own / name).read_text()
-    return _write(folder, {**files, **(more or {})}, bundled[example])
+        files |= own_tests_workflow(folder, found, ci)
+    return _write(folder, files | _job_settings(folder, found), bundled[example])
 
 
 def _write(folder: Path, files: dict[Path, str], example: Path | None = None) -> list[Path]:
@@ -75,7 +74,8 @@ def _write(folder: Path, files: dict[Path, str], example: Path | None = None) ->
     if taken := [path for path in (*files, *([cluster] if example else [])) if os.path.lexists(path)]:
         raise UsageError(f"found {', '.join(map(str, taken))}, expected a folder without these; nothing was written")
     written: list[Path] = []
-    made = [place for place in (folder, *folder.parents) if not place.exists()]
+    places = {place.absolute() for path in (cluster, *files) for place in path.parents}
+    made = sorted((place for place in places if not place.exists()), reverse=True)
     try:
         user_folder(folder)
         if example:
@@ -87,7 +87,7 @@ def _write(folder: Path, files: dict[Path, str], example: Path | None = None) ->
         for path, text in files.items():
             user_folder(path.parent)
             written.append(path)
-            path.write_text(text)
+            path.write_text(text, encoding="utf-8")
             inherit_owner(path)
     except OSError as error:
         for path in written:

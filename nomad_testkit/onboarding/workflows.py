@@ -1,14 +1,21 @@
-"""The CI jobs that `init` adds to a repository: the night, and the review of pull or merge requests."""
+"""The CI jobs that `init` adds to a repository: the night and the review, or the job for a team's own tests."""
 
 from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.onboarding.ci.documents import read_document
+from nomad_testkit.onboarding.ci.existing import Existing
+from nomad_testkit.onboarding.ci.fitting import Fitting
+from nomad_testkit.onboarding.ci.gitlab_pipeline import LAST_STAGE, MAIN
+from nomad_testkit.onboarding.ci.layout import Layout
+from nomad_testkit.onboarding.obstacles.review import safe
 from nomad_testkit.settings.ini_files import IniFiles, refuse_foreign
 
 if TYPE_CHECKING:
@@ -16,24 +23,25 @@ if TYPE_CHECKING:
 
 CI = {
     "github": ("github-actions.yml", ".github/workflows/nomad.yml"),
-    "gitlab": ("gitlab-ci.yml", ".gitlab-ci.yml"),
+    "gitlab": ("gitlab-ci.yml", ".gitlab/nomad.yml"),
 }
 """Each workflow's file in the bundled folders own-tests and nightly, and its place in a repository."""
 NIGHTLY = "nomad-testkit nightly"
-_INCLUDED = ".gitlab/nomad.yml"
-"""The place of GitLab's job, if the usual one is taken."""
 _REVIEWS = {
     "github": ("review-github-actions.yml", ".github/workflows/nomad-review.yml"),
     "gitlab": ("review-gitlab-ci.yml", ".gitlab/nomad-review.yml"),
 }
 """A review has a separate file, so that it can be added beside a night's workflow that the user has edited."""
-_WORKFLOWS = {"github": (".github/workflows/*.y*ml",), "gitlab": (".gitlab-ci.yml", ".gitlab/**/*.y*ml")}
+_NIGHT_JOBS, _REVIEW_JOB, _TEST_JOB = ("nomad-embedded", "nomad-push"), "nomad-review", "nomad"
+_RESERVED = ("aws", "release", "review", "staging")
+"""These labels would give a night the file of another bundled workflow."""
+_MOST_NAMESAKES = 1000
 _TOOLS = re.compile(r"""(?m)^ +TOOLS: ["']?([\w./+ -]*)""")
 
 
 def is_set_up(folder: Path) -> bool:
     """Return whether a workflow or requirements.txt shows that the command has run here before."""
-    for name in (*(place for _, place in CI.values()), _INCLUDED, "requirements.txt"):
+    for name in (*(place for _, place in CI.values()), MAIN, "requirements.txt"):
         with suppress(OSError):
             if re.search("nomad[-_]testkit", (folder / name).read_text(errors="replace")):
                 return True
@@ -47,90 +55,189 @@ def missing_workflows(
 
     Without a `ci`, each system that runs nights already gets the review.
     """
-    if ci is None:
-        files: dict[Path, str] = {}
-        for system in CI:
-            if _running(folder, system, "nightly"):
-                files |= _added_review(folder, found, system, options)
+    layout, files = Layout.of(folder), {}
+    if not _can_be_named(layout, found):
+        return {}
+    for system in [ci] if ci else CI:
+        writer = _Writer(Existing(layout, system), found, options)
+        if ci or writer.has_misplaced_night():
+            files |= writer.night_and_review(is_configured=is_configured)
+        elif writer.existing.running(NIGHTLY):
+            files |= writer.added_review()
+    return {layout.top / name: text for name, text in files.items()}
+
+
+def own_tests_workflow(folder: Path, found: RepositorySettings, ci: str) -> dict[Path, str]:
+    """Return the workflow that runs pytest in a directory, and add notes on what is left to the user."""
+    layout = Layout.of(folder)
+    files = _Writer(Existing(layout, ci), found, "").own_tests() if _can_be_named(layout, found) else {}
+    return {layout.top / name: text for name, text in files.items()}
+
+
+def _can_be_named(layout: Layout, found: RepositorySettings) -> bool:
+    if layout.directory.isprintable() and "${{" not in layout.directory:
+        return True
+    found.notes.append(f"no workflow was written, since none can name the directory {layout.directory!r}; rename it")
+    return False
+
+
+class _Writer:
+    """Returns the files of one CI system by their paths in the repository, and adds notes."""
+
+    def __init__(self, existing: Existing, found: RepositorySettings, options: str) -> None:
+        self.existing, self._found, self._options = existing, found, options
+        self._layout, self._ci, self._notes = existing.layout, existing.ci, found.notes
+        (self._night, self._night_place), (self._review, self._review_place) = CI[self._ci], _REVIEWS[self._ci]
+
+    def has_misplaced_night(self) -> bool:
+        """Return whether the project's only night is in its subdirectory, where earlier releases wrote it."""
+        if not self._layout.directory or self.existing.running(NIGHTLY):
+            return False
+        return bool(Existing(Layout(self._layout.folder, self._layout.folder), self._ci).running(NIGHTLY))
+
+    def night_and_review(self, *, is_configured: bool) -> dict[str, str]:
+        """Return both, or only the review if the night is at its place already."""
+        if self._has_night(is_configured=is_configured):
+            return self.added_review()
+        if self.has_misplaced_night():
+            self._notes.append(
+                "CI reads only the top of the repository; move your edits there, and delete the old jobs"
+            )
+        tools = ""
+        if version := _terraform_version(self._found):
+            tools = f"terraform/{version}"
+            self._notes.append(f"the workflows install Terraform {version}, as on this machine; see TOOLS in them")
+        if self.existing.running("nomad-testkit review"):
+            fitting = self._free([self._night_place], _NIGHT_JOBS)
+            return self._placed(fitting, self._text(f"nightly/{self._night}", fitting, tools))
+
+        fitting = self._free([self._night_place, self._review_place], (*_NIGHT_JOBS, _REVIEW_JOB))
+        night, place = self._text(f"nightly/{self._night}", fitting, tools), fitting.named(self._review_place)
+        if self._ci == "gitlab":
+            night += f"\ninclude:\n  - local: {place}\n"
+        files = self._placed(fitting, night) | {place: self._text(f"nightly/{self._review}", fitting, tools)}
+        if self._ci == "gitlab" and self.existing.has(MAIN):
+            self._note_merge_check(place)
+            self._notes.append(
+                "a pipeline schedule starts the night, and also each of your jobs whose rules allow it; "
+                "check those before you create one"
+            )
         return files
 
-    name, place = CI[ci]
-    if ci == "gitlab" and _is_taken(folder / place):
-        _note_include(folder, found, _INCLUDED)
-        place = _INCLUDED
-    if is_configured and os.path.lexists(folder / place):
-        return _added_review(folder, found, ci, options)
+    def added_review(self) -> dict[str, str]:
+        """Return the review for a repository whose nights are set up, with their version of Terraform."""
+        nights, reviews = self.existing.running(NIGHTLY), self.existing.running("nomad-testkit review")
+        # The review reads the nights' cache, so it takes their label.
+        fitting = next((one for one in self._fittings() if one.named(self._night_place) in nights), None)
+        fitting = fitting or next(self._fittings())
+        place, files = fitting.named(self._review_place), {}
+        if not (reviews or self.existing.has(place)):
+            tools = _TOOLS.search("\n".join(nights.values()))
+            files[place] = self._text(f"nightly/{self._review}", fitting, tools[1].strip() if tools else "")
+            if (job := fitting.named(_REVIEW_JOB)) in self.existing.pipeline.keys:
+                free = self._free([], [_REVIEW_JOB]).named(_REVIEW_JOB)
+                files[place] = files[place].replace(f"\n{job}:\n", f"\n{free}:\n")
+            file = self._layout.shown(place)
+            self._notes += [
+                f"{file} has only TOOLS from your nights' job; check its runner, steps and options, and add no secrets",
+                "if your nights' job runs on pushes, limit those to the default branch, or a change is tested twice",
+            ]
+        if self._ci == "gitlab":
+            for name in (fitting.named(self._night_place), place):
+                others = [text for other, text in self.existing.texts.items() if other != name]
+                if name in (*files, *nights, *reviews) and not any(name in text for text in others):
+                    self._note_include(name)
+            if files:
+                self._note_merge_check(place)
+        return files
 
-    tools = ""
-    if version := _terraform_version(found):
-        tools = f"terraform/{version}"
-        found.notes.append(f"the workflows install Terraform {version}, as on this machine; see TOOLS in them")
-    night, review = _bundled(name, tools, options), _review(folder, ci, tools, options)
-    if review and ci == "gitlab":
-        night += f"\ninclude:\n  - local: {_REVIEWS[ci][1]}\n"
-        if place == _INCLUDED:
-            _note_merge_check(found)
-    return {folder / place: night, **review}
+    def own_tests(self) -> dict[str, str]:
+        """Return the workflow that runs pytest."""
+        fitting = self._free([self._night_place], [_TEST_JOB])
+        return self._placed(fitting, self._text(f"own-tests/{self._night}", fitting))
 
+    def _has_night(self, *, is_configured: bool) -> bool:
+        places = [MAIN, *(fitting.named(self._night_place) for fitting in self._fittings())]
+        if any(place in places for place in self.existing.running(NIGHTLY)):
+            return True
+        # The user may have moved the command into a script.
+        return is_configured and not self._layout.directory and self.existing.has(self._night_place)
 
-def _review(folder: Path, ci: str, tools: str, options: str) -> dict[Path, str]:
-    """Return the review's workflow, unless the repository has one."""
-    name, place = _REVIEWS[ci]
-    if os.path.lexists(folder / place) or _running(folder, ci, "review"):
-        return {}
-    return {folder / place: _bundled(name, tools, options)}
+    def _fittings(self) -> Iterator[Fitting]:
+        """Yield the choices of a label, the best first."""
+        stage = [LAST_STAGE, *self.existing.pipeline.stages][-1] if self.existing.has(MAIN) else "test"
+        label = "-".join(re.findall("[a-z0-9]+", self._layout.directory.lower()))[-40:].lstrip("-")
+        if self._layout.directory and (not label or label.partition("-")[0] in _RESERVED):
+            label = f"in-{label or 'directory'}"
+        yield Fitting(self._layout, label, stage)
+        for number in range(2, _MOST_NAMESAKES):
+            yield Fitting(self._layout, f"{label}-{number}".lstrip("-"), stage)
 
+    def _free(self, places: Sequence[str], jobs: Sequence[str]) -> Fitting:
+        """Return the first choice with which these files and jobs replace none of the repository's."""
+        # GitLab merges jobs of one name. Another project's file may not be included yet.
+        taken = {*self.existing.pipeline.keys}
+        if self._ci == "gitlab":
+            taken |= {job for name in self.existing.texts for job in read_document(self._layout.top / name) or ()}
+        return next(
+            fitting
+            for fitting in self._fittings()
+            if taken.isdisjoint(map(fitting.named, jobs))
+            and not any(map(self.existing.has, map(fitting.named, places)))
+        )
 
-def _added_review(folder: Path, found: RepositorySettings, ci: str, options: str) -> dict[Path, str]:
-    """Return the review's workflow for a repository whose nights are set up, with their version of Terraform."""
-    tools = _TOOLS.search("\n".join(_running(folder, ci, "nightly")))
-    review = _review(folder, ci, tools[1].strip() if tools else "", options)
-    place = _REVIEWS[ci][1]
-    if review:
-        found.notes += [
-            f"{place} has only TOOLS from your nights' job; check its runner, steps and options, and add no secrets",
-            "if your nights' job runs on pushes, limit those to the default branch, or a change is tested twice",
-        ]
-    if ci == "gitlab" and (review or os.path.lexists(folder / place)):
-        _note_include(folder, found, place)
-    if ci == "gitlab" and review:
-        _note_merge_check(found)
-    return review
+    def _text(self, name: str, fitting: Fitting, tools: str = "") -> str:
+        from nomad_testkit.modules.bundle import examples_dir
 
+        text = (examples_dir() / name).read_text().replace('TOOLS: ""', f'TOOLS: "{tools}"')
+        text = re.sub(r"(?m)nomad-testkit (nightly|review --.*)$", lambda command: command[0] + self._options, text)
+        return fitting.for_github(text) if self._ci == "github" else fitting.for_gitlab(text)
 
-def _note_include(folder: Path, found: RepositorySettings, place: str) -> None:
-    others = [text for file, text in _texts(folder, "gitlab").items() if file != folder / place]
-    if not any(place in text for text in others):
-        found.notes.append(f"add this to {CI['gitlab'][1]}: include: [{{local: {place}}}]")
+    def _placed(self, fitting: Fitting, text: str) -> dict[str, str]:
+        """Return the files for a new workflow. On GitLab, it becomes the pipeline if there is none."""
+        place = fitting.named(self._night_place)
+        if self._ci == "github":
+            return {place: text}
+        if not (self.existing.has(MAIN) or self._layout.directory):
+            return {MAIN: text}
+        text = text.replace(f"# {MAIN}: ", f"# {place}: ", 1)
+        if not self.existing.has(MAIN):
+            return {MAIN: f"include:\n  - local: {place}\n", place: text}
+        self._note_include(place)
+        self._note_pipeline(fitting)
+        return {place: text}
 
+    def _note_include(self, place: str) -> None:
+        if self.existing.pipeline.includes(place):
+            return
+        main = self._layout.shown(MAIN)
+        # A second key `include` would replace the first.
+        entries = (read_document(self._layout.top / MAIN) or {}).get("include")
+        if entries is None:
+            self._notes.append(f"add this to {main}: include: [{{local: {place}}}]")
+        elif isinstance(entries, list):
+            self._notes.append(f"add this entry to the list `include` in {main}: {{local: {place}}}")
+        else:
+            self._notes.append(f"make a list of `include` in {main}, and add this entry: {{local: {place}}}")
 
-def _note_merge_check(found: RepositorySettings) -> None:
-    found.notes.append(
-        'with the review, "Pipelines must succeed" checks only the jobs that run for merge requests; '
-        f"see the top of {_REVIEWS['gitlab'][1]}"
-    )
+    def _note_pipeline(self, fitting: Fitting) -> None:
+        pipeline = self.existing.pipeline
+        if pipeline.unread:
+            unread = safe(", ".join(pipeline.unread))
+            self._notes.append(f"not read, so check for jobs of the same names and for workflow:rules: {unread}")
+        if fitting.stage != LAST_STAGE:
+            why = "the last one, so that your jobs do not wait for them"
+            if not pipeline.knows_stages:
+                why = "which one of your jobs has; choose the last stage, unless later ones are to wait for them"
+            self._notes.append(safe(f"the new jobs are in the stage {fitting.stage}, {why}"))
+        if "variables" in pipeline.keys:
+            self._notes.append("the new jobs inherit none of your pipeline's variables; copy those that they need")
 
-
-def _bundled(name: str, tools: str, options: str) -> str:
-    from nomad_testkit.modules.bundle import examples_dir
-
-    workflow = (examples_dir() / "nightly" / name).read_text().replace('TOOLS: ""', f'TOOLS: "{tools}"')
-    return re.sub(r"(?m)nomad-testkit (nightly|review --.*)$", lambda command: command[0] + options, workflow)
-
-
-def _running(folder: Path, ci: str, command: str) -> list[str]:
-    """Return the text of each workflow that runs one of our commands."""
-    return [text for text in _texts(folder, ci).values() if f"nomad-testkit {command}" in text]
-
-
-def _texts(folder: Path, ci: str) -> dict[Path, str]:
-    """Return the readable workflows of a CI system, without their lines of comments."""
-    texts = {}
-    for file in sorted(file for glob in _WORKFLOWS[ci] for file in folder.glob(glob)):
-        with suppress(OSError):
-            if file.is_file():
-                texts[file] = re.sub(r"(?m)^ *#.*", "", file.read_text(errors="replace"))
-    return texts
+    def _note_merge_check(self, place: str) -> None:
+        self._notes.append(
+            'with the review, "Pipelines must succeed" checks only the jobs that run for merge requests; '
+            f"see the top of {self._layout.shown(place)}"
+        )
 
 
 def _terraform_version(found: RepositorySettings) -> str:
@@ -146,11 +253,3 @@ def _terraform_version(found: RepositorySettings) -> str:
             if tool and tool.product == "Terraform":
                 return tool.version
     return ""
-
-
-def _is_taken(workflow: Path) -> bool:
-    """Return whether a workflow exists and runs something else."""
-    try:
-        return workflow.is_file() and NIGHTLY not in workflow.read_text(errors="replace")
-    except OSError as error:
-        raise TestkitError(f"{error.filename} cannot be read: {error.strerror}; nothing was written") from error

@@ -1,0 +1,42 @@
+"""Read the YAML files of a CI system."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from nomad_testkit.onboarding.repository.files import text_of
+
+
+@dataclass(frozen=True, slots=True)
+class Reference:
+    """GitLab's ``!reference [job, key]``."""
+
+    keys: tuple[str, ...]
+
+
+class _Loader(yaml.SafeLoader):
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        """Let an anchor be defined again, as YAML and GitLab do."""
+        if not self.check_event(yaml.AliasEvent):  # type: ignore[no-untyped-call]
+            self.anchors.pop(self.peek_event().anchor, None)  # type: ignore[no-untyped-call]
+        return super().compose_node(parent, index)
+
+
+def _reference(loader: yaml.SafeLoader, node: Any) -> Reference:
+    return Reference(tuple(map(str, loader.construct_sequence(node))))
+
+
+_Loader.add_constructor("!reference", _reference)
+
+
+def read_document(file: Path) -> dict[Any, Any] | None:
+    """Return a file's mapping, after GitLab's header if it has one; None if the file has none, or cannot be read."""
+    try:
+        documents = [one for one in yaml.load_all(text_of(file), _Loader) if one is not None] or [{}]
+    except (OSError, ValueError, RecursionError, yaml.YAMLError):
+        return None
+    return documents[-1] if isinstance(documents[-1], dict) and file.is_file() else None
