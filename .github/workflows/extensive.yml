@@ -38,6 +38,7 @@ jobs:
           - operations
           - report
           - rollout
+          - runners
           - soak
           - terraform
           - topologies

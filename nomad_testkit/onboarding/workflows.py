@@ -55,9 +55,10 @@ def missing_workflows(
 
     Without a `ci`, each system that runs nights already gets the review.
     """
-    layout, files = Layout.of(folder), {}
+    layout = Layout.of(folder)
     if not _can_be_named(layout, found):
         return {}
+    files: dict[str, str] = {}
     for system in [ci] if ci else CI:
         writer = _Writer(Existing(layout, system), found, options)
         if ci or writer.has_misplaced_night():
@@ -75,9 +76,10 @@ def own_tests_workflow(folder: Path, found: RepositorySettings, ci: str) -> dict
 
 
 def _can_be_named(layout: Layout, found: RepositorySettings) -> bool:
-    if layout.directory.isprintable() and "${{" not in layout.directory:
+    """GitHub would evaluate an expression, and PATH cannot have a directory with a colon."""
+    if layout.directory.isprintable() and not re.search(r"\$\{\{|:", layout.directory):
         return True
-    found.notes.append(f"no workflow was written, since none can name the directory {layout.directory!r}; rename it")
+    found.notes.append(f"no workflow was written, since none can run in the directory {layout.directory!r}; rename it")
     return False
 
 

@@ -65,7 +65,7 @@ def edit(runner: Runner, name: str, old: str, new: str) -> None:
 
 
 def night(runner: Runner, *, is_green: bool) -> Any:
-    assert runner.night("github") == is_green, runner.output
+    assert runner.night() == is_green, runner.output
     assert "there is nothing to destroy" in runner.output
     verdict = json.loads((runner.checkout / "nomad-artifacts/night.json").read_text())
     assert verdict["releasable"] == is_green
@@ -127,7 +127,7 @@ def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
 
 def review(runner: Runner, *, is_green: bool) -> Any:
     commit_all(runner.repository, then_branch="change")
-    assert runner.night("github", "pull_request") == is_green, runner.output
+    assert runner.night("pull_request") == is_green, runner.output
     assert "there is nothing to destroy" in runner.output
     assert "reusing the results of origin/main" in runner.output
     return json.loads((runner.checkout / "nomad-artifacts/night.json").read_text())

@@ -36,8 +36,7 @@ def runner_in(folder: Path, servers: int) -> Iterator[Runner]:
     repository = folder / "repository"
     shutil.copytree(default_template(), repository / "our image")
     shutil.copytree(Example.load("nomad-consul-colocated-cluster").folder, repository / "our $cluster")
-    for ci in ("github", "gitlab"):
-        assert call("init", str(repository), "--ci", ci).exit_code == 0
+    assert call("init", str(repository)).exit_code == 0
     with (repository / "pytest.ini").open("a") as ini:
         ini.write(f"nomad_servers = {servers}\nnomad_clients = 1\nnomad_timeout = 900\n")
     runner = Runner(repository, folder / "m", {"NOMAD_TESTKIT_CACHE": str(Cache().root), "HOME": str(Path.home())})
@@ -51,7 +50,7 @@ def runner_in(folder: Path, servers: int) -> Iterator[Runner]:
 @pytest.mark.extensive
 def test_the_first_night_builds_tests_and_keeps_an_ami(tmp_path: Path) -> None:
     with runner_in(tmp_path, servers=1) as runner:
-        assert runner.night("github"), runner.output
+        assert runner.night(), runner.output
         assert "there is nothing to destroy" in runner.output
         first = results(runner)
         assert all("passed" in first[module] for module in ("test_ami", "test_cluster", "test_audit")), first
@@ -61,11 +60,10 @@ def test_the_first_night_builds_tests_and_keeps_an_ami(tmp_path: Path) -> None:
 
 @pytest.mark.extensive
 def test_the_second_night_rolls_out_from_the_first(tmp_path: Path) -> None:
-    """The first night is GitHub's and the second GitLab's: both keep the same archive."""
     with runner_in(tmp_path, servers=3) as runner:
-        assert runner.night("github"), runner.output
+        assert runner.night(), runner.output
         (old,) = stored(runner)
-        assert runner.night("gitlab"), runner.output
+        assert runner.night(), runner.output
         (new,) = stored(runner)
         assert new != old
         assert "passed" in results(runner)["test_rollout"]

@@ -1,4 +1,4 @@
-"""Run the shell steps of a workflow for GitHub Actions or GitLab CI as a runner does, each night on a new machine."""
+"""Read workflows, and run the shell steps of GitHub's for the real nights in CI, which has no time to install act."""
 
 import os
 import re
@@ -31,31 +31,27 @@ def write_program(path: Path, text: str) -> None:
 class Runner:
     """A CI for the workflow that `init` has written in a repository. Only the CI's cache lasts from night to night."""
 
-    def __init__(self, repository: Path, machine: Path, environment: Mapping[str, str], programs: Path | None = None):
+    def __init__(self, repository: Path, machine: Path, environment: Mapping[str, str]):
         self.repository, self.machine, self.environment = repository, machine, environment
-        self.programs = programs or Path(sys.prefix)
-        """The virtual environment."""
         self.cache = machine.with_name(f"{machine.name}-cache")
         self.checkout, self.kept = machine / "platform", machine / "kept"
         self.output = ""
-        self.outputs: dict[str, str] = {}
-        """What the job hands to later ones."""
         self.had_green_night = machine.with_name(f"{machine.name}-green")
 
-    def night(self, ci: str, event: str = "schedule") -> bool:
+    def night(self, event: str = "schedule") -> bool:
         """Run the job, and return whether it passed."""
         shutil.rmtree(self.machine, ignore_errors=True)
         shutil.copytree(self.repository, self.checkout)
-        (self.checkout / ".venv").symlink_to(self.programs)
+        (self.checkout / ".venv").symlink_to(sys.prefix)
         write_program(self.machine / "bin/sudo", SUDO)  # the tests are root already, or need not be
         write_program(self.machine / "bin/gh", f"#!/bin/sh\necho {int(self.had_green_night.exists())}\n")
         self.output = ""
-        passed = self._github(event) if ci == "github" else self._gitlab(event)
+        passed = self._job(event)
         if passed and event == "schedule":
             self.had_green_night.touch()
         return passed
 
-    def _github(self, event: str) -> bool:
+    def _job(self, event: str) -> bool:
         workflows = map(load, self.checkout.glob(".github/workflows/*.yml"))
         (job,) = (job for workflow in workflows if event in workflow["on"] for job in workflow["jobs"].values())
         passed, context = True, {"github.event_name": event}
@@ -71,29 +67,6 @@ class Runner:
                 self._copy_cache(step["with"]["path"], save="/save@" in step["uses"])
             passed &= works or step.get("continue-on-error", False)
             context[f"steps.{step.get('id')}.outcome"] = "success" if works else "failure"
-            context |= {f"steps.{step.get('id')}.outputs.{key}": value for key, value in _assignments(outputs).items()}
-        self.outputs = {name: context.get(value.strip("${ }"), "") for name, value in job.get("outputs", {}).items()}
-        return passed
-
-    def _gitlab(self, event: str) -> bool:
-        jobs = load(self.checkout / ".gitlab-ci.yml")
-        while includes := jobs.pop("include", None):
-            for one in includes:
-                jobs |= load(self.checkout / one["local"])
-        (job,) = (one for one in jobs.values() if any(f'== "{event}"' in rule["if"] for rule in one["rules"]))
-        job = jobs.get(job.get("extends"), {}) | job
-        variables = job["variables"] | {"CI_PIPELINE_SOURCE": event}
-        cache = job["cache"][0]
-        (path,) = cache["paths"]
-        self._copy_cache(path, save=False)
-        lines = [line for line in (*job["before_script"], *job["script"]) if not INSTALLS.search(line)]
-        passed = self._shell("\n".join(lines), variables)
-        status = {"CI_JOB_STATUS": "success" if passed else "failed"}
-        self._shell("\n".join(job["after_script"]), variables | status)  # GitLab ignores its status
-        if (passed or cache.get("when") == "always") and "push" in cache.get("policy", "pull-push"):
-            self._copy_cache(path, save=True)
-        dotenv = job["artifacts"]["reports"].get("dotenv")
-        self.outputs = _assignments(self.checkout / dotenv) if dotenv else {}
         return passed
 
     def _copy_cache(self, path: str, *, save: bool) -> None:

@@ -7,19 +7,16 @@ import re
 import shlex
 import subprocess
 import zipfile
-from collections.abc import Callable
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
-from workflows import INSTALLS, Runner, commands, load, write_program
+from workflows import INSTALLS, commands, load, write_program
 
 from nomad_testkit.cli import main
 from nomad_testkit.modules.bundle import examples_dir
-from nomad_testkit.onboarding.repository.settings import RepositorySettings
-from nomad_testkit.onboarding.scaffolding import adopt
 from nomad_testkit.programs import PACKAGES
 from nomad_testkit.settings import Settings, table
 from nomad_testkit.targets.aws.policy import policy_text
@@ -35,63 +32,6 @@ DEFINITIONS = pytest.mark.parametrize("definition", [GITHUB, GITLAB], ids=["gith
 NODE_24 = {"checkout": 5, "setup-python": 6, "upload-artifact": 6, "download-artifact": 7, "cache": 5}
 NODE_24 |= {"configure-aws-credentials": 6}
 """The first major version of each action that does not run on Node 20."""
-NIGHT = """#!/bin/sh
-[ "$1" = nightly ] || exit 0
-mkdir -p "$NOMAD_TESTKIT_STATE" nomad-artifacts
-echo "earlier: $(cat "$NOMAD_TESTKIT_STATE/history" | xargs)"
-echo "expected: $NIGHTLY_EXPECT_LAST_GOOD"
-echo "$TONIGHT" >> "$NOMAD_TESTKIT_STATE/history"
-[ "$TONIGHT" != red ] || exit 1
-echo "NIGHTLY_AMIS=$TONIGHT" > nomad-artifacts/amis.env
-echo "amis=$TONIGHT" >> "${GITHUB_OUTPUT:-/dev/null}"
-"""
-ON_BOTH = pytest.mark.parametrize("ci", ["github", "gitlab"])
-Night = Callable[..., Runner]
-
-
-@pytest.fixture
-def night(ci: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Night:
-    """Run the workflow that `init` writes, with a stand-in for a night that fails if it is called red."""
-    (repository := tmp_path / "repository").mkdir()
-    (repository / "main.tf").write_text('resource "aws_instance" "nomad" {}')
-    adopt(repository, RepositorySettings(repository), ci)
-    write_program(tmp_path / "venv/bin/nomad-testkit", NIGHT)
-    write_program(tmp_path / "tools/zstd", '#!/bin/sh\nexec gzip "$@"\n')
-    monkeypatch.setenv("PATH", str(tmp_path / "tools"), prepend=os.pathsep)
-
-    def run(tonight: str, event: str = "schedule") -> Runner:
-        runner = Runner(repository, tmp_path / "machine", {"TONIGHT": tonight}, tmp_path / "venv")
-        assert runner.night(ci, event) == (tonight != "red")
-        return runner
-
-    return run
-
-
-@ON_BOTH
-def test_every_night_is_kept_for_the_next_and_a_push_is_not(night: Night) -> None:
-    runs = [night("one"), night("red"), night("pushed", "push"), night("two")]
-    assert [re.findall("earlier: (.*)", run.output) for run in runs] == [[""], ["one"], ["one red"], ["one red"]]
-    assert [run.outputs.get("amis", run.outputs.get("NIGHTLY_AMIS", "")) for run in runs] == [
-        "one",
-        "",
-        "pushed",
-        "two",
-    ]
-
-
-@ON_BOTH
-def test_a_job_that_cannot_unpack_does_not_replace_the_cache(night: Night) -> None:
-    cache = night("one").cache
-    cache.write_bytes(damaged := cache.read_bytes()[:-20])
-    assert "earlier:" not in night("red").output
-    assert cache.read_bytes() == damaged
-
-
-@pytest.mark.parametrize("ci", ["github"])
-def test_a_last_good_ami_is_expected_after_a_green_night(night: Night) -> None:
-    runs = [night("red"), night("one")]
-    runs[-1].cache.unlink()
-    assert [re.findall("expected: (.*)", run.output) for run in (*runs, night("two"))] == [[""], [""], ["true"]]
 
 
 def test_both_systems_run_on_the_same_pushes() -> None:
@@ -141,15 +81,22 @@ def test_a_release_promotes_the_amis_of_its_night_in_the_account_of_its_role(nam
     assert fnmatch(f"arn:aws:ssm:us-east-1:123456789012:parameter{given['ssm_parameter']}", allowed)
 
 
-def test_only_the_night_on_aws_leads_to_a_promotion() -> None:
-    jobs = load(FOLDER / "release-github-actions.yml")["jobs"]
-    assert [job.get("needs") for job in jobs.values()] == [None, "embedded", "aws"]
-    assert jobs["promote"]["steps"][-1]["env"]["NIGHTLY_AMIS"] == "${{ needs.aws.outputs.amis }}"
-    assert GITHUB["on"]["workflow_call"]["outputs"]["amis"]["value"] == "${{ jobs.aws.outputs.amis }}"
-    jobs = load(FOLDER / "release-gitlab-ci.yml")
-    assert jobs["nomad-aws"]["needs"] == [{"job": "nomad-embedded", "artifacts": False}]
-    assert jobs["nomad-promote"]["needs"] == ["nomad-aws"]
-    assert GITLAB["nomad-aws"]["artifacts"]["reports"]["dotenv"] == "nomad-artifacts/amis.env"
+def test_the_workflows_of_a_release_fit_into_one_run() -> None:
+    """GitHub refuses a called workflow that asks for more than it is given, and cancels one in its caller's group."""
+    release = load(FOLDER / "release-github-actions.yml")
+    called = {"embedded": load(FOLDER / "github-actions.yml"), "aws": GITHUB}
+    assert "concurrency" not in release
+    for name, workflow in called.items():
+        for asking in (workflow, *workflow["jobs"].values()):
+            assert asking.get("permissions", {}).items() <= release["jobs"][name]["permissions"].items()
+    artifacts = [
+        step["with"]["name"].replace("${{ github.job }}", name)
+        for workflow in called.values()
+        for name, job in workflow["jobs"].items()
+        for step in job["steps"]
+        if "upload-artifact" in step.get("uses", "")
+    ]
+    assert len(set(artifacts)) == len(artifacts) == 2
 
 
 @pytest.mark.parametrize("intact", [True, False])

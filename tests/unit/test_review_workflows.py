@@ -1,72 +1,12 @@
-"""The jobs for pull and merge requests: they judge the right commits, and the request's code gets no rights."""
+"""The jobs for pull and merge requests: the request's code gets no rights. tests/runners runs them."""
 
-import os
 import re
-from collections.abc import Callable
-from pathlib import Path
 
-import pytest
-from workflows import Runner, commands, load, write_program
+from workflows import commands, load
 
 from nomad_testkit.modules.bundle import examples_dir
-from nomad_testkit.onboarding.repository.settings import RepositorySettings
-from nomad_testkit.onboarding.scaffolding import adopt
 
 FOLDER = examples_dir() / "nightly"
-EVENTS = {"github": "pull_request", "gitlab": "merge_request_event"}
-KIT = """#!/bin/sh
-printf '<%s>' "$@"; echo
-case $1 in nightly|review) ;; *) exit 0 ;; esac
-mkdir -p "$NOMAD_TESTKIT_STATE"
-echo "earlier: $(cat "$NOMAD_TESTKIT_STATE/history" | xargs)"
-echo "$1" >> "$NOMAD_TESTKIT_STATE/history"
-[ -z "$RED" ]
-"""
-NewRunner = Callable[..., Runner]
-
-
-@pytest.fixture
-def new_runner(ci: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NewRunner:
-    """Create runners with some variables, for the workflows that `init` writes and a stand-in for the kit."""
-    (repository := tmp_path / "repository").mkdir()
-    adopt(repository, RepositorySettings(repository), ci)
-    write_program(tmp_path / "venv/bin/nomad-testkit", KIT)
-    write_program(tmp_path / "tools/zstd", '#!/bin/sh\nexec gzip "$@"\n')
-    monkeypatch.setenv("PATH", str(tmp_path / "tools"), prepend=os.pathsep)
-    return lambda **variables: Runner(repository, tmp_path / "machine", variables, tmp_path / "venv")
-
-
-@pytest.mark.parametrize("ci", EVENTS)
-def test_a_review_needs_no_night_but_starts_from_the_last_and_saves_nothing(ci: str, new_runner: NewRunner) -> None:
-    runner, earlier = new_runner(), []
-    for event in (EVENTS[ci], "schedule", EVENTS[ci], "schedule"):
-        assert runner.night(ci, event)
-        earlier += re.findall("earlier: (.*)", runner.output)
-    assert earlier == ["", "", "nightly", "nightly"]
-
-
-@pytest.mark.parametrize("ci", EVENTS)
-def test_a_red_review_fails_its_job_and_is_swept(ci: str, new_runner: NewRunner) -> None:
-    runner = new_runner(RED="yes")
-    assert not runner.night(ci, EVENTS[ci])
-    assert re.findall(r"(?m)^<(\w+)>", runner.output) == ["doctor", "review", "sweep"]
-
-
-@pytest.mark.parametrize(
-    ("ci", "variables", "base"),
-    [
-        ("github", {"GITHUB_BASE_REF": "release/$(id);'1"}, "origin/release/$(id);'1"),
-        ("gitlab", {"CI_MERGE_REQUEST_DIFF_BASE_SHA": "0a1b", "CI_MERGE_REQUEST_TARGET_BRANCH_SHA": ""}, "0a1b"),
-        ("gitlab", {"CI_MERGE_REQUEST_DIFF_BASE_SHA": "0a1b", "CI_MERGE_REQUEST_TARGET_BRANCH_SHA": "2c3d"}, "2c3d"),
-    ],
-)
-def test_a_review_is_embedded_and_has_the_base_of_its_request(
-    ci: str, variables: dict[str, str], base: str, new_runner: NewRunner
-) -> None:
-    """Only an option overrides both the ini file and a GitLab project's NOMAD_TESTKIT_TARGET."""
-    runner = new_runner(**variables)
-    assert runner.night(ci, EVENTS[ci])
-    assert f"<doctor><--fix><--target><embedded>\n<review><--target><embedded><--base><{base}>\n" in runner.output
 
 
 def test_a_pull_request_can_only_read() -> None:
@@ -86,7 +26,7 @@ def test_a_pull_request_can_only_read() -> None:
 def test_a_merge_request_can_only_read() -> None:
     (job,) = load(FOLDER / "review-gitlab-ci.yml").values()
     assert [(cache.get("policy"), cache.get("unprotect")) for cache in job["cache"]] == [("pull", True)]
-    assert (job["inherit"], job["needs"]) == ({"default": False}, [])
+    assert (job["inherit"], job["needs"]) == ({"default": False, "variables": False}, [])
     assert job.keys().isdisjoint({"extends", "id_tokens", "secrets", "environment"})
 
 

@@ -21,7 +21,7 @@ class Reference:
 class _Loader(yaml.SafeLoader):
     def compose_node(self, parent: Any, index: Any) -> Any:
         """Let an anchor be defined again, as YAML and GitLab do."""
-        if not self.check_event(yaml.AliasEvent):  # type: ignore[no-untyped-call]
+        if not self.check_event(yaml.AliasEvent):
             self.anchors.pop(self.peek_event().anchor, None)  # type: ignore[no-untyped-call]
         return super().compose_node(parent, index)
 

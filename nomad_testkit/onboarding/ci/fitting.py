@@ -12,6 +12,14 @@ from nomad_testkit.onboarding.ci.layout import Layout
 _MOST_SUBMODULES = 25
 """GitLab allows 50 paths in a rule."""
 _PUSHED_PATH = r'(?m)^( +- )"(\*\*/.*|requirements\.txt)"$'
+_BASE_FROM_LFS = """\
+      # The review has no token, so this fetches the base's files from Git LFS for it.
+      - uses: actions/checkout@v7
+        with:
+          ref: ${{ github.base_ref }}
+          persist-credentials: false
+          lfs: true
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +48,8 @@ class Fitting:
         if self.layout.needs_lfs:
             checkout.append("lfs: true")
         text = _after(text, "persist-credentials: false", checkout)
+        if self.layout.needs_lfs and "nomad-testkit review" in text:
+            text = text.replace("    steps:\n", f"    steps:\n{_BASE_FROM_LFS}")
         if directory := self.layout.directory:
             defaults = f"\ndefaults:\n  run:\n    working-directory: {scalar(directory)}\n"
             text = text.replace("\njobs:\n", f"{defaults}\njobs:\n")
@@ -62,6 +72,9 @@ class Fitting:
             text = text.replace("\n  variables:\n", f"\n  variables:\n{variables}")
         if self.layout.lfs_files:  # the runner fetches them all, and git alone would take them for changed files
             text = text.replace(" git unzip ", " git git-lfs unzip ")
+        if self.layout.needs_lfs:
+            review = "    - nomad-testkit review"
+            text = text.replace(review, f'    - git lfs fetch origin "$base"\n{review}')
         if directory := self.layout.directory:
             enter = scalar(f"cd {shlex.quote(f'./{directory}')}")
             # before_script and script share a shell, and after_script has its own.

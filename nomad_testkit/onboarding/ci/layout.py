@@ -93,12 +93,11 @@ class Layout:
     @cached_property
     def lfs_files(self) -> list[str]:
         """The files in Git LFS, also those of submodules."""
-        listing = ("ls-files", "-z", "--cached", "--others", "--exclude-standard", ":(attr:filter=lfs)")
         return [
             os.path.normpath(f"{path}/{name}")
             for path in (".", *(one.path for one in self.needed_submodules))
             if (self.top / path / ".git").exists()
-            for name in filter(None, _ask(self.top / path, *listing).split("\0"))
+            for name in _in_lfs(self.top / path)
         ]
 
     @cached_property
@@ -132,9 +131,16 @@ def host_of(url: str) -> str:
     return found["host"].lower() if found else ""
 
 
-def _ask(folder: Path, *arguments: str) -> str:
+def _in_lfs(checkout: Path) -> list[str]:
+    # Not by the pathspec `attr:`, with which git skips untracked directories.
+    names = _ask(checkout, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    fields = _ask(checkout, "check-attr", "-z", "--stdin", "filter", stdin=names).split("\0")
+    return [name for name, value in zip(fields[::3], fields[2::3], strict=False) if value == "lfs"]
+
+
+def _ask(folder: Path, *arguments: str, stdin: str = "") -> str:
     """Return git's output; empty if it fails, which is also its way to say no."""
     try:
-        return git(folder, *arguments)
+        return git(folder, *arguments, stdin=stdin)
     except TestkitError:
         return ""
