@@ -79,12 +79,12 @@ jobs:
         env:
           ROLE_ARN: ${{ vars.NOMAD_NIGHTLY_ROLE_ARN }}
         run: echo "NOMAD_TESTKIT_AWS_ACCOUNT=$(cut -d ':' -f 5 <<< "$ROLE_ARN")" >> "$GITHUB_ENV"
-      # The last good AMI is in the account, with a tag of this name.
+      # The last good AMI is in the account, with a tag of this name. Each directory of a repository has its own.
       # `exec`, because a cancelled job signals only the step's own process.
       - name: Build, test and roll out
         id: night
         timeout-minutes: 150
-        run: PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$GITHUB_REPOSITORY"
+        run: PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$GITHUB_REPOSITORY${PWD#"$GITHUB_WORKSPACE"}"
       # Whatever ended the tests: none of their hosts stays in the account. A cancelled step is killed after 10 seconds,
       # too soon for its teardown; this one finishes that within the 5 minutes that a cancelled job has left.
       - name: Destroy what is left
@@ -95,7 +95,7 @@ jobs:
       - uses: actions/upload-artifact@v7
         if: always()
         with:
-          name: nomad-artifacts-${{ github.job }}-${{ github.run_attempt }}
+          name: nomad-artifacts-aws-${{ github.run_attempt }}
           path: nomad-artifacts
           if-no-files-found: ignore
           retention-days: 7

@@ -59,8 +59,8 @@ nomad-aws:
     # Nothing is changed in any other account, whatever credentials are found.
     - NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)" && export NOMAD_TESTKIT_AWS_ACCOUNT
     - (umask 077 && printf %s "$AWS_ID_TOKEN" > "$AWS_WEB_IDENTITY_TOKEN_FILE")
-    # The last good AMI is in the account, with a tag of this name.
-    - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$CI_PROJECT_PATH"
+    # The last good AMI is in the account, with a tag of this name. Each directory of a repository has its own.
+    - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$CI_PROJECT_PATH${PWD#"$CI_PROJECT_DIR"}"
   # Whatever ended the tests, a cancellation too: none of their hosts stays in the account.
   after_script:
     - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --wait 4m

@@ -199,6 +199,8 @@ class _Writer:
         """Return the files for a new workflow. On GitLab, it becomes the pipeline if there is none."""
         place = fitting.named(self._night_place)
         if self._ci == "github":
+            if self.existing.has(MAIN) and not self.existing.texts:
+                self._notes.append(f"the repository has a {MAIN}; `nomad-testkit init --ci gitlab` adds jobs to that")
             return {place: text}
         if not (self.existing.has(MAIN) or self._layout.directory):
             return {MAIN: text}

@@ -85,10 +85,13 @@ def test_a_release_promotes_the_ami_of_its_night_on_aws(lab: Lab) -> None:
     shutil.copy(examples_dir() / "nightly/aws-gitlab-ci.yml", checkout / ".gitlab/nomad-aws.yml")
     shutil.copy(examples_dir() / "nightly/release-gitlab-ci.yml", checkout / ".gitlab-ci.yml")
     lab.push(checkout)
-    run = lab.gitlab(checkout, "schedule", "green", "--manual=nomad-promote")
+    run = lab.gitlab(checkout, "schedule", "green", "--manual=nomad-promote", CI_PROJECT_PATH="team/platform")
     assert (run.passed, run.commands) == (True, ["doctor", "nightly", "sweep", "nightly", "sweep", "promote"])
     night, promote = run.calls[3], run.call("promote")
-    assert (night["variables"]["NOMAD_TESTKIT_AWS_ACCOUNT"], night["words"][1]) == ("123456789012", "--name")
+    assert (night["variables"]["NOMAD_TESTKIT_AWS_ACCOUNT"], night["words"][1:]) == (
+        "123456789012",
+        ["--name", "team/platform"],
+    )
     assert (promote["words"][1], promote["variables"]["AWS_ROLE_ARN"]) == ("ami-aws", ROLES["promote"])
     assert lab.gitlab(checkout, "schedule", "red").commands == ["doctor", "nightly", "sweep"]
     sweep = lab.gitlab(checkout, "schedule", SWEEP="only")

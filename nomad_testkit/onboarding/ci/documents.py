@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -33,10 +34,16 @@ def _reference(loader: yaml.SafeLoader, node: Any) -> Reference:
 _Loader.add_constructor("!reference", _reference)
 
 
+@lru_cache(maxsize=256)
+def _documents(text: str) -> list[Any]:
+    """The parser is slow, and each check asks for the same files."""
+    return [one for one in yaml.load_all(text, _Loader) if one is not None] or [{}]
+
+
 def read_document(file: Path) -> dict[Any, Any] | None:
     """Return a file's mapping, after GitLab's header if it has one; None if the file has none, or cannot be read."""
     try:
-        documents = [one for one in yaml.load_all(text_of(file), _Loader) if one is not None] or [{}]
+        documents = _documents(text_of(file))
     except (OSError, ValueError, RecursionError, yaml.YAMLError):
         return None
     return documents[-1] if isinstance(documents[-1], dict) and file.is_file() else None

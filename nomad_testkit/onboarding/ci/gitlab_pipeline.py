@@ -40,9 +40,11 @@ class Pipeline:
     _patterns: list[re.Pattern[str]] = field(default_factory=list)
 
     @classmethod
-    def read(cls, top: Path) -> Pipeline:
-        """Return a repository's pipeline; an empty one if it has none."""
+    def read(cls, top: Path, *more: str) -> Pipeline:
+        """Return a repository's pipeline, as if it included `more` files; an empty one if it has none."""
         pipeline = cls(top)
+        for name in more:
+            pipeline._add(name, is_certain=True)
         if os.path.lexists(top / MAIN):
             pipeline._add(MAIN, is_certain=True)
         return pipeline

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from nomad_testkit.onboarding.ci.documents import read_document
 from nomad_testkit.onboarding.ci.existing import Existing
 from nomad_testkit.onboarding.ci.fitting import scalar
-from nomad_testkit.onboarding.ci.gitlab_pipeline import LAST_STAGE, MAIN
+from nomad_testkit.onboarding.ci.gitlab_pipeline import LAST_STAGE, MAIN, Pipeline
 from nomad_testkit.onboarding.ci.gitlab_rules import starts, variables_of
 from nomad_testkit.onboarding.ci.layout import Layout, Submodule
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
@@ -86,20 +86,25 @@ def _check_lfs(review: Review, layout: Layout, workflows: Mapping[str, str]) -> 
 
 def _check_stages(review: Review, existing: Existing, workflows: Mapping[str, str]) -> None:
     """Also check the files that are not included yet, since their include would make the pipeline invalid."""
-    pipeline, main = existing.pipeline, existing.layout.shown(MAIN)
-    for name in workflows:
-        for job, definition in (read_document(existing.layout.top / name) or {}).items():
-            if not (isinstance(definition, dict) and re.match(r"\.?nomad", str(job))) or "extends" in definition:
+    layout, pipeline, main = existing.layout, existing.pipeline, existing.layout.shown(MAIN)
+    # A file that the pipeline names, but does not include, is a child pipeline with stages of its own.
+    named = "".join(existing.texts[name] for name in pipeline.files)
+    names = [name for name in workflows if pipeline.includes(name) or name not in named]
+    whole = Pipeline.read(layout.top, *(name for name in names if not pipeline.includes(name)))
+    for name in names:
+        for job, definition in (read_document(layout.top / name) or {}).items():
+            if job not in whole.jobs or not re.search(_OURS, str(definition)):
                 continue
-            stage = pipeline.value(job, "stage") or definition.get("stage", "test")
-            place = f"{job} in {existing.layout.shown(name)}"
+            stage, place = whole.value(job, "stage"), f"{job} in {layout.shown(name)}"
+            if stage is None and not (whole.unread and whole.value(job, "extends")):
+                stage = "test"
             if stage == LAST_STAGE and not pipeline.stages:
                 what = f"no stage of {main} is certain, so {place} is in {stage}, which alone starts no pipeline"
                 review.add("ci-stage", what, Remedy("give the job a stage that your pipeline always has"))
-            elif pipeline.knows_stages and stage not in (*pipeline.stages, ".pre", LAST_STAGE):
+            elif pipeline.knows_stages and stage not in (*pipeline.stages, ".pre", LAST_STAGE, None):
                 what = f"{place} is in the stage {stage}, which {main} does not have, so GitLab rejects the pipeline"
                 line = f"stage: {scalar([LAST_STAGE, *pipeline.stages][-1])}"
-                review.add("ci-stage", what, Remedy("write into the job", [line]))
+                review.add("ci-stage", what, Remedy("write into the job, or into what it extends", [line]))
 
 
 def _check_rules(review: Review, existing: Existing) -> None:

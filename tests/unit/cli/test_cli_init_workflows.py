@@ -93,6 +93,19 @@ def test_a_bundled_job_neither_changes_a_pipeline_nor_takes_its_scripts(path: Pa
             assert (job["stage"], job["needs"], job["inherit"]["default"] in (False, ["tags"])) == ("test", [], True)
 
 
+def test_a_copied_job_is_checked_and_a_child_pipeline_is_not() -> None:
+    child = "stages: [a]\nnight: {stage: a, script: nomad-testkit nightly}"
+    files = {MAIN: "stages: [plan]\nb: {trigger: {include: .gitlab/child.yml}}", ".gitlab/child.yml": child}
+    assert kinds(on_gitlab(files)) == []
+    answer = on_gitlab({".gitlab/aws.yml": (examples_dir() / "nightly/aws-gitlab-ci.yml").read_text()})
+    assert [one["what"].split()[0] for one in answer["obstacles"]] == ["nomad-aws"]
+
+
+def test_a_repository_on_gitlab_is_told_of_the_option() -> None:
+    save({"main.tf": HOSTS, MAIN: ""})
+    assert "--ci gitlab" in str(json_answer("init")["notes"])
+
+
 def test_a_job_of_the_team_keeps_its_name() -> None:
     files = {MAIN: "include: a.yml", "a.yml": "nomad-push: {script: ls}"}
     assert on_gitlab(files)["files"][:2] == [".gitlab/nomad-2.yml", ".gitlab/nomad-review-2.yml"]
