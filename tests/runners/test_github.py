@@ -70,7 +70,7 @@ def test_a_night_on_aws_and_its_sweep_stay_in_the_account_of_their_role(lab: Lab
     assert [one["words"] for one in (*night.calls, *sweep.calls)] == [
         ["nightly", "--name", "team/platform"],
         ["sweep", "--wait", "4m"],
-        ["sweep", "--expired", "--region", "eu-west-1"],
+        ["sweep", "--expired", "--region", "us-east-1"],
     ]
     assert {one["variables"]["NOMAD_TESTKIT_AWS_ACCOUNT"] for one in (*night.calls, *sweep.calls)} == {"123456789012"}
     assert (night.passed, sweep.passed) == (True, True)

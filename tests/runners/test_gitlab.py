@@ -95,7 +95,7 @@ def test_a_release_promotes_the_ami_of_its_night_on_aws(lab: Lab) -> None:
     assert (promote["words"][1], promote["variables"]["AWS_ROLE_ARN"]) == ("ami-aws", ROLES["promote"])
     assert lab.gitlab(checkout, "schedule", "red").commands == ["doctor", "nightly", "sweep"]
     sweep = lab.gitlab(checkout, "schedule", SWEEP="only")
-    assert [one["words"] for one in sweep.calls] == [["sweep", "--expired", "--region", "eu-west-1"]]
+    assert [one["words"] for one in sweep.calls] == [["sweep", "--expired", "--region", "us-east-1"]]
 
 
 def test_projects_of_one_repository_keep_apart(lab: Lab) -> None:

@@ -146,7 +146,7 @@ class Lab:
             *(f"--env=GITHUB_RUN_ID={self._number}", f"--env=GITHUB_RUN_ATTEMPT={1 + again}"),
             *(f"--env=GITHUB_REPOSITORY={repository}", f"--env=TONIGHT={tonight}", "--secret=GITHUB_TOKEN=made-up"),
             *(f"--var=NOMAD_{name.upper()}_ROLE_ARN={arn}" for name, arn in ROLES.items()),
-            *("--var=NOMAD_TESTKIT_REGION=eu-west-1", "--secret=TEAMS_SECRET=made-up-too"),
+            *("--var=NOMAD_TESTKIT_REGION=us-east-1", "--secret=TEAMS_SECRET=made-up-too"),
         ]
         run = self._run(checkout, command, self.folder / "artifacts" / str(self._number))
         if run.passed and event == "schedule":
@@ -159,7 +159,7 @@ class Lab:
         gitlab-ci-local has caches only with --shell-isolation, which deletes a job's files before its after_script.
         """
         self.git(checkout, "clean", "-dxfq", "--exclude=nomad-testkit.tar.zst")
-        variables |= {"CI_PIPELINE_SOURCE": source, "TONIGHT": tonight, "NOMAD_TESTKIT_REGION": "eu-west-1"}
+        variables |= {"CI_PIPELINE_SOURCE": source, "TONIGHT": tonight, "NOMAD_TESTKIT_REGION": "us-east-1"}
         variables |= {"AWS_ROLE_ARN": ROLES["nightly"], "NOMAD_PROMOTE_ROLE_ARN": ROLES["promote"]}
         command = ["gitlab-ci-local", "--force-shell-executor", "--no-color", "--concurrency=1", *options]
         command += [f"--variable={name}={value}" for name, value in variables.items()]
