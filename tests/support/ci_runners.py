@@ -160,6 +160,7 @@ class Lab:
         """
         self.git(checkout, "clean", "-dxfq", "--exclude=nomad-testkit.tar.zst")
         variables |= {"CI_PIPELINE_SOURCE": source, "TONIGHT": tonight, "NOMAD_TESTKIT_REGION": "us-east-1"}
+        variables["CI_PROJECT_DIR"] = str(checkout)  # or it would be in /builds, and the jobs write beside it
         variables |= {"AWS_ROLE_ARN": ROLES["nightly"], "NOMAD_PROMOTE_ROLE_ARN": ROLES["promote"]}
         command = ["gitlab-ci-local", "--force-shell-executor", "--no-color", "--concurrency=1", *options]
         command += [f"--variable={name}={value}" for name, value in variables.items()]
