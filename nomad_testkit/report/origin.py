@@ -5,11 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from nomad_testkit.errors import TestkitError
-from nomad_testkit.programs import run
+from nomad_testkit.files.git.command import answer
 from nomad_testkit.report.model import Origin
-
-_GIT_SECONDS = 5.0
 
 
 def origin(environ: Mapping[str, str], folder: Path) -> Origin:
@@ -26,20 +23,12 @@ def origin(environ: Mapping[str, str], folder: Path) -> Origin:
     if environ.get("GITLAB_CI") == "true":
         commit, branch, job = (environ.get(f"CI_{name}", "") for name in ("COMMIT_SHA", "COMMIT_REF_NAME", "JOB_URL"))
         return Origin(commit, branch, _web(job))
-    commit = _git(folder, "describe", "--always", "--abbrev=40", "--exclude=*")
+    commit = answer(folder, "describe", "--always", "--abbrev=40", "--exclude=*")
     # Not its option --dirty, which would rewrite the index, under sudo as root's.
-    if commit and _git(folder, "status", "--porcelain", "--untracked-files=no"):
+    if commit and answer(folder, "status", "--porcelain", "--untracked-files=no"):
         commit += "-dirty"
-    return Origin(commit, _git(folder, "branch", "--show-current") if commit else "")
+    return Origin(commit, answer(folder, "branch", "--show-current") if commit else "")
 
 
 def _web(url: str) -> str:
     return url if url.startswith(("https://", "http://")) else ""
-
-
-def _git(folder: Path, *arguments: str) -> str:
-    """Return the output of git, or nothing without git or outside of a repository."""
-    try:
-        return run("git", "--no-optional-locks", "-C", folder, *arguments, seconds=_GIT_SECONDS).strip()
-    except TestkitError:
-        return ""

@@ -15,6 +15,14 @@ def commit_all(folder: Path, *, then_branch: str = "") -> None:
         git(folder, "switch", "-qC", then_branch)
 
 
+def encrypt_in_git(folder: Path, *patterns: str) -> None:
+    """Let a filter that only encodes stand for git-crypt."""
+    git(folder, "init", "-q", "-b", "main")
+    git(folder, "config", "filter.crypt.clean", "base64")
+    git(folder, "config", "filter.crypt.smudge", "base64 -d")
+    (folder / ".gitattributes").write_text("".join(f"{pattern} filter=crypt\n" for pattern in patterns))
+
+
 def save(files: Mapping[str, str | None]) -> None:
     """Write files below the working directory, and delete those without a text."""
     for name, text in files.items():

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from nomad_testkit.amis.inspection.difference import printable
-from nomad_testkit.errors import TestkitError, UsageError
-from nomad_testkit.files.git import git, repository_of
+from nomad_testkit.errors import UsageError
+from nomad_testkit.files.git.command import answer, repository_of
 
 _USUAL_BRANCHES = ("main", "master", "trunk")
 _TARGET_IN_CI = ("GITHUB_BASE_REF", "CI_MERGE_REQUEST_TARGET_BRANCH_NAME", "CI_DEFAULT_BRANCH")
@@ -39,7 +39,7 @@ def merge_base(folder: Path, ref: str) -> MergeBase:
     if not _commit(top, "HEAD"):
         raise UsageError(f"{top} has no commit to compare with; commit first, or use `nomad-testkit nightly`")
 
-    is_shallow = _answer(top, "rev-parse", "--is-shallow-repository") == "true"
+    is_shallow = answer(top, "rev-parse", "--is-shallow-repository") == "true"
     names = [ref, f"origin/{ref}"] if ref else _default_branches(top)
     name = next((name for name in names if _commit(top, name)), None)
     if name is None and is_shallow:
@@ -50,7 +50,7 @@ def merge_base(folder: Path, ref: str) -> MergeBase:
     if name is None:
         raise UsageError("found no default branch, such as origin/HEAD or main; name the base with --base REF")
 
-    commit = _answer(top, "merge-base", "HEAD", _commit(top, name))
+    commit = answer(top, "merge-base", "HEAD", _commit(top, name))
     if not commit and is_shallow:
         raise UsageError(f"this shallow clone does not reach the merge base with {name}; {_DEEPEN}")
     if not commit:
@@ -61,17 +61,10 @@ def merge_base(folder: Path, ref: str) -> MergeBase:
 def _default_branches(top: Path) -> list[str]:
     """List the candidates, the surest first. A local branch may be stale, or may be what is under review."""
     of_ci = [f"origin/{os.environ[name]}" for name in _TARGET_IN_CI if os.environ.get(name)]
-    of_remote = _answer(top, "symbolic-ref", "--quiet", "--short", "refs/remotes/origin/HEAD")
-    usual = list(filter(None, [*_USUAL_BRANCHES, _answer(top, "config", "init.defaultBranch")]))
+    of_remote = answer(top, "symbolic-ref", "--quiet", "--short", "refs/remotes/origin/HEAD")
+    usual = list(filter(None, [*_USUAL_BRANCHES, answer(top, "config", "init.defaultBranch")]))
     return list(filter(None, [*of_ci, of_remote, *(f"origin/{name}" for name in usual), *usual]))
 
 
 def _commit(top: Path, ref: str) -> str:
-    return _answer(top, "rev-parse", "--verify", "--quiet", "--end-of-options", f"{ref}^{{commit}}")
-
-
-def _answer(top: Path, *arguments: str) -> str:
-    try:
-        return git(top, *arguments).strip()
-    except TestkitError:
-        return ""
+    return answer(top, "rev-parse", "--verify", "--quiet", "--end-of-options", f"{ref}^{{commit}}")

@@ -33,9 +33,11 @@ def test_in_ci_and_without_a_repository(environ: dict[str, str], expected: Origi
     assert origin(environ, tmp_path) == expected
 
 
-def test_in_a_repository(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_of_another_user", ["0", "1"])
+def test_in_a_repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_of_another_user: str) -> None:
     git = ["git", "-C", str(tmp_path), "-c", "user.name=a", "-c", "user.email=a@b"]
     for command in (["init", "-b", "topic"], ["commit", "--allow-empty", "-m", "a"]):
         subprocess.run([*git, *command], check=True)
     commit = subprocess.check_output([*git, "rev-parse", "HEAD"], text=True).strip()
+    monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", is_of_another_user)
     assert origin({}, tmp_path) == Origin(commit, "topic")
