@@ -8,31 +8,15 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from nomad_testkit.amis import noise
 from nomad_testkit.amis.inspection.baked_in import SEARCH_SECONDS
 from nomad_testkit.amis.inspection.contents import File, is_below
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
 
-_SKIPPED = {
-    "": "dev proc run sys tmp",
-    "/var": "backups cache tmp log/journal",
-    "/var/lib": "apt containerd dhcp dnf docker dpkg rpm systemd yum",
-    "/var/lib/cloud": "data instance instances sem",
-}
-"""Directories that every boot or installation rewrites, by their parent. Their content is not listed."""
-_PRUNED = [f"{parent}/{name}" for parent, names in _SKIPPED.items() for name in names.split()]
-_NOISE = re.compile(
-    r"/etc/(machine-id|hostname|mailname|mtab|adjtime|ld\.so\.cache|\.pwd\.lock|\.updated|udev/hwdb\.bin"
-    r"|(passwd|group|g?shadow|sub[ug]id)-|ssh/ssh_host_.*|ssl/(certs|private)/ssl-cert-snakeoil\..*"
-    r"|(netplan|network/interfaces\.d|sudoers\.d)/\d+-cloud-init.*|lvm/(archive|backup)/.*"
-    r"|systemd/system/[^/]+\.(wants|requires)/.*|rc\w\.d/.*)"
-    r"|/var/(log/.*|\.updated|lib/dbus/machine-id)|.*\.(log|pid)"
-)
-"""Identities, caches and logs, which the build's own boot may have left, and the links of enabled units."""
-NEVER_COMPARED = (
-    *(f"the content of {parent}/{{{','.join(names.split())}}}" for parent, names in _SKIPPED.items()),
-    "logs, pid files, __pycache__, host names and keys, cloud-init's settings, ACLs and capabilities",
-)
+_OF_ENABLED_UNITS = re.compile(r"/etc/(systemd/system/[^/]+\.(wants|requires)|rc\w\.d)/.*")
+"""These links are compared as units."""
+NEVER_COMPARED = (*noise.IN_WORDS[:-1], f"{noise.IN_WORDS[-1]}, ACLs and capabilities")
 _DISK_TYPES = ("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "vfat", "overlay")
 _KINDS = {"f": "file", "d": "directory", "l": "link"}
 _FIELDS = ("%p", "%y%Y", "%m", "%U", "%G", "%s", "%l", "%T@", "%C@")
@@ -53,10 +37,11 @@ def listing(host: Host, launched: float, of_agents: Sequence[str]) -> Disk:
     """
     mounts = _mounts(host)
     roots = ["/", *(path for path, kind in mounts.items() if kind in _DISK_TYPES)]
-    roots += [path for path in of_agents if is_below(path, [*_PRUNED, *mounts])]
-    pruned = " -o ".join(f"-path {path}" for path in _PRUNED)
+    roots += [path for path in of_agents if is_below(path, [*noise.REWRITTEN, *mounts])]
+    pruned = " -o ".join(f"-path {path}" for path in noise.REWRITTEN)
+    caches = " -o ".join(f"-name {name}" for name in noise.CACHES)
     fields = "".join(f"{field}\\0" for field in _FIELDS)
-    find = f"find {shlex.join(roots)} -xdev -name __pycache__ -prune -o -printf '{fields}' \\( {pruned} \\) -prune"
+    find = f"find {shlex.join(roots)} -xdev \\( {caches} \\) -prune -o -printf '{fields}' \\( {pruned} \\) -prune"
     result = host.run(f"date +%s; LC_ALL=C {find}", sudo=True, check=False, timeout=SEARCH_SECONDS)
     # A root may be absent, and a file may vanish meanwhile.
     errors = [line for line in result.stderr.splitlines() if line.startswith("find: ") and "No such file" not in line]
@@ -68,7 +53,9 @@ def listing(host: Host, launched: float, of_agents: Sequence[str]) -> Disk:
     files = {}
     for path, kinds, mode, user, group, size, link, written, changed in zip(*[values] * len(_FIELDS), strict=False):
         kind = _KINDS.get(kinds[0], "special file")
-        if kind == "directory" or not _NOISE.fullmatch(path):
+        if kind == "directory" or not (
+            noise.is_passing(path) or noise.is_identity(path) or _OF_ENABLED_UNITS.fullmatch(path)
+        ):
             files[path] = File(
                 mode,
                 f"{users.get(user, user)}:{groups.get(group, group)}",
@@ -113,7 +100,7 @@ def _mounts(host: Host) -> dict[str, str]:
     """Return the type of each file system other than the root, outside of the skipped directories."""
     rows = map(str.split, host.run("cat /proc/self/mounts").stdout.splitlines())
     mounts = {re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), row[1]): row[2] for row in rows}
-    return {path: kind for path, kind in mounts.items() if path != "/" and not is_below(path, _PRUNED)}
+    return {path: kind for path, kind in mounts.items() if path != "/" and not is_below(path, noise.REWRITTEN)}
 
 
 def _names(host: Host, table: str) -> dict[str, str]:

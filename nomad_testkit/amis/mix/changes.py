@@ -48,6 +48,8 @@ class Difference:
     old: Tree
     new: Tree
     changes: tuple[Change, ...]
+    secret_digests: frozenset[str] = field(default=frozenset(), repr=False)
+    """The SHA-256 of the files of which no line may be shown, in either version."""
 
     @classmethod
     def between(cls, old_root: Path, new_root: Path, role: str = "") -> Difference:

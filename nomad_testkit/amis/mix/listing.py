@@ -4,22 +4,13 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from pathlib import PurePosixPath
 
+from nomad_testkit.amis import noise
 from nomad_testkit.amis.mix.changes import Change, Difference
 from nomad_testkit.amis.mix.shown import small_text
 from nomad_testkit.amis.mix.tree import Tree
 
-_STATE = re.compile(
-    r"""(?x) /(tmp|run|var/(log|cache|tmp|backups))/.*
-    | /var/lib/(apt|dhcp|dnf|dpkg|rpm|systemd|ucf|yum|dbus|chrony|cloud/(instances?|data|sem))(/.*)?
-    | .*/(__pycache__|\.cache|\.ansible)(/.*)? | .*\.(pyc|log|pid) | .*/(\.updated|\.\w+_history)
-    """
-)
-"""Files that come and go."""
-_IDENTITY = re.compile(
-    r"/etc/(machine-id|adjtime|ld\.so\.cache|(passwd|group|g?shadow|sub[ug]id)-|ssh/ssh_host_.*)|/usr/lib/sysimage/.*"
-)
-"""Files whose content always differs; it still matters whether they have any."""
 _OF_THE_BUILDER = re.compile(
     r"(?m)([0-9a-f]{2}:){5}[0-9a-f]{2}|^.* packer_\S+$|(?<=[!*]:)\d{5}(?=:)|^# .*\d\d:\d\d:\d\d.*"
 )
@@ -28,17 +19,38 @@ _OF_THE_BUILDER = re.compile(
 
 def lasting_changes(difference: Difference) -> list[Change]:
     """List the changes that a second build of the old template would not have. Raise OSError."""
-    return [one for one in difference.changes if one.is_package or not _is_of_any_build(one, difference)]
+    lasting = [one for one in difference.changes if one.is_package or not _is_of_any_build(one, difference)]
+    return [*lasting, *_directories_of_noise(difference, lasting)]
+
+
+def _directories_of_noise(difference: Difference, lasting: list[Change]) -> list[Change]:
+    """List the directories that only one tree has and that hold only noise; otherwise their files stand for them."""
+    shown = {place for one in lasting for path in one.paths for place in _from_the_top(path)}
+    found = {}
+    for change in set(difference.changes).difference(lasting):
+        for path in _from_the_top(change.name)[:-1]:
+            is_in_both = path in difference.old.entries and path in difference.new.entries
+            if not (is_in_both or path in shown or noise.is_in_rewritten(path)):
+                found[path] = Change(path, frozenset([path]), role=change.role)
+                break
+    return [found[path] for path in sorted(found)]
+
+
+def _from_the_top(path: str) -> list[str]:
+    """List the directories that lead to a path, without the root, and then the path."""
+    return [*map(str, reversed(PurePosixPath(path).parents[:-1])), path]
 
 
 def _is_of_any_build(change: Change, difference: Difference) -> bool:
     path, trees = change.name, (difference.old, difference.new)
     old, new = (tree.entries.get(path) for tree in trees)
-    if _STATE.fullmatch(path) and not (old and new and old.is_directory):
+    if noise.is_in_rewritten(path):
+        return not (old and new and old.is_directory)
+    if noise.is_passing(path) and not any(entry and entry.is_directory for entry in (old, new)):
         return True
     if not (old and new and old.size and new.size) or replace(old, size=new.size) != new or len(change.paths) > 1:
         return False
-    if _IDENTITY.fullmatch(path):
+    if noise.is_identity(path):
         return True
     before, now = (small_text(tree, path) for tree in trees)
     return (

@@ -68,7 +68,8 @@ def _file_change(path: str, difference: Difference) -> described.FileChange | No
     old, new = (_file(tree, path) for tree in trees)
     if not (old or new):
         return None
-    old_text, new_text = (small_text(tree, path) for tree in trees)
+    is_secret = any(file and file.digest in difference.secret_digests for file in (old, new))
+    old_text, new_text = (None if is_secret else small_text(tree, path) for tree in trees)
     found = file_change(path, old, new, old_text, new_text, is_agents=_OF_AGENT.fullmatch(path) is not None)
     details = []
     if new and not old and not new.link:
