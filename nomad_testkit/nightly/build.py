@@ -15,7 +15,6 @@ from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.screen import Screen
-from nomad_testkit.nightly.untracked import changed_untracked
 from nomad_testkit.results.result import Result
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.substitutions import collected
@@ -78,11 +77,10 @@ def build(project: Project, plan: Plan, reused: Mapping[str, str], screen: Scree
         assert plan.example is not None
         screen.step("build", "no build: without nomad_template, the hosts boot the configuration's own images")
         configurations = project.configurations
-        start, notes = _given_start(project), []
+        start, notes = _given_start(project), list[str]()
         if not start and (stored := configurations.last_good()):
-            folder, changed = configurations.deployable(stored, plan.example.folder, night)
+            folder, notes = configurations.deployable(stored, plan.example.folder)
             start = Start({}, folder, stored=stored)
-            notes = changed_untracked(changed)
         copy = configurations.store(plan.example.folder, night, settings)
         return Built({}, start or Start({}), configuration=copy, copy=copy, notes=notes)
 

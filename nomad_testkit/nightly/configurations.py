@@ -12,14 +12,17 @@ import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import numbered, require_format
-from nomad_testkit.files.git import check_out
+from nomad_testkit.files.git import check_out, repository_of
+from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.nightly.untracked import borrow, copy_tracked
+from nomad_testkit.nightly.encrypted import plain_texts
+from nomad_testkit.nightly.start_folders import start_folder
+from nomad_testkit.nightly.untracked import Withheld, borrow, complete, copy_tracked
 from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.config.interface import published_modules
 from nomad_testkit.provision.terraform.config.module_tree import source_files
@@ -61,6 +64,14 @@ def _named_in(job: Path) -> list[Path]:
     return [(job.parent / name).resolve() for name in names]
 
 
+def _origin_of(copy: Path, today: Path) -> Path | None:
+    """Return the directory around a configuration that a copy was made of, without reading the configuration."""
+    places = [place for place in (today, *today.parents) if place.name == copy.name]
+    if any(copy.rglob(NOTE)):  # it begins at the project's top, which may have another name today
+        return next((place for place in places if (place / ".git").exists()), repository_of(today))
+    return next(iter(places), None)
+
+
 @dataclass(frozen=True)
 class Configurations:
     """The stored copies of one nightly run. Methods raise TestkitError."""
@@ -96,7 +107,7 @@ class Configurations:
         with self._writing():
             private_folder(copy.parent)
             withheld = copy_tracked(top, parts_of(top, inputs), copy)
-            replace_private(copy.parent / _UNTRACKED, json.dumps(numbered({"files": withheld})))
+            replace_private(copy.parent / _UNTRACKED, json.dumps(numbered(asdict(withheld))))
             inputs.write(copy / inputs.directory)
         return copy / inputs.directory
 
@@ -106,40 +117,70 @@ class Configurations:
             with self._writing():
                 replace(inputs, versions=versions).write(stored)
 
-    def from_git(self, commit: str, inputs: Inputs, today: Path, tonight: Path) -> Path:
-        """Return a commit's configuration, with the untracked files that the copy `tonight` has left out."""
-        top, night = project_top(today), tonight.relative_to(self.folder).parts[0]
-        copy = self.folder / f"{night}-start" / top.name
+    def from_git(self, commit: str, inputs: Inputs, today: Path, tonight: Path) -> tuple[Path, list[str]]:
+        """Return a commit's configuration, with the files that the copy `tonight` has left out, and notes on it."""
+        top, (night, *_) = project_top(today), tonight.relative_to(self.folder).parts
+        withheld, notes = self._withheld(self.folder / night / _UNTRACKED).files, []
         with self._writing():
-            private_folder(copy.parent)
-            check_out(top, commit, copy)
+            copy = start_folder() / top.name
+            written = check_out(top, commit, copy, may_fetch=True)
+            for path, why in written.unavailable.items():
+                name = str(path.relative_to(copy))
+                if not (name in withheld or (self.folder / night / top.name / name).exists()):
+                    continue
+                if path.is_dir():
+                    raise TestkitError(f"{name} is missing: {why}")
+                shutil.copyfile(top / name, path)
+                written.decrypted.append(path)
+                notes.append(f"the rollout has today's {name} on both sides: {why}")
             if not ((copy / inputs.directory).is_dir() and source_files(copy / inputs.directory)):
                 raise TestkitError(f"it has no configuration in {inputs.directory}")
-            borrow(self._withheld(self.folder / night / _UNTRACKED), top, copy)
+            if written.decrypted:
+                list_decrypted(copy, written.decrypted)
+            borrow(withheld, top, copy)
             inputs.write(copy / inputs.directory)
-        return copy / inputs.directory
+        return copy / inputs.directory, notes
 
-    def deployable(self, stored: Path, today: Path, night: str) -> tuple[Path, list[str]]:
-        """Return a stored configuration with today's untracked files, until the next `prune`, and the changed ones."""
+    def deployable(self, stored: Path, today: Path) -> tuple[Path, list[str]]:
+        """Return a stored configuration with the files that it has left out, and a note for each changed one."""
         earlier, top, *below = stored.relative_to(self.folder).parts
-        if not (withheld := self._withheld(self.folder / earlier / _UNTRACKED)):
+        withheld = self._withheld(self.folder / earlier / _UNTRACKED)
+        if not withheld.files:
             return stored, []
-        copy = self.folder / f"{night}-start" / top
         todays_top = today.resolve().joinpath(*(".." for _ in below)).resolve()
         if Inputs.read(stored):  # a copy of release 0.6 begins above the modules, and not at the project's top
             todays_top = project_top(today)
         with self._writing():
-            private_folder(copy.parent)
-            shutil.copytree(self.folder / earlier / top, copy)
-            return copy.joinpath(*below), borrow(withheld, todays_top, copy)
+            copy = start_folder() / top
+            shutil.copytree(self.folder / earlier / top, copy, ignore_dangling_symlinks=True)
+            return copy.joinpath(*below), complete(withheld, todays_top, copy)
 
-    def _withheld(self, file: Path) -> dict[str, str]:
+    def remove_plain_text(self, today: Path) -> list[str]:
+        """Withhold the decrypted files in the copies of the configuration `today`, and list them."""
+        removed = []
+        with self._writing():
+            for left in self.folder.glob("*-start"):  # release 0.7 has checked whole commits out there
+                shutil.rmtree(left)
+            for copy in filter(Path.is_dir, self.folder.glob("*/*")):
+                top, facts = _origin_of(copy, today), copy.parent / _UNTRACKED
+                if not (top and (files := plain_texts(copy, top))):
+                    continue
+                withheld = self._withheld(facts)
+                for file in files:
+                    removed.append(str(file.relative_to(copy)))
+                    withheld.add_encrypted(removed[-1], top, file)
+                replace_private(facts, json.dumps(numbered(asdict(withheld))))
+                for file in files:
+                    file.unlink()
+        return removed
+
+    def _withheld(self, file: Path) -> Withheld:
         try:
             facts = json.loads(file.read_text())
             require_format(file, facts)
-            return dict(facts["files"])
+            return Withheld(dict(facts["files"]), dict(facts.get("encrypted", {})))
         except FileNotFoundError:  # a copy of release 0.6 has links instead
-            return {}
+            return Withheld()
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise TestkitError(f"{file} cannot be read: {error}; remove {self.folder} to start anew") from error
 
@@ -162,9 +203,8 @@ class Configurations:
         (self.folder / _FACTS).unlink(missing_ok=True)
 
     def discard(self, stored: Path) -> None:
-        """Delete the copies that one night has made."""
-        for copy in self.folder.glob(f"{stored.relative_to(self.folder).parts[0]}*"):
-            shutil.rmtree(copy, ignore_errors=True)
+        """Delete the copy that one night has made."""
+        shutil.rmtree(self.folder / stored.relative_to(self.folder).parts[0], ignore_errors=True)
 
     @contextmanager
     def _writing(self) -> Iterator[None]:

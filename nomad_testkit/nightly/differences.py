@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +17,7 @@ from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIGURATION, THE_AMI, Value
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.events import Progress
+from nomad_testkit.files.git.secret_files import decrypted_digests, decrypted_near
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
@@ -24,7 +26,7 @@ from nomad_testkit.provision.terraform.config.interface import compare_interface
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
-from nomad_testkit.redaction import redact
+from nomad_testkit.redaction import HIDDEN, redact
 from nomad_testkit.results.values import digest
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.imported import ROOT, imported_image
@@ -35,7 +37,8 @@ def with_differences(project: Project, plan: Plan, built: Built, progress: Progr
     """Return `built` with these differences among its results. Raise TestkitError."""
     found, not_compared = [], []
     if (old := built.start.example) and isinstance(plan.example, TerraformExample) and not project.overrides_example:
-        found += interface_differences(old, plan.example.folder)
+        decrypted = decrypted_near(old) | decrypted_near(plan.example.folder.resolve())
+        found += _without_defaults(interface_differences(old, plan.example.folder), decrypted)
         found += _of_lower_roots(old, built.copy) if built.copy else []
     if built.baseline and not project.places.baseline.exists():
         not_compared.append("the cluster and its resources: tonight has no record of them")
@@ -58,6 +61,13 @@ def interface_differences(old: Path, new: Path) -> list[Difference]:
     return list(compare_interfaces(old, old.resolve(), new, new.resolve()))
 
 
+def _without_defaults(found: list[Difference], decrypted: set[Path]) -> list[Difference]:
+    """Hide the defaults of the variables that an encrypted file declares."""
+    code = "\n".join(file.read_text(errors="replace") for file in sorted(decrypted) if file.is_file())
+    keys = {f"the default of the variable {name}" for name in re.findall(r"\bvariable\W+([\w-]+)", code)}
+    return [replace(one, old=HIDDEN, new=HIDDEN) if one.key in keys else one for one in found]
+
+
 def _of_lower_roots(old: Path, new: Path) -> list[Difference]:
     """List the changed files of two copies' lower roots, whose resources no record has."""
     before, now = _lower_files(old), _lower_files(new)
@@ -71,14 +81,15 @@ def _of_lower_roots(old: Path, new: Path) -> list[Difference]:
 
 
 def _lower_files(directory: Path) -> dict[str, str]:
-    """Return a checksum of each; the untracked ones are links, and get a note of their own."""
+    """Return a checksum of each; a copy has no untracked and decrypted ones of its own."""
     inputs = Inputs.read(directory)
     if inputs is None:
         return {}
     top, parts = inputs.top(directory), []
     for lower, *var_files in inputs.remote_states.values():
         parts += [*(module.folder for module in Module.read(top / lower).walk()), *(top / name for name in var_files)]
-    files = [file for part in parts for file in files_in(part) if not (file.is_symlink() or file.name == NOTE)]
+    files = {file for part in parts for file in files_in(part) if not (file.is_symlink() or file.name == NOTE)}
+    files -= decrypted_near(top) if files and (top / ".git").exists() else set()
     return {os.path.relpath(file, top): digest(file.read_bytes().decode("latin-1")) for file in files}
 
 
@@ -86,11 +97,15 @@ def _of_amis(project: Project, plan: Plan, old: str, new: str, progress: Progres
     settings = project.settings
     if settings.target == EmbeddedTarget.name and (before := imported_image(old)) and (now := imported_image(new)):
         trees = changes.Difference.between(before.folder.resolve() / ROOT, now.folder.resolve() / ROOT)
+        trees = replace(trees, secret_digests=decrypted_digests(Path.cwd()))
         return [one for change in lasting_changes(trees) for one in described_change(change, trees)]
     user = plan.example.ssh_user if plan.example else settings.var.get("ssh_user", "admin")
     with open_target(settings, progress=progress) as target:
         found = diff_amis(settings, old, new, target=target, progress=progress, ssh_user=user)
-    return [*found.packages, *found.files]
+    # There, only its name tells that a file may be one that git has encrypted.
+    names = {file.name for file in decrypted_near(Path.cwd())}
+    files = [replace(one, lines=()) if Path(one.path).name in names else one for one in found.files]
+    return [*found.packages, *files]
 
 
 def _as_difference(group: str, change: Change | FileChange) -> Difference:

@@ -10,14 +10,13 @@ from pathlib import Path
 from nomad_testkit.baseline.record import CONFIGURATION, read_file, read_record
 from nomad_testkit.baseline.views.resources import VERSIONS
 from nomad_testkit.errors import TestkitError, headline
-from nomad_testkit.files.git import git
+from nomad_testkit.files.git.command import answer, git, repository_of
 from nomad_testkit.nightly.baselines import Stored, subject_of
 from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.configurations import copy_name, parts_of
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.suite_record import inputs_in
-from nomad_testkit.nightly.untracked import changed_untracked
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs, project_top
 from nomad_testkit.redaction import redact
@@ -46,18 +45,15 @@ def with_last_configuration(project: Project, plan: Plan, built: Built) -> Built
     tagged = next((ami for ami in passed if ami.commit), None)
     commit = tagged.commit if tagged else _commit_in_record(project, subject)
     if stored := configurations.of_amis(amis.values()):
-        folder, changed = configurations.deployable(
-            stored, today, built.copy.relative_to(configurations.folder).parts[0]
-        )
-        notes = changed_untracked(changed)
+        folder, notes = configurations.deployable(stored, today)
     else:
         inputs = (tagged and inputs_in(tagged.results)) or Inputs.of(today, project.settings)
         try:
             if not re.fullmatch("[0-9a-f]{7,64}", commit):
                 raise TestkitError("its night had uncommitted changes" if _DIRTY in commit else "no commit is known")
-            folder, notes = configurations.from_git(commit, inputs, today, built.copy), []
+            folder, notes = configurations.from_git(commit, inputs, today, built.copy)
         except TestkitError as error:
-            return _without(built, commit, error, is_expected=tagged is not None)
+            return _without(built, commit, error, today, is_expected=tagged is not None)
     start = replace(built.start, example=folder, subject=subject)
     return replace(built, start=start, commit=commit, notes=[*built.notes, *notes])
 
@@ -68,16 +64,28 @@ def _commit_in_record(project: Project, subject: str) -> str:
     return str(read_file(file).get("commit", "")) if file else ""
 
 
-def _without(built: Built, commit: str, error: TestkitError, *, is_expected: bool) -> Built:
+def _without(built: Built, commit: str, error: TestkitError, today: Path, *, is_expected: bool) -> Built:
     why = redact(headline(error).rpartition("fatal: ")[2])
     cause = f"the upgrade is not tested, since the last good configuration is neither stored here nor in git: {why}"
     if not is_expected:  # the night of an earlier release
         return replace(built, notes=[*built.notes, cause])
-    remedy, value = "Fetch the whole history, as with fetch-depth: 0.", f"the commit {commit} is missing"
+    remedy, value = (
+        "Fetch the whole history, as with fetch-depth: 0 or GIT_DEPTH: 0.",
+        f"the commit {commit} is missing",
+    )
     if commit.endswith((_NO_COMMIT, _DIRTY)):
         remedy, value = "Run nights on a commit, or keep the state directory.", "it is in no commit"
+    if _has_no_history(today):  # the workflows of release 0.6 clone so, and they have to stay green
+        unjudged = "Its plan was not judged, and the old AMIs were deployed with today's configuration."
+        return replace(built, notes=[*built.notes, f"{cause.rstrip('.')}. {unjudged} {remedy}"])
     failure = Result(STEP, "the earlier configuration", FAILED, cause, remedy, (value,))
     return replace(built, results=[*built.results, failure])
+
+
+def _has_no_history(directory: Path) -> bool:
+    """Return whether a directory is in a shallow clone, or in one that git cannot read here."""
+    top = repository_of(directory.resolve())
+    return top is not None and answer(top, "rev-parse", "--is-shallow-repository") != "false"
 
 
 def commit_of(directory: Path, inputs: Inputs) -> str:

@@ -18,6 +18,7 @@ from nomad_testkit.nightly.keep import commit_night, delete_earlier, locked_name
 from nomad_testkit.nightly.last_configuration import note_versions, with_copy, with_last_configuration
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.outputs import clear_records, clear_verdict, write_files, write_outputs
+from nomad_testkit.nightly.plain_text import remove_plain_text
 from nomad_testkit.nightly.preflight import preflight, validated
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Places, Request
@@ -29,9 +30,11 @@ from nomad_testkit.nightly.review.start import (
     inherit_from_rollout,
     provide_base,
     start_from_base,
+    warnings_of_base,
 )
 from nomad_testkit.nightly.rows import new_row, row_built, row_plan, with_rows
 from nomad_testkit.nightly.screen import Screen
+from nomad_testkit.nightly.start_folders import remove_start_folders
 from nomad_testkit.nightly.suites import run_suites
 from nomad_testkit.nightly.verdict import judge_night, why_no_rollout
 from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
@@ -41,6 +44,7 @@ def run_night(request: Request, progress: Progress) -> Night:
     """Run a night and write its outputs, however it ends. An error or Ctrl-C ends it, and is recorded in its step."""
     night = Night(request, Places.without_settings(request))
     with ExitStack() as lock:
+        lock.callback(remove_start_folders)
         try:
             _run_steps(night, lock, Screen(progress, verbose=request.verbose))
         except (TestkitError, KeyboardInterrupt):
@@ -78,6 +82,8 @@ def _run_steps(night: Night, lock: ExitStack, screen: Screen) -> None:
                 own = replace(example.built, new=())
                 unjudged.enter_context(discarded_on_error(example.planned[0], own, screen.detail))
             _test(example, screen)
+    if night.review:
+        night.warnings += warnings_of_base(night.review)
 
     for example in night.touched:
         _judge(example, screen)
@@ -103,6 +109,8 @@ def _preflight(night: Night, lock: ExitStack, screen: Screen) -> None:
                 clear_verdict(night.places)
                 screen.begin_log(night.places.log)
         clear_records(night.places)
+        if not request.as_base:
+            night.warnings += remove_plain_text(project, request.night_name())
         if project.row:  # it would release an AMI that only this example has tested
             raise UsageError("--nomad-row: a night tests all examples; use it with pytest")
         if project.settings.more_examples and not project.settings.example:

@@ -12,6 +12,7 @@ from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.errors import UsageError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.git import is_likely_secret
+from nomad_testkit.files.git.secret_files import decrypted_near
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.culprit.conclusion import Wording, conclusion
 from nomad_testkit.nightly.culprit.hunk_order import Needs, ranked_hunks
@@ -47,6 +48,14 @@ class HunkSearch:
     @cached_property
     def _needs(self) -> Needs:
         return Needs(self.hunks)
+
+    @cached_property
+    def _decrypted(self) -> set[Path]:
+        return decrypted_near(self.hunks.old.top) | decrypted_near(self.hunks.new.top)
+
+    def _is_encrypted(self, edit: Edit) -> bool:
+        files = [side.top / edit.path for side in (self.hunks.old, self.hunks.new)]
+        return not self._decrypted.isdisjoint([*files, *(file.resolve() for file in files)])
 
     def old(self, trial: Try) -> Tried:
         """Try the old configuration."""
@@ -115,14 +124,14 @@ class HunkSearch:
             title += f", version {self.hunks.old.versions[name]} -> {self.hunks.new.versions[name]}"
         if hunk.edits and (commit := commit_of_edit(hunk.edits[0], self.hunks.new.top, self.since)):
             title += f" ({commit})"
-        lines = [line for edit in hunk.edits for line in _changed_lines(edit)]
+        lines = [line for edit in hunk.edits for line in _changed_lines(edit, self._is_encrypted(edit))]
         if len(lines) > _MOST_LINES:
             lines[_MOST_LINES:] = [f"and {len(lines) - _MOST_LINES} more lines"]
         return [printable(title), *(printable(f"    {line}") for line in lines)]
 
 
-def _changed_lines(edit: Edit) -> Iterator[str]:
-    is_secret = is_likely_secret(Path(edit.path)) or any(map(is_secret_name, edit.within))
+def _changed_lines(edit: Edit, is_encrypted: bool) -> Iterator[str]:
+    is_secret = is_encrypted or is_likely_secret(Path(edit.path)) or any(map(is_secret_name, edit.within))
     for sign, lines in (("-", edit.removed), ("+", edit.added)):
         for line in hide_known("".join(lines)).splitlines():
             if is_secret or "\0" in line:

@@ -79,6 +79,14 @@ def provide_base(night: Night, review: Review, screen: Screen) -> None:
         review.no_version, review.is_base_broken = why, is_broken
 
 
+def warnings_of_base(review: Review) -> list[str]:
+    """Return a warning for each input that the base had to do without."""
+    return [
+        f"the base is tested without the content of {name}: {why}"
+        for name, why in review.repository.unavailable.items()
+    ]
+
+
 def start_from_base(example: Night, review: Review) -> None:
     """Give an example the base as its start, and the base's failures as acceptances. Raise TestkitError."""
     project, plan, built = example.subject

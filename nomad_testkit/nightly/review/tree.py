@@ -15,6 +15,7 @@ from pathlib import Path
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.git import check_out, git
+from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.reach import Reach
@@ -47,6 +48,8 @@ class Repository:
     top: Path
     project: Project
     reaches: Mapping[str, Reach]
+    unavailable: dict[str, str] = field(default_factory=dict)
+    """The files and submodules in reach that `check_out` could not write as the working tree has them, and why."""
 
     def working_tree(self) -> Tree:
         """Return what a commit of all changes and untracked files would have, as far as it is in reach."""
@@ -108,8 +111,12 @@ class Repository:
     def check_out(self, commit: str, folder: Path) -> Path:
         """Write a commit with all that git does not have for it into a directory, and return its top."""
         top = folder / self.top.name
-        (top / ".git").mkdir(parents=True)  # it marks the top
-        check_out(self.top, commit, top)
+        written = check_out(self.top, commit, top)
+        list_decrypted(top, written.decrypted)  # it also marks the top, with a directory .git
+        for path, why in written.unavailable.items():
+            name = str(path.relative_to(top))
+            if any(self.parts_with(name, _SUBMODULE if path.is_dir() else "")):
+                self.unavailable[name] = why
         borrowed = [self.top / name for name in self.ignored if not os.path.lexists(top / name)]
         if not self.at(commit).has_own_settings:
             borrowed += [file for file in self.project.ini_files if file.is_relative_to(self.top)]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from command_line import call, json_answer
-from commits import commit_all, save
+from commits import commit_all, encrypt_in_git, save
 
 from nomad_testkit.errors import ExampleError, TestkitError
 from nomad_testkit.files.git import git
@@ -221,6 +221,24 @@ def test_an_invalid_configuration_is_bad_input_as_in_a_night(nights, monkeypatch
     nights.night(True)
     monkeypatch.setattr(preflight, "validate_example", refuse)
     review({"infra/dead": ""}, exits=2)
+
+
+def test_the_base_is_decrypted_and_a_missing_input_is_named(sessions):
+    pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:{}\nsize 1\n".format("a" * 64)
+    encrypt_in_git(Path(), "boot.sh")
+    Path("infra/.gitattributes").write_text("*.bin filter=lfs\n")
+    on_main(
+        {
+            "infra/boot.sh": "swordfish",
+            "infra/a.bin": pointer,
+            "app/.gitattributes": "*.bin filter=lfs",
+            "app/b.bin": pointer,
+        }
+    )
+    verdict = str(review({"infra/boot.sh": "marlin", "infra/a.bin": "new", "app/b.bin": "new"}))
+    assert sessions.versions == ["swordfish", "marlin"]
+    assert ("without the content of infra/a.bin" in verdict, "app/b.bin" in verdict) == (True, False)
+    assert not [file for file in Path("state").rglob("*") if file.is_file() and b"swordfish" in file.read_bytes()]
 
 
 def test_an_interrupted_review_keeps_no_ami(nights):

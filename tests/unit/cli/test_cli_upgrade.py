@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from pathlib import Path
+from typing import Any
 
 import pytest
 from command_line import call
+from commits import encrypt_in_git
 from configurations import write
 from made_nights import Nights
 
 from nomad_testkit.amis.inspection.difference import FileChange
 from nomad_testkit.amis.keep import COMMIT_TAG
 from nomad_testkit.files.git import git
-from nomad_testkit.nightly import preflight
+from nomad_testkit.nightly import preflight, suites
 
 MAIN = """variable "ami_id" {}
 variable "size" { default = 1 }
@@ -68,7 +71,7 @@ def test_a_lost_configuration_is_red_until_that_is_accepted(nights: Nights, is_c
         BOOT.write_text("at a desk")
     nights.night(True)
     shutil.rmtree("state")
-    if is_committed:  # as in a shallow clone
+    if is_committed:  # as after its history was rewritten
         shutil.rmtree(".git")
         BOOT.write_text("second")
         commit()
@@ -76,6 +79,91 @@ def test_a_lost_configuration_is_red_until_that_is_accepted(nights: Nights, is_c
     assert "neither stored here nor in git" in failure["cause"]
     assert call("accept", "--all", "--reason", "Once.").exit_code == 0
     assert nights.night(True)["releasable"]
+
+
+@pytest.mark.parametrize("can_fetch", [True, False])
+def test_a_shallow_clone_without_state_stays_green(nights: Nights, can_fetch: bool) -> None:
+    nights.night(True)
+    BOOT.write_text("second")
+    commit()
+    shutil.rmtree("state")
+    Path(".git").rename("origin.git")
+    git(Path(), "clone", "-q", "--depth=1", Path("origin.git").resolve().as_uri(), "clone")
+    Path("clone/.git").rename(".git")
+    if not can_fetch:  # as without credentials
+        shutil.rmtree("origin.git")
+    before = {file: file.read_bytes() for file in Path(".git").rglob("*") if file.is_file()}
+    notes = str(nights.night(True)["notes"])
+    assert nights.old_user_data == (["first"] if can_fetch else [])
+    assert ["the upgrade is not tested" in notes, "fetch-depth: 0" in notes] == [not can_fetch] * 2
+    assert {file: file.read_bytes() for file in Path(".git").rglob("*") if file.is_file()} == before
+
+
+def encrypt(text: str) -> None:
+    encrypt_in_git(Path(), str(BOOT), "secret.tf")
+    git(Path(), "add", ".gitattributes")
+    BOOT.write_text(text)
+    Path("infra/secret.tf").write_text(f'variable "db" {{ default = "{text}" }}')
+    commit()
+
+
+def files_with(text: str) -> list[Path]:
+    files = [file for folder in ("state", "nomad-artifacts") for file in Path(folder).rglob("*") if file.is_file()]
+    return [file for file in files if text.encode() in file.read_bytes()]
+
+
+@pytest.mark.parametrize("keeps_state", [True, False])
+def test_a_decrypted_file_is_upgraded_from_but_never_stored(
+    nights: Nights, monkeypatch: pytest.MonkeyPatch, keeps_state: bool
+) -> None:
+    def run_session(*arguments: Any, **options: Any) -> Any:
+        assert files_with("swordfish") == []  # CI also caches what a killed night leaves
+        return nights.run_session(*arguments, **options)
+
+    monkeypatch.setattr(suites, "run_session", run_session)
+    encrypt("swordfish one")
+    nights.night(True)
+    for text, start in (("swordfish two", "swordfish one"), ("swordfish two", "swordfish two")):
+        if text != start:
+            encrypt(text)
+        if not keeps_state:
+            shutil.rmtree("state")
+        nights.night(True)
+        assert (nights.old_user_data, files_with("swordfish")) == ([start], [])
+        assert not Path(nights.given("--nomad-from-infrastructure")[0]).exists()
+
+
+def test_a_decrypted_file_that_git_never_had_is_todays_on_both_sides(nights: Nights) -> None:
+    encrypt("swordfish one")
+    BOOT.write_text("swordfish at a desk")
+    nights.night(True)
+    encrypt("swordfish two")
+    assert f"the encrypted {BOOT} has changed" in str(nights.night(True)["notes"])
+    assert nights.old_user_data == ["swordfish two"]
+
+
+def test_plain_text_of_an_earlier_release_is_removed_by_a_red_night_too(nights: Nights) -> None:
+    encrypt("swordfish one")
+    nights.night(True)
+    (withheld,) = Path("state").rglob(".untracked.json")
+    withheld.write_text(json.dumps({"files": {}}))
+    shutil.copy(BOOT, withheld.parent / Path.cwd().name / BOOT)
+    shutil.copytree("infra", f"{withheld.parent}-start/team")
+    encrypt("swordfish two")
+    assert f"removed the decrypted {BOOT}" in str(nights.night(False))
+    assert (nights.old_user_data, files_with("swordfish")) == (["swordfish one"], [])
+
+
+def test_converted_and_edited_files_are_stored_as_they_are(nights: Nights) -> None:
+    Path(".gitattributes").write_text("*.sh eol=crlf\n*.bin filter=lfs\n")
+    git(Path(), "config", "filter.lfs.clean", "base64")
+    files = {BOOT: b"first\r\n", Path("infra/a.bin"): b"large"}
+    for file, content in files.items():
+        file.write_bytes(content)
+    commit()
+    Path("infra/main.tf").write_bytes(files.setdefault(Path("infra/main.tf"), f"{MAIN}# edited".encode()))
+    nights.night(True)
+    assert {file: next(Path("state").rglob(str(file))).read_bytes() for file in files} == files
 
 
 def test_an_ami_of_an_earlier_release_needs_no_configuration(nights: Nights) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from commits import commit_all, encrypt_in_git
 from configurations import write
 
 from nomad_testkit.errors import ExampleError
@@ -94,3 +95,11 @@ def test_values_in_var_files_are_hidden(tmp_path: Path) -> None:
     old, new = ({"main": "", "a.auto.tfvars": f'db = "{word}"\n'} for word in ("marlin", "swordfish"))
     found, _ = searched(hunks_of(tmp_path, old, new), lambda text: "swordfish" in text)
     assert found.details[1:] == ("    - db = (hidden)", "    + db = (hidden)")
+
+
+def test_lines_that_git_has_only_encrypted_are_hidden(tmp_path: Path) -> None:
+    hunks = hunks_of(tmp_path, *({"main": "", "boot.sh": f"echo {word}\n"} for word in ("marlin", "swordfish")))
+    encrypt_in_git(hunks.new.top, "boot.sh")
+    commit_all(hunks.new.top)
+    found, _ = searched(hunks, lambda text: "swordfish" in text)
+    assert found.details[1:] == ("    - (hidden)", "    + (hidden)")
