@@ -84,28 +84,29 @@ class SourceImages:
                 if lookup.is_own_parameter and not answers.line(lookup):
                     error.add_note(f"If {lookup.parameter} holds an AMI, give it a line in nomad_sources.")
                     raise
-            self._answer(answers, lookup, own)
+            answer_source(answers, lookup, own, self._login)
             self._answered.add(lookup)
 
-    def _answer(self, answers: Answers, lookup: Lookup, own: str) -> None:
-        """Answer one lookup; `own` is the base image's id, if the lookup finds that."""
-        is_mapped = answers.line(lookup) is not None
-        if not is_mapped and (image := imported_for(lookup)):
-            answers.with_image(lookup, image.local())
-            return
-        try:
-            answers.with_download(lookup, self._login())
-        except SourceUnavailable as why:
-            if own and not is_mapped:
-                answers.cloud.answer_lookup(self._client, lookup, own, "")
-                if catalogue.find(lookup):
-                    line = f"the kit's minimal Debian 12 stands in for {lookup}: {why}"
-                    substitutions.state(substitutions.of_stand_in(line), self._progress)
-            elif self._settings.source_stand_in:
-                answers.with_debian(lookup, self._login(), str(why))
-            else:
-                remedy = answers.remedy(lookup, self._login(), why)
-                raise PackerError(f"the embedded EC2 has no source AMI for {lookup}: {why}.\n{remedy}") from None
+
+def answer_source(answers: Answers, lookup: Lookup, own: str, login: Callable[[], str] = str) -> None:
+    """Answer one lookup; `own` is the base image's id, if the lookup finds that. Raise as `supplied`."""
+    is_mapped = answers.line(lookup) is not None
+    if not is_mapped and (image := imported_for(lookup)):
+        answers.with_image(lookup, image.local())
+        return
+    try:
+        answers.with_download(lookup, login())
+    except SourceUnavailable as why:
+        if own and not is_mapped:
+            answers.cloud.answer_lookup(answers.client, lookup, own, "")
+            if catalogue.find(lookup):
+                line = f"the kit's minimal Debian 12 stands in for {lookup}: {why}"
+                substitutions.state(substitutions.of_stand_in(line), answers.progress)
+        elif answers.settings.source_stand_in:
+            answers.with_debian(lookup, login(), str(why))
+        else:
+            remedy = answers.remedy(lookup, login(), why)
+            raise PackerError(f"the embedded EC2 has no source AMI for {lookup}: {why}.\n{remedy}") from None
 
 
 def is_known(lookup: Lookup) -> bool:

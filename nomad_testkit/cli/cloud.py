@@ -16,12 +16,14 @@ from nomad_testkit.cli.options import not_empty, settings_of, settings_options
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.runs.run import Run
-from nomad_testkit.settings import AGENTS, EC2_OPTIONS
+from nomad_testkit.settings import AGENTS, EC2_OPTIONS, NO_DOWNLOADS, Settings
 from nomad_testkit.targets.base import find_instances
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.shell_environment import ShellEnvironment
     from nomad_testkit.ec2.handle import EmbeddedEc2
+
+_EXIT_POLL_SECONDS = 0.05
 
 
 @main.group(short_help="Start, list and stop embedded EC2s for other tools.")
@@ -112,8 +114,9 @@ def env(name: str | None, as_json: bool) -> None:
     shell_complete=completing(_names),
     help="The embedded EC2's name; optional if AWS_ENDPOINT_URL points to it or there is only one.",
 )
+@settings_options("source_images", "source_mirror", "source_stand_in", every_aws=False)
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-def run_(name: str | None, command: tuple[str, ...]) -> None:
+def run_(name: str | None, command: tuple[str, ...], **given: Any) -> None:
     """Run COMMAND on this machine with an embedded EC2 in place of AWS, and return its exit code.
 
     \b
@@ -121,17 +124,40 @@ def run_(name: str | None, command: tuple[str, ...]) -> None:
 
     Some tools, such as Packer 1.6 and version 4 of Terraform's AWS provider, ignore AWS_ENDPOINT_URL. This command also
     sets up a proxy that redirects their requests from AWS's endpoints to the embedded EC2.
+
+    A lookup of an AMI waits until its source image is there, as in a night. The kit's image with Consul and Nomad
+    stands in for the public AMIs of terraform-aws-nomad and terraform-aws-consul.
     """
+    from nomad_testkit.amis.command_sources import CommandSources
+
     with _attached(name) as ec2, ec2.in_place_of_aws() as variables:
-        lines = f'{_environment(ec2)}\nexec "$@"'
+        sources = CommandSources(ec2, _source_settings(given), say)
+        shell = ["/bin/sh", "-c", f'{_environment(ec2)}\nexec "$@"', "sh", *command]
         with (
-            subprocess.Popen(["/bin/sh", "-c", lines, "sh", *command], env={**os.environ, **variables}) as process,
+            sources.attended() as naming,
+            subprocess.Popen(shell, env={**os.environ, **variables, **naming}) as process,
             terminated_if_orphaned(process.pid),  # it would go on without the proxy
         ):
             while process.returncode is None:
                 with suppress(KeyboardInterrupt):  # the program gets it too, and may have to clean up
-                    process.wait()
+                    sources.answer_next(_EXIT_POLL_SECONDS)
+                    process.poll()
     sys.exit(process.returncode if process.returncode >= 0 else 128 - process.returncode)
+
+
+def _source_settings(given: dict[str, Any]) -> Settings:
+    """Load the settings. Unless an option needs them, wrong ones only warn: earlier releases did not read them here."""
+    from nomad_testkit.downloads.source_images.mapping import source_lines
+
+    try:
+        settings = settings_of({**given, "target": "embedded"})
+        source_lines(settings)
+    except UsageError as error:
+        if any(given.values()):
+            raise
+        say(f"warning: no image is downloaded, since the settings cannot be read: {error}")
+        return Settings(source_mirror=NO_DOWNLOADS)
+    return settings
 
 
 @cloud.command("down")

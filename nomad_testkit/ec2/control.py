@@ -34,6 +34,7 @@ OPERATIONS = (
     *("answer_lookup", "layers", "simulated", "take_lookups"),
     *("boot_facts", "run", "virtual_machine"),
     "extend_site",
+    *("held_lookups", "release_lookup"),
 )
 """What they can ask of a cloud of this release, which lists them in its description."""
 

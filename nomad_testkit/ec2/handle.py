@@ -293,6 +293,23 @@ class EmbeddedEc2:
         """Make an image, under `name` if one is given, the answer to a lookup of a build or run. Raises Ec2Error."""
         self._ask_apart("answer_lookup", client=client, lookup=asdict(lookup), image_id=image_id, name=name)
 
+    @property
+    def holds_lookups(self) -> bool:
+        """Whether the cloud's release has `held_lookups` and `release_lookup`."""
+        return "held_lookups" in self._operations
+
+    def held_lookups(self, client: str, seconds: float) -> list[tuple[Lookup, str]]:
+        """Wait a while for new lookups of a command, and return them as `take_lookups` does. Raises Ec2Error.
+
+        Their requests wait for `release_lookup`, as long as this is called again and again.
+        """
+        lookups = self._ask_apart("held_lookups", client=client, seconds=seconds)["lookups"]
+        return [(Lookup.from_fields(lookup), imitation) for lookup, imitation in lookups]
+
+    def release_lookup(self, client: str, lookup: Lookup) -> None:
+        """Let the requests of a command with a lookup go on, with or without an answer. Raises Ec2Error."""
+        self._ask_apart("release_lookup", client=client, lookup=asdict(lookup))
+
     def simulated(self) -> Mapping[str, Mapping[str, Sequence[str]]]:
         """Return what was only simulated, by instance id and kind; nothing for a cloud of an earlier release."""
         return dict(self._ask_apart("simulated")["hosts"]) if "simulated" in self._operations else {}

@@ -22,6 +22,7 @@ BOOTS = "nomad-testkit-boots/"
 """Begins the ImageLocation of an AMI that only AWS has; the id of its stand-in follows."""
 _PRODUCT = re.compile(r"\bnomad-testkit-stand-in/(ami-\w+)\.(\S+)")
 _BUILD = re.compile(r"\bnomad-testkit-build-(\w+)")
+_COMMAND = re.compile(r"\bnomad-testkit-command-\w+")
 
 
 def build_variables(client: str) -> dict[str, str]:
@@ -37,6 +38,21 @@ def build_of(user_agent: str) -> str:
     """
     found = _BUILD.search(user_agent)
     return found[1] if found else ""
+
+
+def command_client(token: str) -> str:
+    """Return the name of a command of `cloud run`; its AWS SDKs put AWS_EXECUTION_ENV into their user agents."""
+    return f"nomad-testkit-command-{token}"
+
+
+def command_of(user_agent: str) -> str:
+    """Return the command that a user agent names; empty for none, and for a build or run within a command.
+
+    >>> command_of(f"Botocore/1.40 exec-env/{command_client('7f3a')} m/Z")
+    'nomad-testkit-command-7f3a'
+    """
+    found = _COMMAND.search(user_agent)
+    return found[0] if found and not _PRODUCT.search(user_agent) else ""
 
 
 @dataclass(frozen=True, slots=True)

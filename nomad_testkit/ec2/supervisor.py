@@ -208,6 +208,8 @@ class Supervisor:
         self._operations["close"] = lambda is_closed: apply_rules(closing_rules(is_closed=is_closed))
         self._operations["take_lookups"] = api.take_lookups
         self._operations["answer_lookup"] = api.answer_lookup
+        self._operations["held_lookups"] = api.held_lookups
+        self._operations["release_lookup"] = api.release_lookup
         self._operations["add_images"] = api.add_images
         self._operations["remove_image"] = api.remove_image
 

@@ -44,7 +44,7 @@ class _Cloud(EmbeddedEc2):
     """A handle whose requests go to a lab's API, as JSON."""
 
     lab: Lab
-    records_lookups = True
+    records_lookups = holds_lookups = True
 
     def _ask_apart(self, operation: str, **arguments: object) -> Any:
         answer = getattr(self.lab.api, operation)(**json.loads(json.dumps(arguments, default=str)))
@@ -53,6 +53,12 @@ class _Cloud(EmbeddedEc2):
     def add_image(self, image: LocalImage) -> None:
         self.lab.machines.images.add(image.image_id)
         self._ask_apart("add_images", images=[asdict(image)])
+
+    def given_images(self) -> list[str]:
+        return self.lab.api.given_images
+
+    def layers(self, image_id: str) -> list[Path]:
+        return [Path()]
 
     def client(self, service: str) -> Any:
         return self.lab.client(service)

@@ -1,7 +1,7 @@
 """Let the image under test answer a run's lookups of AMIs, and boot for its ids of AMIs, where the cloud has none.
 
 The lookups of a run or a Packer build that find no real image are recorded, so that its process can download one and
-make it the answer. An answer is for that run or build alone.
+make it the answer. An answer is for that run or build alone. Those of a command wait for their answer.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from moto.ec2.exceptions import EC2ClientError
 
 from nomad_testkit.downloads.source_images.catalogue import example_name, example_owner, launch_attributes
 from nomad_testkit.downloads.source_images.lookup import ALIASES, AMAZON, Lookup, regex_matches
+from nomad_testkit.ec2.api.held_lookups import HeldLookups
 from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
-from nomad_testkit.ec2.stand_in import BOOTS, NAME_REGEX, REPLACED, USER_AGENT, StandIn, build_of
+from nomad_testkit.ec2.stand_in import BOOTS, NAME_REGEX, REPLACED, USER_AGENT, StandIn, build_of, command_of
 
 _AMI_ID = re.compile(r"ami-\w+")
 _LAUNCHES = ("RunInstances", "CreateLaunchTemplate", "CreateLaunchTemplateVersion", "RequestSpotInstances")
@@ -61,15 +62,16 @@ class StandIns(Ec2Part):
         self._answers: dict[tuple[str, Lookup], tuple[str, str]] = {}
         self._asked_for: dict[str, dict[Lookup, dict[str, Any]]] = defaultdict(dict)
         """For each client, the launch attributes of the lookups that its stand-in has answered."""
+        self.held_lookups = HeldLookups()
         super().__init__(region_name, account_id)
 
     def client(self) -> str:
-        """Return the build or run that the current request belongs to; empty for none.
+        """Return the build, run or command that the current request belongs to; empty for none.
 
         A run is named with its stand-in, so that its earlier answers do not hide a new image under test.
         """
         stand_in = self.requested_stand_in()
-        return build_of(_user_agent()) or (stand_in.product if stand_in else "")
+        return build_of(_user_agent()) or (stand_in.product if stand_in else command_of(_user_agent()))
 
     def take_lookups(self, client: str) -> list[tuple[dict[str, Any], str]]:
         """Return and forget the recorded lookups of a client, each with the id of the imitation that it matches."""
@@ -94,6 +96,8 @@ class StandIns(Ec2Part):
 
         A build gets nothing, not even the `imitation` that it has found: its process decides.
         """
+        if answer := self._awaited(lookup, imitation):
+            return answer
         self._record(lookup, imitation)
         if build_of(_user_agent()):
             return None
@@ -160,10 +164,10 @@ class StandIns(Ec2Part):
         known = image_id in self.amis or image_id in self.deleted_amis
         if known or not _AMI_ID.fullmatch(image_id):
             return self.as_asked_for(image_id)
-        answer = self.answer(Lookup(image_id=image_id))
+        answer = self.answer(lookup := Lookup(image_id=image_id)) or self._awaited(lookup)
         if stand_in := answer.id if answer else self.stand_in_for(image_id):
             return _foreign(image_id, stand_in, {"Architecture": None})
-        return image_id if self.client() else self._as_launched(image_id)
+        return image_id if self.client() and not command_of(_user_agent()) else self._as_launched(image_id)
 
     def _as_launched(self, image_id: str) -> str:
         """Return an id with the stand-in that its newest instance has booted: audits and tests look that AMI up."""
@@ -172,13 +176,21 @@ class StandIns(Ec2Part):
 
     def own_parameter(self, name: str) -> str | None:
         """Return the AMI that was chosen for a parameter which the account lacks; record the lookup if none was."""
-        if answer := self.answer(lookup := Lookup(parameter=name)):
+        if answer := self.answer(lookup := Lookup(parameter=name)) or self._awaited(lookup):
             return str(answer.id)
         self._record(lookup, "")
         return None
 
+    def _awaited(self, lookup: Lookup, imitation: str = "") -> Any:
+        """For the request of a command, wait until its process has decided on a lookup, and return the answer."""
+        if not (command := command_of(_user_agent())):
+            return None
+        with self.hardware.lock.released():
+            self.held_lookups.hold(command, lookup, imitation)
+        return self.answer(lookup)
+
     def _record(self, lookup: Lookup, imitation: str) -> None:
-        if client := self.client():
+        if (client := self.client()) and not command_of(_user_agent()):
             self._lookups[client].pop(lookup, None)
             self._lookups[client][lookup] = imitation
 

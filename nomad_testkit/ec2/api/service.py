@@ -333,6 +333,14 @@ class CloudApi:
         with self._lock:
             self._ec2.answer_lookup(client, lookup, image_id, name)
 
+    def held_lookups(self, client: str, seconds: float) -> dict[str, Any]:
+        """Return the new lookups of a command, whose requests wait for `release_lookup`; wait a while for one."""
+        return dict(self._ec2.held_lookups.take(client, seconds))
+
+    def release_lookup(self, client: str, lookup: Mapping[str, Any]) -> None:
+        """Let the requests of a command with a lookup go on, with or without an answer."""
+        self._ec2.held_lookups.release(client, lookup)
+
     def remove_image(self, image_id: str, layer: str) -> dict[str, bool]:
         """Remove an image of this machine's disk, and report whether an instance or AMI still needs its layer."""
         with self._lock:
