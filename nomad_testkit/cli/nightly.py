@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -10,7 +11,8 @@ import click
 from nomad_testkit.cli.group import FAILED, INTERRUPTED, WRONG_USAGE, answer, json_option, main, say, with_own_options
 from nomad_testkit.cli.grouped_help import GroupedHelp
 from nomad_testkit.cli.options import Duration, not_empty, settings_options, template_options
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import TestkitError, UsageError, full_message
+from nomad_testkit.redaction import redact
 from nomad_testkit.settings import JOBS, table
 
 _EXAMPLES = ("example", "more_examples")
@@ -98,6 +100,10 @@ def run_and_exit(
     closing = "\n".join(all_examples.last_lines(night))
     if errors:
         closing = with_own_options(closing)
+    # Scripts read an error on standard error. A terminal that shows the closing has it there.
+    if not (sys.stderr.isatty() and (as_json or sys.stdout.isatty())):
+        for error in errors:
+            say(f"Error: {redact(with_own_options(full_message(error)))}")
     if as_json:
         say(closing)
     answer(all_examples.facts(night), closing, as_json=as_json)

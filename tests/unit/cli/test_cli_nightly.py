@@ -286,6 +286,20 @@ def test_a_failed_build_keeps_packers_whole_log_until_the_next_night(nights: Nig
     assert not Path("nomad-artifacts/packer/packer.log").exists()
 
 
+@pytest.mark.parametrize(
+    ("on_terminal", "streams"), [("", "stdout stderr"), ("stderr", "stdout stderr"), ("stdout stderr", "stdout")]
+)
+def test_an_error_is_on_standard_error_but_once_on_a_terminal(
+    on_terminal: str, streams: str, nights: Nights, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files = {name: Mock(isatty=Mock(return_value=name in on_terminal)) for name in ("stdout", "stderr")}
+    monkeypatch.setattr("nomad_testkit.cli.nightly.sys", SimpleNamespace(**files))
+    nights.builds = [PackerError("no such package")]
+    result = call("nightly", "--target", "aws")
+    assert result.stdout.count("no such package") == 1
+    assert result.stderr.count("Error: no such package") == ("stderr" in streams)
+
+
 @pytest.mark.parametrize(("error", "title"), [(KeyboardInterrupt(), "Interrupted"), (KeyError("a bug"), "Red")])
 def test_an_interrupt_or_a_bug_replaces_the_green_report(error: BaseException, title: str, nights: Nights) -> None:
     nights.night(True)
