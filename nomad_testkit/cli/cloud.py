@@ -131,7 +131,9 @@ def run_(name: str | None, command: tuple[str, ...], **given: Any) -> None:
     from nomad_testkit.amis.command_sources import CommandSources
 
     with _attached(name) as ec2, ec2.in_place_of_aws() as variables:
-        sources = CommandSources(ec2, _source_settings(given), say)
+        sources = CommandSources(
+            ec2, _source_settings(given), lambda line: say(line.replace("--nomad-source", "--source"))
+        )
         shell = ["/bin/sh", "-c", f'{_environment(ec2)}\nexec "$@"', "sh", *command]
         with (
             sources.attended() as naming,
