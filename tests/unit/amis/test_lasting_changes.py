@@ -57,6 +57,7 @@ def test_a_directory_counts_although_its_files_do_not(tmp_path: Path, files: Any
 
 def test_no_line_of_a_decrypted_file_is_shown(tmp_path: Path) -> None:
     path = "/etc/sysctl.d/a.conf"
-    trees = Difference.between(*(write_tree(tmp_path / one, {path: f"vm.swappiness = {one}\n"}) for one in "12"))
+    old, new = (write_tree(tmp_path / one, {path: f"vm.swappiness = {one}\n"}) for one in "12")
+    trees = Difference.between(old, new)
     secret = replace(trees, secret_digests=frozenset([hashlib.sha256(b"vm.swappiness = 2\n").hexdigest()]))
     assert ["swappiness" in str(change_lines(one.changes[0], one)) for one in (trees, secret)] == [True, False]
