@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from nomad_testkit.settings import Settings
     from nomad_testkit.wait import Deadline, wait_until
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 __all__ = [
     "Agent",
     "Cluster",
