@@ -1,0 +1,105 @@
+"""Each failure keeps the id and the values that an earlier release gave it, since users' acceptances hold both.
+
+Two files of each release pin them. `failures.toml` accepts what the release made of the inputs in `release_failures`.
+`wording.json` has the texts of all its other failures, as `release_wording` reads them from the source.
+"""
+
+import json
+from pathlib import Path
+
+import pytest
+from release_failures import FAMILIES, failures_in
+from release_wording import Source, kinds_in, lost_texts, pins_of, read_source, texts_in
+
+from nomad_testkit.results.acceptances import accepting, utc_today
+from nomad_testkit.results.accepted_file import read_accepted
+
+HERE = Path(__file__).parent
+RELEASES = sorted(path.parent.name for path in HERE.glob("*/failures.toml"))
+
+NO_FAILURE: dict[tuple[str, str], str] = {}
+"""By family and case, why what an earlier release has reported is no failure."""
+RETIRED: dict[str, tuple[int, str]] = {}
+"""For a pinned text, how many of its copies may be gone, and why no acceptance needs them."""
+RETIRED_KINDS: dict[str, str] = {}
+"""For a pinned kind, why no acceptance needs it."""
+NEW_KINDS: set[str] = set()
+"""The kinds that no archived release has. Empty it once the release is archived."""
+
+WHAT_TO_DO = """
+Users' nomad-accepted.toml files hold these, so their nights would turn red. Keep the id and the wording; further lines
+of a message and its remedy are free. If you must change one, add a migration: let `Accepted.covers` match the old form
+too, and show that with a case in tests/support/release_failures.py. Never edit the files of a release.
+"""
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+def test_acceptances_still_match(family: str) -> None:
+    today = failures_in(family)
+    assert any(today.values())
+    unmatched = []
+    for release in RELEASES:
+        pinned = [one for one in read_accepted(HERE / release / "failures.toml") if one.reason == family]
+        for one in pinned:
+            failures = today.get(one.example, [])
+            is_matched = any(accepting(failure, [one], utc_today()) for failure in failures)
+            if not is_matched and (family, one.example) not in NO_FAILURE:
+                found = [(failure.subject, failure.values) for failure in failures]
+                unmatched.append(f"{one.example}: {release} has stored {(one.subject, one.values)}, found {found}")
+    advice = "If a case is rightly no failure any more, add it to NO_FAILURE."
+    assert not unmatched, "\n".join([*unmatched, WHAT_TO_DO, advice])
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_each_pinned_family_is_still_run(release: str) -> None:
+    assert {one.reason for one in read_accepted(HERE / release / "failures.toml")} <= FAMILIES.keys()
+
+
+def test_the_wording_and_the_kinds_of_failures_stay() -> None:
+    source = read_source()
+    texts, kinds = texts_in(source), kinds_in(source)
+    changed, known = [], set(NEW_KINDS)
+    for release in RELEASES:
+        pins = json.loads((HERE / release / "wording.json").read_text(encoding="utf-8"))
+        known.update(pins["kinds"])
+        for file, text, gone in lost_texts(pins, texts):
+            if gone > RETIRED.get(text, (0, ""))[0]:
+                changed.append(f"{release} has {text!r} in {file}; copies that are gone: {gone}")
+        changed += [f"{release} has the kind {kind}" for kind in {*pins["kinds"]} - kinds - RETIRED_KINDS.keys()]
+    advice = "If it is migrated, or was never a part of an id or a value, add it to RETIRED or RETIRED_KINDS."
+    assert not changed, "\n".join([*changed, WHAT_TO_DO, advice])
+    assert not kinds - known, (
+        f"These kinds of failures are new: {sorted(kinds - known)}. Their ids and values are final once they are "
+        "released. Add each to NEW_KINDS and, if code computes its values, a case to tests/support/release_failures.py."
+    )
+
+
+CHECK = 'def judge(host):\n    return Pending(f"{host} is missing")\n'
+ERROR = """def plan():
+    why = "the plan has failed\\nSee its log."
+    logger.info("it begins")
+    raise DeployError(why)
+"""
+OTHER = 'print(f"{file} is missing")\n'
+
+
+@pytest.mark.parametrize(
+    ("changes", "lost"),
+    [
+        ({"checks/a.py": CHECK.replace("missing", "absent")}, ["{} is missing"]),
+        ({"provision/a.py": ERROR.replace("has failed", "failed")}, ["the plan has failed"]),
+        ({"provision/a.py": ERROR.replace("See its", "Read the").replace("begins", "starts")}, []),
+        ({"checks/a.py": "", "provision/a.py": "", "b.py": (CHECK + ERROR).replace("host", "name")}, []),
+        ({"cli/a.py": ""}, []),
+    ],
+    ids=["a check's sentence", "an error", "a second line and a log", "moved code", "a copy that is not stored"],
+)
+def test_only_a_rewording_loses_a_text(tmp_path: Path, changes: dict[str, str], lost: list[str]) -> None:
+    def saved(files: dict[str, str]) -> Source:
+        for name, text in files.items():
+            (tmp_path / name).parent.mkdir(exist_ok=True)
+            (tmp_path / name).write_text(text)
+        return read_source(tmp_path)
+
+    pins = pins_of(saved({"checks/a.py": CHECK, "provision/a.py": ERROR, "cli/a.py": OTHER}))
+    assert [text for _, text, _ in lost_texts(pins, texts_in(saved(changes)))] == lost
