@@ -21,15 +21,9 @@ import nomad_testkit
 from nomad_testkit import errors
 
 _JUDGING = (
-    "amis/inspection/",
-    "audit/",
-    "baseline/",
-    "checks/",
-    "cluster/",
-    "jobs/",
-    "results/",
-    "scenarios/",
+    *("audit/", "baseline/", "checks/", "cluster/", "faults/", "jobs/", "operations/", "results/", "scenarios/"),
     "suite/",
+    *(f"amis/inspection/{name}.py" for name in ("baked_in", "boot", "configuration", "contents", "defects")),
 )
 """Any text here may be a part of a failure. Elsewhere, only those count that lead to an error or to `_PRODUCERS`."""
 _BEFORE_OR_AFTER_TESTS = ("cli/", "nightly/", "onboarding/", "report/", "settings/", "setup.py")
@@ -178,10 +172,9 @@ def _with_sources(outlets: list[ast.AST], tree: ast.Module) -> set[ast.AST]:
     owners = {node: function for function in reversed(functions) for node in ast.walk(function)}
     definitions: dict[tuple[ast.AST | None, str], list[ast.AST]] = {}
     for node in ast.walk(tree):
-        if isinstance(node, ast.Assign | ast.AnnAssign | ast.AugAssign | ast.NamedExpr) and node.value:
-            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-            for name in (one.id for target in targets for one in ast.walk(target) if isinstance(one, ast.Name)):
-                definitions.setdefault((owners.get(node), name), []).append(node.value)
+        if isinstance(node, ast.Assign | ast.AnnAssign | ast.AugAssign | ast.NamedExpr):
+            for name, value in _assigned(node):
+                definitions.setdefault((owners.get(node), name), []).append(value)
         elif isinstance(node, ast.Call) and _called(node) in ("append", "extend", "add"):
             name = getattr(getattr(node.func, "value", None), "id", "")
             definitions.setdefault((owners.get(node), name), []).extend(node.args)
@@ -198,17 +191,22 @@ def _with_sources(outlets: list[ast.AST], tree: ast.Module) -> set[ast.AST]:
     return found
 
 
+def _assigned(node: ast.Assign | ast.AnnAssign | ast.AugAssign | ast.NamedExpr) -> Iterator[tuple[str, ast.AST]]:
+    """Yield each variable of an assignment with its value."""
+    target = node.targets[0] if isinstance(node, ast.Assign) else node.target
+    names = getattr(target, "elts", [target])
+    values = [node.value] * len(names)
+    if isinstance(target, ast.Tuple) and isinstance(node.value, ast.Tuple):
+        values = list(node.value.elts)
+    for name, value in zip(names, values, strict=False):
+        # What is assigned to an attribute or an item is a part of its variable.
+        if value:
+            yield from ((part.id, value) for part in ast.walk(name) if isinstance(part, ast.Name))
+
+
 def _constants(tree: ast.Module) -> dict[str, str]:
-    found = {}
-    for node in tree.body:
-        if isinstance(node, ast.Assign | ast.AnnAssign) and node.value:
-            target = node.targets[0] if isinstance(node, ast.Assign) else node.target
-            for name, value in zip(
-                getattr(target, "elts", [target]), getattr(node.value, "elts", [node.value]), strict=False
-            ):
-                if isinstance(name, ast.Name) and (text := _template(value)):
-                    found[name.id] = text
-    return found
+    assignments = [node for node in tree.body if isinstance(node, ast.Assign | ast.AnnAssign)]
+    return {name: text for node in assignments for name, value in _assigned(node) if (text := _template(value))}
 
 
 def kinds_in(source: Source) -> set[str]:
