@@ -176,7 +176,7 @@ def upgrade_plans() -> Cases:
 
 def second_plans() -> Cases:
     before = {"tags": {"At": "1"}, "ingress": [{"to_port": 1}], "user_data": "a", "size": 1}
-    after = {"tags": {"At": "2"}, "ingress": [{"to_port": 2}, {"to_port": 3}], "user_data": "b", "size": 1}
+    after: Any = {"tags": {"At": "2"}, "ingress": [{"to_port": 2}, {"to_port": 3}], "user_data": "b", "size": 1}
     unknown = planned("aws_ssm_parameter.a", ["update"], before={"value": "a", "version": 1})
     unknown["change"] |= {"after_unknown": {"value": True, "version": True}, "before_sensitive": {"value": True}}
     resources = {
