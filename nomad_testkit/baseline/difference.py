@@ -108,8 +108,8 @@ class Difference:
 
     def _change_of_a_role(self) -> str:
         """Leave out what acceptances of release 0.7 do not have, unless nothing else differs."""
-        old, new = (by_patterns(in_words(value)).replace(f"<{NAME}>", "<id>") for value in (self.old, self.new))
-        return self.change if old == new else self._change(_each_once(old), _each_once(new))
+        old, new = (_as_in_0_7(in_words(value)) for value in (self.old, self.new))
+        return self.change if old == new else self._change(old, new)
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types."""
@@ -117,9 +117,15 @@ class Difference:
         return {**described, "id": self.result().id, "hosts": list(self.hosts), "detail": self.detail}
 
 
-def _each_once(allowed: str) -> str:
-    """Drop the repeated resources in a text such as ``allowed on key/<id>, key/<id>``."""
-    verb, separator, resources = allowed.partition(" on ")
+def _as_in_0_7(allowed: str) -> str:
+    """Mask the resources and conditions of a permission as that release did.
+
+    >>> _as_in_0_7("allowed on key/<id of aws_kms_key.a>, key/<id of aws_kms_key.b>, * if aws:SourceIp is 10.0.0.0")
+    'allowed on key/<id>, * if aws:SourceIp is 10.0.0.0'
+    """
+    pieces = re.split(r"( is \d+\.\d+\.\d+\.\d+)", allowed)  # the first address of a block
+    pieces[::2] = map(by_patterns, pieces[::2])
+    verb, separator, resources = "".join(pieces).replace(f"<{NAME}>", "<id>").partition(" on ")
     return verb + separator + ", ".join(dict.fromkeys(resources.split(", ")))
 
 
