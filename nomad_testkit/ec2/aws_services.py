@@ -10,6 +10,9 @@ import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
+ZONE_WITH_ID = "nomad-testkit-zone:"
+"""Begins the caller reference of a hosted zone that gets the id which follows, instead of a new one."""
+
 
 @dataclass(frozen=True, slots=True)
 class AwsService:

@@ -10,6 +10,7 @@ from moto.core.responses import ActionResult
 from moto.route53.models import route53_backends
 from moto.route53.responses import Route53
 
+from nomad_testkit.ec2.aws_services import ZONE_WITH_ID
 from nomad_testkit.ec2.vpc.resolver import ALIAS, Record
 
 _BALANCER = re.compile(r".+\.([\w-]+\.elb|elb\.[\w-]+)\.amazonaws\.com")
@@ -20,7 +21,15 @@ def _create_zone(response: Any) -> ActionResult:
     """Answer CreateHostedZone. A zone with a VPC is private; moto would drop the VPC unless the request says so."""
     if response._get_param("VPC.VPCId"):
         response.params.setdefault("HostedZoneConfig", {})["PrivateZone"] = True
-    return _create_hosted_zone(response)
+    result = _create_hosted_zone(response)
+    reference = response._get_param("CallerReference") or ""
+    if reference.startswith(ZONE_WITH_ID):
+        zones = response.backend.zones
+        made = [key for key, zone in zones.items() if zone.caller_reference == reference][-1]
+        zone = zones.pop(made)
+        zone.resource_id = reference.removeprefix(ZONE_WITH_ID)
+        zones.setdefault(zone.resource_id, zone)  # two runs may ask at once
+    return result
 
 
 def records(ec2: Any, balancer: Sequence[str], name: str, client: str) -> list[Record] | None:

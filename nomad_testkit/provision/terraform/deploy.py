@@ -27,12 +27,14 @@ from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
 from nomad_testkit.provision.terraform.account.first_stage import refuse_unplanned
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
 from nomad_testkit.provision.terraform.account.remote_states import answer_remote_states
+from nomad_testkit.provision.terraform.account.zones import provide_zones
 from nomad_testkit.provision.terraform.ami_sets.giving import give_amis
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
 from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
 from nomad_testkit.provision.terraform.copy.refused import leave_out_refused, without_refused
+from nomad_testkit.provision.terraform.copy.sizes import Sizes
 from nomad_testkit.provision.terraform.environment import environment, ignored_values
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import guard_account
@@ -404,7 +406,10 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
         names = ", ".join(chosen[image])
         line = f"the kit's Debian 12 with Consul and Nomad stands in for the AMI in {names}"
         substitutions.record([substitutions.of_stand_in(line)])
+    given |= _resize(workspace, values, given, context)
     _replace_network(workspace, values, context)
+    for line in provide_zones(values, target):
+        substitutions.state(line, context.progress)
     if settings.amis:
         given = give_amis(values, given, workspace.folder, target, context.progress)
     workspace.give({name: value for name, value in given.items() if name in declared})
@@ -433,6 +438,17 @@ def choose_versions(directory: Path, values: Values) -> None:
         (directory / ".terraform.lock.hcl").unlink(missing_ok=True)  # it would insist on other versions
     if stored := Inputs.read(directory):
         pin_versions(directory, stored.versions)
+
+
+def _resize(workspace: Workspace, values: Values, given: Mapping[str, Any], context: Context) -> dict[str, Any]:
+    """Give the copy the sizes of the settings, and return the variables that change for that."""
+    # One object may hold both a size and an AMI.
+    example = replace(values.example, variables={**values.example.variables, **given})
+    sizes = Sizes.find(example, values.root, workspace.folder)
+    sizes.write(workspace.folder)
+    for line in sizes.substitutions:
+        substitutions.state(line, context.progress)
+    return sizes.variables
 
 
 def _replace_network(workspace: Workspace, values: Values, context: Context) -> None:

@@ -18,7 +18,8 @@ from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES, GroupOutputs, find_groups, size_variables
 from nomad_testkit.provision.terraform.config.configuration import Configuration, Declared
-from nomad_testkit.provision.terraform.config.module_tree import source_files
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.config.sizes import Resizing
 from nomad_testkit.provision.terraform.tool import find_tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.redaction import remember
@@ -44,13 +45,14 @@ class TerraformExample(Example):
     """The variables that a tfvars file or TF_VAR_… sets; a run does not give them its own values."""
     answers: Mapping[str, Mapping[str, Any]] = field(default_factory=dict, repr=False)
     """The outputs of its lower roots by the names of their states, once these are applied."""
+    wanted_sizes: Mapping[str, int] = field(default_factory=dict)
+    """The numbers of hosts that the settings ask for, by role."""
     variables: Mapping[str, Any] = field(repr=False, kw_only=False)
     """Not in its repr, which a failing test shows: values may be sensitive."""
 
     can_reapply: ClassVar[bool] = True
     uses_modules: ClassVar[bool] = False
     ami_variable: ClassVar[str | None] = "ami_id"
-    sizing: ClassVar[str] = 'a variable with upstream\'s name, such as variable "num_clients" {}, or --nomad-var'
 
     files_in = staticmethod(source_files)
 
@@ -96,7 +98,7 @@ class TerraformExample(Example):
     @property
     def sizes(self) -> AgentCounts:
         """How many hosts run each kind of agent; before the deployment, 0 if no variable says it."""
-        return self.counted or AgentCounts(**{role: self._size(role) for role in ROLES})
+        return self.counted or AgentCounts(**{role: self._size(role) for role in ROLES} | self.current_sizes)
 
     def describe(self) -> dict[str, Any]:
         """Return what another process needs to load the same example; it may contain secrets."""
@@ -111,8 +113,47 @@ class TerraformExample(Example):
                 raise SettingsError(f"{settings.source('var_file')}: {error}") from error
             return example.with_settings(settings)
         named = self.configuration.variables.get("ami_id")
-        # The deployment finds the variables of other names that take an AMI.
-        return super().with_settings(settings if named and named.primitive else dataclasses.replace(settings, ami=None))
+        if not (named and named.primitive):  # the deployment finds the variables of other names that take an AMI
+            settings = dataclasses.replace(settings, ami=None)
+        asked = {"nomad_servers": settings.servers, "nomad_clients": settings.clients}
+        wanted = {role: size for role, size in asked.items() if size is not None}
+        # Without a variable, the deployment changes the size in its copy.
+        if "nomad_servers" in wanted and None in self.size_variables("nomad_servers"):
+            settings = dataclasses.replace(settings, servers=None)
+        if "nomad_clients" in wanted and None in self.size_variables("nomad_clients"):
+            settings = dataclasses.replace(settings, clients=None)
+        example = super().with_settings(settings)
+        for role, size in wanted.items():
+            if not example.size_variable_of(role):
+                example._require_resizable(role, size, settings)
+        return dataclasses.replace(example, wanted_sizes={**self.wanted_sizes, **wanted}) if wanted else example
+
+    def _require_resizable(self, role: str, size: int, settings: Settings) -> None:
+        """Raise SettingsError before anything is built; a module that is not downloaded yet may have the hosts."""
+        root = Module.read(self.folder, workspace=settings.workspace)
+        resizing = Resizing(root, dict(self.variables), self.given)
+        try:
+            if root.is_complete and (group := resizing.group_of(role, size)):
+                resizing.resize(group, role, size)
+        except SettingsError as error:
+            raise SettingsError(f"{settings.source(role.removeprefix('nomad_'))}: {self.folder}: {error}") from None
+
+    @property
+    def current_sizes(self) -> dict[str, int]:
+        """The wanted sizes; a variable that was given another value since then wins."""
+        by_variable = {role: self._size(role) for role in self.wanted_sizes if self.size_variable_of(role)}
+        return {**self.wanted_sizes, **by_variable}
+
+    def size_variable_of(self, role: str) -> str | None:
+        """Return the variable for the size of a role, if it has exactly one."""
+        first, *others = self.size_variables(role)
+        return None if others else first
+
+    def variables_as_written(self) -> dict[str, Any]:
+        """Return the variables, with the sizes that the configuration and its var files have."""
+        declared, assigned = self.configuration.variables, self.configuration.assigned(os.environ)
+        names = filter(None, map(self.size_variable_of, self.wanted_sizes))
+        return {**self.variables, **{name: assigned.get(name, declared[name].default) for name in names}}
 
     def preflight(self, terraform: Path | None) -> None:
         """Check that there is a supported version of Terraform or OpenTofu. Raise PreflightError."""

@@ -22,6 +22,7 @@ from nomad_testkit.provision.terraform.account import remote_states
 from nomad_testkit.provision.terraform.account.first_stage import covers
 from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
 from nomad_testkit.provision.terraform.account.resources import KINDS, TO_FILL_IN, Wanted, Writer
+from nomad_testkit.provision.terraform.account.zones import is_zone_id
 from nomad_testkit.provision.terraform.config.evaluation import ComputedError, Inputs, Instance, Scope
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import ANY, Origin, origins
@@ -326,7 +327,7 @@ class _Search:
             return replace(wanted, arguments={"name": text.rpartition("/")[2]})
         if not key and not text.startswith("arn:"):
             return wanted
-        if type_ in ("aws_vpc", "aws_subnet"):
+        if type_ in ("aws_vpc", "aws_subnet") or (type_ == "aws_route53_zone" and is_zone_id(text)):
             return None
         variables = [origin for origin in found if origin.variable]
         if len(variables) != 1 or variables[0].path not in ((), (ANY,)) or Origin(literal=text) in found:

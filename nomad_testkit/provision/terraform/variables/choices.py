@@ -27,6 +27,7 @@ def choices_of(example: TerraformExample, settings: Settings) -> dict[str, Any]:
     """Return the choices in JSON types; they may contain secrets."""
     return {
         "given": dict(example.given),
+        "sizes": example.current_sizes,
         "environment": [name for name in in_environment(os.environ) if name in example.configuration.variables],
         "ami": settings.ami,
         "amis": dict(settings.amis),
@@ -112,7 +113,11 @@ def next_example(
         renewed.clear()
     given = earlier.choices["given"]
     still = {name: given[name] for name in given if name in example.declarations and name not in renewed}
-    return example.replace(**{**still, **variables})
+    # Either version may have a variable for a size where the other has a literal.
+    sizes = earlier.choices.get("sizes", {})
+    sized = {name: size for role, size in sizes.items() if (name := example.size_variable_of(role))}
+    sized = {name: size for name, size in sized.items() if name not in renewed}
+    return replace(example, wanted_sizes=sizes).replace(**{**sized, **still, **variables})
 
 
 def with_new_image(

@@ -144,8 +144,8 @@ def test_a_key_pair_of_the_users_own_needs_no_private_key(folder: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "right"),
     [
-        ({"nomad_clients": "3"}, 'expected a variable with upstream\'s name, such as variable "num_clients"'),
-        ({"nomad_servers": "3"}, "whose size is no variable"),
+        ({"nomad_clients": "3"}, "found no group of clients; remove nomad_clients"),
+        ({"nomad_servers": "3"}, "found no group of servers; remove nomad_servers"),
     ],
 )
 def test_a_setting_that_no_variable_can_take_is_refused(options: dict[str, str], right: str, tmp_path: Path) -> None:
