@@ -18,7 +18,7 @@ from nomad_testkit.errors import UsageError, did_you_mean
 from nomad_testkit.hcl import var_files as hcl_files
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError, expression_tree, parse_tree, source_of
-from nomad_testkit.hcl.variables import declared_in, names_in
+from nomad_testkit.hcl.variables import Declaration, declared_in, names_in
 from nomad_testkit.old_names import warn_of_input
 
 Json = dict[str, Any]
@@ -319,6 +319,19 @@ def shared_variables(job: Path, var_files: Sequence[Path], jobs: Sequence[Path])
             _warn_of_undeclared(file, assigned.keys() - declared.keys(), receivers)
             texts |= assigned
     return "".join(f"{name} = {text}\n" for name, text in texts.items() if name in declared)
+
+
+def unset_variables(source: JobSource, shared: str, environ: Mapping[str, str]) -> list[Declaration]:
+    """List a job's required variables that neither the text of `shared_variables` nor the environment sets."""
+    if source.json() is not None:
+        return []
+    try:
+        declared = declared_in(Block.parse(source.text, is_json=source.text.lstrip().startswith("{")))
+    except ParseError:  # Nomad reports the syntax error
+        return []
+    given = {one.name for one in hcl_files.assignments(shared, is_json=False)}
+    given |= {name.removeprefix(_ENVIRONMENT) for name in environ if name.startswith(_ENVIRONMENT)}
+    return [one for name, one in declared.items() if one.required and name not in given]
 
 
 def _warn_of_undeclared(file: Path, names: Set[str], jobs: Sequence[Path]) -> None:

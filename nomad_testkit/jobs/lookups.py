@@ -9,6 +9,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.syntax import ParseError
+from nomad_testkit.jobs.files import JobSource, inline_files
 from nomad_testkit.jobs.services import services_of
 
 Json = Mapping[str, Any]
@@ -103,6 +106,27 @@ def data_read_by(spec: Json) -> list[Datum]:
         if not re.search(r"\b(keyExists|nomadVarExists)\b", actions):  # such a template may do without
             found += [(_KIND_OF_FUNCTION[name], path) for name, path in _DATA_CALL.findall(actions) if path]
     return list(dict.fromkeys(_datum(spec, kind, path) for kind, path in found))
+
+
+def templates_of(source: JobSource) -> Json:
+    """Return as much of a job as `data_read_by` needs, where no Nomad is at hand to parse it. Raises UsageError."""
+    if (spec := source.json()) is not None:
+        return spec
+    try:
+        jobs = Block.parse(inline_files(source), is_json=source.text.lstrip().startswith("{")).nested("job", 1)
+    except ParseError:
+        jobs = []
+    tasks = [task for job in jobs for owner in (job, *job.nested("group", 1)) for task in owner.nested("task", 1)]
+    keys = {"EmbeddedTmpl": "data", "LeftDelim": "left_delimiter", "RightDelim": "right_delimiter"}
+    templates = [
+        {key: str(block.value(name) or "") for key, name in keys.items()}
+        for task in tasks
+        for block in task.nested("template")
+    ]
+    for template in templates:  # only Nomad knows the value of an interpolation in a path
+        template["EmbeddedTmpl"] = re.sub(r'"[^"\s]*\$\{[^"]*"', "(computed)", template["EmbeddedTmpl"])
+    namespace = str(jobs[0].value("namespace") or "") if jobs else ""
+    return {"Namespace": "" if "${" in namespace else namespace, "TaskGroups": [{"Tasks": [{"Templates": templates}]}]}
 
 
 def data_missed_in(event: str, spec: Json) -> list[Datum]:

@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 import logging
-import os
-
-import iniconfig
 
 from nomad_testkit.amis.sources import imported_for
 from nomad_testkit.downloads.source_images.proposal import Proposal
 from nomad_testkit.onboarding.obstacles.review import safe
 from nomad_testkit.onboarding.repository.settings import RepositorySettings
 from nomad_testkit.onboarding.repository.sources import find_sources
-from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
-from nomad_testkit.settings.ini_files import OWN_INI, IniFiles
 from nomad_testkit.settings.source_lines import KEY, source_line
 
 logger = logging.getLogger(__name__)
@@ -42,9 +37,7 @@ def choose_sources(found: RepositorySettings) -> None:
 
 
 def _proposals(found: RepositorySettings) -> list[Proposal]:
-    file = found.root / OWN_INI
-    ini = IniFiles({file: iniconfig.IniConfig(file, found.text()).sections["pytest"].get})
-    settings = with_region(with_sensitive(ini.settings({}, os.environ)))
+    ini, settings = found.read()
     proposals: dict[str, Proposal] = {}
     for source in find_sources(found.root, ini, settings):
         # A line would displace the real disk that the user has imported.

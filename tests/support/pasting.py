@@ -36,7 +36,7 @@ def _run(lines: Sequence[str], shell: str, monkeypatch: pytest.MonkeyPatch) -> N
     exported = json.loads(
         subprocess.run([shell, "-e"], input=script, text=True, check=True, capture_output=True).stdout
     )
-    for name in (name for name in exported if name.startswith(("TF_VAR_", "PKR_VAR_"))):
+    for name in (name for name in exported if name.startswith(("TF_VAR_", "PKR_VAR_", "NOMAD_VAR_"))):
         monkeypatch.setenv(name, exported[name])
 
 

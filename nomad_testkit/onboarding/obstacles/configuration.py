@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import SettingsError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.evaluation import UnknownError
@@ -16,30 +16,28 @@ from nomad_testkit.hcl.syntax import unquoted
 from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
 from nomad_testkit.onboarding.obstacles.terraform_plan import plan_configuration
 from nomad_testkit.onboarding.obstacles.terraform_validation import tool_for, validate_configuration
-from nomad_testkit.onboarding.obstacles.variables import VarFiles, add_missing, note_placeholders
+from nomad_testkit.onboarding.obstacles.variables import add_missing, note_placeholders
 from nomad_testkit.onboarding.repository.stacks import RepositoryRoots, find_root, read_states
-from nomad_testkit.onboarding.repository.var_files import TERRAFORM
+from nomad_testkit.onboarding.values.missing import of_configuration
 from nomad_testkit.provision.terraform.account import remote_states
 from nomad_testkit.provision.terraform.account.lookups import MissingLookup, missing_lookups
 from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
-from nomad_testkit.provision.terraform.account.resources import DISCARDED_KEY
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
+from nomad_testkit.provision.terraform.account.zones import named_zones, zone_substitution
 from nomad_testkit.provision.terraform.config import configuration
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
-from nomad_testkit.provision.terraform.config.module_tree import Module, blocks_in
-from nomad_testkit.provision.terraform.config.origins import ANY, origins
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.origins import origins
 from nomad_testkit.provision.terraform.config.regions import unmet
 from nomad_testkit.provision.terraform.copy.refused import Refused
+from nomad_testkit.provision.terraform.copy.sizes import Sizes
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.provision.terraform.guards.preflight import missing_variables, outside_of, preflight
+from nomad_testkit.provision.terraform.guards.preflight import outside_of, preflight
 from nomad_testkit.provision.terraform.settings import settings_of_line, with_region
 from nomad_testkit.provision.terraform.tool import Tool
-from nomad_testkit.provision.terraform.variables.inputs import ZONE, Kind, uses, variables_of
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.root_lines import line_of
-
-_VARIABLES = VarFiles("terraform-variables", "nomad_var_file", TERRAFORM, "nightly.tfvars", "TF_VAR_")
 
 
 def check_configuration(review: Review, settings: Settings) -> None:
@@ -53,7 +51,13 @@ def check_configuration(review: Review, settings: Settings) -> None:
 
 
 def _check_example(review: Review, settings: Settings) -> None:
-    example, before = chosen_example(settings, ""), review.added
+    before, unsized = review.added, replace(settings, servers=None, clients=None)
+    example = chosen_example(unsized, "")
+    try:
+        example = chosen_example(settings, "")
+    except SettingsError as error:  # the other obstacles do not depend on the sizes
+        review.add("size", str(error))
+        settings = unsized
     if isinstance(example, TerraformExample):
         root = Module.read(example.folder, workspace=settings.workspace)
         _check_stack(review, Values(example, root, settings, settings.target == "embedded"))
@@ -92,6 +96,7 @@ def _check_root(review: Review, values: Values, tool: Tool | None) -> Values | N
         ("terraform-modules", "modules", _check_modules, valid or values),
         ("region", "region", _check_regions, values),
         ("remote-state", "remote states", _check_remote_states, valid or values),
+        ("size", "sizes and zones", _note_stand_ins, valid or values),
         ("refused", "services", _check_refused, valid or values),
         ("outside", "providers", _check_outside, valid or values),
     ):
@@ -134,6 +139,15 @@ def _check_remote_states(review: Review, values: Values) -> None:
     review.add("remote-state", f"{review.name(folder)} reads the states of other root modules:{listed}", *remedies)
 
 
+def _note_stand_ins(review: Review, values: Values) -> None:
+    if values.example.wanted_sizes:
+        root = Module.read(values.example.folder, workspace=values.settings.workspace)  # the plan has all modules
+        for line in Sizes.find(values.example, root, configuration.root(values.example.folder)).substitutions:
+            review.note_substitution(line)
+    for zone_id, name in named_zones(values).items():
+        review.note_substitution(zone_substitution(zone_id, name))
+
+
 def _check_refused(review: Review, values: Values) -> None:
     if not values.embedded:
         return
@@ -145,19 +159,7 @@ def _check_refused(review: Review, values: Values) -> None:
 
 
 def _check_variables(review: Review, values: Values) -> None:
-    # A night gives its AMI to the configuration, also in an account.
-    supplied = {name for name, paths in values.image_variables.items() if () in paths}
-    with suppress(TestkitError):  # the check of the lookups reports it
-        setup = "\n".join(one.resources for one in _lookups(values))
-        # A value would beat the output of the set-up configuration that another obstacle asks for.
-        supplied |= {block.labels[0] for block in blocks_in(f"{setup}\n") if block.kind == "output"}
-    missing = [one for one in missing_variables(values) if one.name not in supplied]
-    zones = [f"{values.settings.region}{letter}" for letter in "abc"]
-    for_zones = variables_of(uses(values.root, ZONE))
-    known = {name: zones[0] if () in paths else zones for name, paths in for_zones.items() if paths in ([()], [(ANY,)])}
-    for_keys = variables_of(uses(values.root, Kind("aws_key_pair", "public_key")))
-    known |= {name: DISCARDED_KEY for name, paths in for_keys.items() if paths == [()]}
-    add_missing(review, values.example.folder, missing, _VARIABLES, known)
+    add_missing(review, of_configuration(values, review.root))
     note_placeholders(review, values.example.folder, values.example.variables)
 
 

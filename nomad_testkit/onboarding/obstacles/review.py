@@ -14,8 +14,6 @@ from typing import Any
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.hcl.evaluation import Evaluator
-from nomad_testkit.hcl.syntax import expression_tree, source_of, subtrees, word
 from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.redaction import HIDDEN, hide_known, redact
 from nomad_testkit.settings.ini_files import KEYS, OWN_INI, IniFiles, read_keys
@@ -145,6 +143,14 @@ class Review:
         self._keys.add(key)
         return Remedy(action.replace("{}", place), lines)
 
+    def var_files(self, key: str) -> list[Path]:
+        """List the files that a setting has for what is being checked."""
+        if self._line and key == "nomad_var_file":
+            settings = self.ini.settings({}, os.environ)
+            lines = settings.remote_states if self._line[0] == "nomad_remote_states" else settings.more_examples
+            return [file for line in lines if line.name == self._line[1] for file in line.var_files]
+        return self.ini.paths(key)
+
     def will_exist(self, file: Path) -> bool:
         """Return whether a file exists once the remedies so far have been followed."""
         return os.path.lexists(file) or file in self.new_files
@@ -176,42 +182,6 @@ class Review:
             logger.debug("%s was not checked", subject, exc_info=True)
             self.note(f"not checked: {subject} ({type(error).__name__})")
             self.is_complete = False
-
-
-def skeleton_line(name: str, type_: str, purpose: str = "", known: object = None) -> str:
-    """Return a variable's line for a file in HCL, with a placeholder of its type unless a value is `known`.
-
-    >>> skeleton_line("zones", "list(string)", "Where hosts run"), skeleton_line("name", "")
-    ('zones = ["REPLACE_ME"] # list(string): Where hosts run', 'name = "REPLACE_ME"')
-    """
-    value, type_ = source_of(_placeholder(type_) if known is None else known), " ".join(type_.split())
-    comment = ": ".join(filter(None, ("" if type_ == "string" else type_, " ".join(redact(purpose).split()))))
-    return f"{name} = {value}" + (f" # {textwrap.shorten(comment, 100, placeholder='...')}" if comment else "")
-
-
-def _placeholder(type_: str) -> object:
-    try:
-        return _of_type(expression_tree(type_ or "string"))
-    except (ValueError, IndexError):
-        return {} if type_.startswith(("map", "object")) else TO_FILL_IN
-
-
-def _of_type(node: Any) -> object:
-    """Return a value of the type in a syntax tree; an object gets its required attributes."""
-    below = subtrees(node)
-    if node.data == "expr_term":
-        return _of_type(below[0])
-    if node.data == "tuple":
-        return [_of_type(item) for item in below]
-    if node.data == "object":
-        values = {Evaluator().key(key): _of_type(item) for key, item in map(subtrees, below)}
-        return {name: value for name, value in values.items() if value is not None}
-    if node.data != "function_call":
-        return {"number": 1, "bool": False, "list": [], "set": [], "map": {}}.get(word(node), TO_FILL_IN)
-    name, inner = word(below[0]), _of_type(subtrees(below[-1])[0])
-    if name in ("list", "set"):
-        return [inner] if inner == TO_FILL_IN else []
-    return {"map": {}, "optional": None}.get(name, inner)
 
 
 def counted(number: int, noun: str) -> str:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from nomad_testkit.amis.sources import imported_for, is_known, needs_download
 from nomad_testkit.downloads.source_images import catalogue
 from nomad_testkit.downloads.source_images.mapping import key_of, line_for, matches, source_lines
 from nomad_testkit.downloads.source_images.proposal import disk_line
 from nomad_testkit.ec2.machines import old_systemd
-from nomad_testkit.errors import did_you_mean
+from nomad_testkit.errors import TestkitError, did_you_mean
+from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 from nomad_testkit.onboarding.obstacles.template import easier_build
 from nomad_testkit.onboarding.repository.sources import FoundSource, find_sources
@@ -39,10 +42,20 @@ def check_sources(review: Review, settings: Settings) -> None:
             review.note("if a source image cannot be had, Debian 12 stands in, and the verdict says so")
         else:
             _add_missing(review, source)
-    for line in lines:
+    for line in lines if _can_be_read(settings) else ():
         if not any(matches(line, one.lookup) for one in found):
             hint = did_you_mean(line.ami, [key_of(one.lookup) for one in found])
             review.note(f"the line {line.ami} of {KEY} matches no AMI id or lookup that is known before a run{hint}")
+
+
+def _can_be_read(settings: Settings) -> bool:
+    """Return whether the configuration was searched; if not, no line can be said to match nothing in it."""
+    try:
+        if settings.example:
+            chosen_example(replace(settings, servers=None, clients=None), "")
+    except TestkitError:
+        return False
+    return True
 
 
 def _check_line(review: Review, source: FoundSource, line: SourceLine, settings: Settings) -> None:

@@ -15,22 +15,16 @@ from nomad_testkit.amis.packer.ansible import PLAYBOOK
 from nomad_testkit.amis.packer.choice import requirement
 from nomad_testkit.amis.packer.needs import Needs
 from nomad_testkit.amis.packer.outline import Build
-from nomad_testkit.amis.packer.substitutes import open_variables
 from nomad_testkit.amis.recipe import BUILDS, Recipe
 from nomad_testkit.errors import MISSING
-from nomad_testkit.onboarding.obstacles.empty_account import empty_account
 from nomad_testkit.onboarding.obstacles.image import check_images
 from nomad_testkit.onboarding.obstacles.packer_validation import validate_template
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
-from nomad_testkit.onboarding.obstacles.variables import VarFiles, add_missing, note_placeholders
+from nomad_testkit.onboarding.obstacles.variables import add_missing, note_placeholders
 from nomad_testkit.onboarding.repository.reading import Effort, ReadTemplate
-from nomad_testkit.onboarding.repository.var_files import PACKER
-from nomad_testkit.provision.terraform.config.configuration import Declared
+from nomad_testkit.onboarding.values.missing import of_template
 from nomad_testkit.settings import Settings
 
-_HCL = VarFiles("packer-variables", "nomad_template_var_file", PACKER, "nightly.pkrvars.hcl", "PKR_VAR_")
-_JSON = VarFiles("packer-variables", "nomad_template_var_file", PACKER, "nightly.pkrvars.json", "")
-_SET_BY_RUN = ("aws_region", "ec2_endpoint", "consul_version", "nomad_version")
 _PATHS = ("source", "sources", "script", "scripts", "playbook_file", "playbook_files", "playbook_dir", "role_paths")
 _ONLY = "nomad_template_only"
 
@@ -53,8 +47,7 @@ def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings
         review.note(f"not searched for obstacles: a part of {review.path(path)} ({line})")
     added = review.added
     with review.checking("packer-variables", "the template's variables"):
-        missing = _missing_variables(read, recipe.only or "", settings)
-        add_missing(review, path, missing, _HCL if read.values.is_hcl else _JSON, {})
+        add_missing(review, of_template(read, path, recipe.only or "", settings, review.root))
         note_placeholders(review, path, read.values.variables)
     with review.checking("packer", "the version of Packer"):
         _check_packer(review, path)
@@ -71,17 +64,6 @@ def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings
         with review.checking("source-image", "the source image"):
             (_check_source if settings.target == "embedded" else _check_account)(review, read, build, settings)
     return [(read, build) for build in builds]
-
-
-def _missing_variables(read: ReadTemplate, only: str, settings: Settings) -> list[Declared]:
-    unset = {name for name, value in read.values.variables.items() if value is None and name not in _SET_BY_RUN}
-    unset -= set() if "aws_region" in read.outline.defaults else {"region"}
-    if settings.target == "embedded":
-        unset -= open_variables(read.outline, only, empty_account(settings.region)).keys()
-    if not read.values.is_hcl:
-        return [Declared(name) for name in read.values.variables if name in unset]
-    required = [one for one in read.outline.declared.values() if one.required and one.name in unset]
-    return [Declared(one.name, one.type, sensitive=one.sensitive, purpose=one.description) for one in required]
 
 
 def _check_packer(review: Review, path: Path) -> None:

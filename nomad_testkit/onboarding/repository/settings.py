@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from pathlib import Path
+
+import iniconfig
 
 from nomad_testkit.amis.recipe import BUILDS
 from nomad_testkit.jobs.templates import TERRAFORM
@@ -18,7 +23,9 @@ from nomad_testkit.onboarding.repository.roots import FoundRoot, more_examples
 from nomad_testkit.onboarding.repository.stacks import RepositoryRoots
 from nomad_testkit.onboarding.repository.templates import FoundTemplate, find_templates
 from nomad_testkit.provision.terraform.ami_sets.words import named_in
-from nomad_testkit.settings.ini_files import IniFiles, read_keys
+from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
+from nomad_testkit.settings import Settings
+from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, read_keys
 
 _OTHERS = 5
 """The most alternatives that are listed."""
@@ -34,6 +41,8 @@ class RepositorySettings:
     lines: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     jobs: list[str] = field(default_factory=list)
+    files: dict[Path, str] = field(default_factory=dict)
+    """The text of each new file that the lines name."""
 
     @classmethod
     def find(cls, root: Path) -> RepositorySettings | None:
@@ -74,6 +83,26 @@ class RepositorySettings:
     def text(self) -> str:
         """Return the ini file."""
         return "\n".join(["[pytest]", *self.lines, ""])
+
+    def read(self) -> tuple[IniFiles, Settings]:
+        """Return the settings that the lines so far make. Raise SettingsError."""
+        file = self.root / OWN_INI
+        ini = IniFiles({file: iniconfig.IniConfig(file, self.text()).sections["pytest"].get})
+        return ini, with_region(with_sensitive(ini.settings({}, os.environ)))
+
+    def add_value(self, key: str, value: str) -> None:
+        """Give a repeatable setting one more value."""
+        numbers = [number for number, line in enumerate(self.lines) if line.startswith(f"{key} =")]
+        if numbers:
+            others = takewhile(lambda line: line.startswith(" "), self.lines[numbers[0] + 1 :])
+            self.lines.insert(numbers[0] + 1 + len(list(others)), f"    {value}")
+        else:
+            self.lines += ["# Values for required variables.", f"{key} = {value}"]
+
+    def extend_line(self, key: str, name: str, word: str) -> None:
+        """Append a word to the line of a setting that begins with a name."""
+        numbers = range(self.lines.index(f"{key} =") + 1, len(self.lines))
+        self.lines[next(one for one in numbers if shlex.split(self.lines[one])[0] == name)] += f" {word}"
 
     def add_jobs(self) -> None:
         """Add the repository's job files. Their var files may be for production, so none is chosen."""

@@ -100,7 +100,8 @@ def _of_template(recipe: Recipe, root: Path, *, is_booted: bool) -> Iterator[Fou
 
 
 def _of_configuration(root: Path, settings: Settings, *, is_replaced: bool) -> Iterator[FoundSource]:
-    example = chosen_example(settings, "") if settings.example else None
+    # A size that cannot be given has its own obstacle.
+    example = chosen_example(replace(settings, servers=None, clients=None), "") if settings.example else None
     if not isinstance(example, TerraformExample):
         return
     module = Module.read(example.folder, workspace=settings.workspace)

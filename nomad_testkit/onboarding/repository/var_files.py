@@ -59,7 +59,7 @@ def files_near(folder: Path, root: Path, pattern: re.Pattern[str]) -> list[Path]
 
 def choose_var_files(files: Sequence[Path], folder: Path, declared: Collection[str]) -> list[Path]:
     """Choose those that have no alternative, and then one of a small environment. Any other may be production's."""
-    keys = {file: assigned_in(file, declared) for file in files if not _is_ignored(file)}
+    keys = {file: assigned_in(file, declared) for file in files if not is_ignored(file)}
     usable = [file for file in keys if keys[file]]
     unnamed = [file for file in usable if environment_of_file(file, folder) == Environment.UNKNOWN]
     common = [file for file in unnamed if words_of(file.name) & _COMMON]
@@ -120,7 +120,7 @@ def _is_read(file: Path, folder: Path) -> bool:
     return bool(is_usual) and file.parent == folder and (".auto." in file.name or file.name.startswith("terraform.tfv"))
 
 
-def _is_ignored(file: Path) -> bool:
+def is_ignored(file: Path) -> bool:
     """Return whether git ignores a file, which CI then does not have."""
     with suppress(TestkitError):
         return bool(repository_of(file.parent) and git(file.parent, "check-ignore", "--", file.name))

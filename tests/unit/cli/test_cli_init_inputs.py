@@ -56,7 +56,7 @@ def setting(name):
 def test_a_file_of_values_is_known_by_its_keys(key, code, files, chosen):
     git(Path(), "init", "-q")
     init(code | files)
-    assert setting(key) == [f"./{name}" for name in chosen]
+    assert [one for one in setting(key) if "nightly" not in one] == [f"./{name}" for name in chosen]
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,8 @@ def test_an_example_file_fills_the_lines_but_no_secret():
     main = HOSTS + VARIABLES + 'variable "watched" {}\nvariable "db-password" {}\n'
     example = 'watched = false\nteam = "$${a}"\ndb-password = "hunter2hunter2"'
     (obstacle,) = init({"main": main, "terraform.tfvars.example": example})["obstacles"]
-    assert obstacle["remedies"][0]["lines"] == ['team = "$${a}"', "watched = false", 'db-password = "REPLACE_ME"']
+    assert Path("nightly.tfvars").read_text().splitlines()[1:] == ['team = "$${a}"', "watched = false"]
+    assert obstacle["remedies"][0]["lines"] == ['db-password = "REPLACE_ME"']
 
 
 @pytest.mark.parametrize(
@@ -113,7 +114,10 @@ def test_the_root_of_a_state_is_found(reader, writer):
 
 
 def test_a_lower_root_has_its_own_values_and_states():
-    files = {"nomad/main.tf": HOSTS + reads("gcs", ""), "dns/main.tf": 'variable "a" {}\noutput "zone" { value = 1 }'}
+    files = {
+        "nomad/main.tf": HOSTS + reads("gcs", ""),
+        "dns/main.tf": 'variable "a-token" {}\noutput "zone" { value = 1 }',
+    }
     files |= {"net/main.tf": NETWORK + VARIABLES + reads("gcs", "", "base", "zone"), "net/dev.tfvars": 'team = "a"'}
     (obstacle,) = init(files)["obstacles"]
     assert setting("remote_states") == ["below ./net var_file=./net/dev.tfvars", "base ./dns"]

@@ -81,19 +81,20 @@ SECRETS = 'variable "admin_password" { sensitive = true }\nvariable "db-password
 SECRETS += 'variable "tokens" { type = list(string) }\n'
 STAGES = 'locals {\n regions = { prod = "us-west-2", dev = "eu-west-1" }\n}\n'
 STAGES += 'provider "aws" { region = local.regions[terraform.workspace] }\n'
+CONFIGURED = {"pytest.ini": "[pytest]\nnomad_example = ."}
 TYPES = ("string", "number", "bool", "list(string)", "map(string)")
 PASTED: dict[str, tuple[dict[str, str], str, str]] = {
     "variables": (
-        terraform("".join(f'variable "v{n}" {{ type = {one} }}\n' for n, one in enumerate(TYPES))),
+        terraform("".join(f'variable "v{n}" {{ type = {one} }}\n' for n, one in enumerate(TYPES))) | CONFIGURED,
         "terraform-variables",
         "5 variables: v0, v1, v2, v3, v4",
     ),
     "template's variables": (
-        template(head='variable "a" {}\nvariable "b" { type = bool }'),
+        template(head='variable "a" {}\nvariable "b" { type = bool }') | {"pytest.ini": INI},
         "packer-variables",
         "a, b",
     ),
-    "secret variables": (terraform(SECRETS), "terraform-variables", "admin_password, db-password, tokens"),
+    "secret variables": (terraform(SECRETS), "terraform-variables", "admin_password, db-password"),
     "template's secret": (template(head='variable "vault_token" {}'), "packer-variables", "vault_token"),
     "second var file": (
         terraform('variable "a" {}')
@@ -119,7 +120,11 @@ PASTED: dict[str, tuple[dict[str, str], str, str]] = {
         "workspace",
         'terraform.workspace is "qa"',
     ),
-    "legacy variables": (legacy(team=None, optional=""), "packer-variables", "1 variable: team"),
+    "legacy variables": (
+        legacy(team=None, optional="") | {"pytest.ini": "[pytest]\nnomad_template = a.json"},
+        "packer-variables",
+        "1 variable: team",
+    ),
     "source": (template(source=DISCO) | {"pytest.ini": INI}, "source-image", "ubuntu-disco-19.04"),
     "source by data": (
         template(
@@ -294,8 +299,10 @@ def test_the_bundled_template_and_example_have_none() -> None:
 
 def test_all_are_listed_at_once_and_again_without_writing(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(night, "missing_programs", lambda *_: [Requirement("slirp4netns", "", package="slirp4netns")])
-    files = template(upload("gone"), DISCO, 'variable "a" {}', clean=False)
-    files |= terraform('variable "b" {}\nresource "vault_token" "a" {}\ndata "aws_kms_alias" "a" { name = "alias/a" }')
+    files = template(upload("gone"), DISCO, 'variable "a_token" {}', clean=False)
+    files |= terraform(
+        'variable "b_token" {}\nresource "vault_token" "a" {}\ndata "aws_kms_alias" "a" { name = "alias/a" }'
+    )
     first = init(files)
     expected = "packer-variables packer-paths ami-suite terraform-variables lookups outside machine"
     assert kinds(first) == expected.split()
@@ -314,7 +321,7 @@ def test_a_missing_program_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_check_that_crashes_hides_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(configuration, "missing_variables", lambda values: 1 / 0)
+    monkeypatch.setattr(configuration, "of_configuration", lambda *_: 1 / 0)
     answer = init(terraform('resource "vault_token" "a" {}'))
     assert kinds(answer) == ["outside"]
     assert "not checked: the configuration's variables (ZeroDivisionError)" in answer["notes"]
@@ -341,9 +348,7 @@ def test_the_lines_of_all_obstacles_work_together(shell: str, monkeypatch: pytes
         paste(obstacle, monkeypatch, shell)
     again = init({})
     assert again["obstacles"] == []
-    assert (
-        "these variables of this directory are still REPLACE_ME: admin_password, db-password, tokens" in again["notes"]
-    )
+    assert "these variables of this directory are still REPLACE_ME: admin_password, db-password" in again["notes"]
 
 
 def test_a_build_in_an_account_needs_its_subnet() -> None:
@@ -351,10 +356,10 @@ def test_a_build_in_an_account_needs_its_subnet() -> None:
     assert kinds(init(files | {"pytest.ini": INI + "nomad_target = aws"})) == ["packer-variables"]
 
 
-def test_a_placeholder_has_the_required_attributes() -> None:
+def test_a_value_has_the_required_attributes() -> None:
     type_ = "object({\n a = string\n b = optional(number)\n c = tuple([bool, number])\n d = map(any)\n})"
-    (obstacle,) = init(terraform(f'variable "v" {{\n type = {type_}\n}}'))["obstacles"]
-    assert obstacle["remedies"][0]["lines"][0].startswith('v = {"a": "REPLACE_ME", "c": [false, 1], "d": {}} #')
+    (obstacle,) = init(terraform(f'variable "v" {{\n type = {type_}\n}}') | CONFIGURED)["obstacles"]
+    assert obstacle["remedies"][0]["lines"] == ['v = {"a": "nightly", "c": [false, 1], "d": {}}']
 
 
 def test_without_the_programs_it_says_what_was_not_validated() -> None:

@@ -94,7 +94,7 @@ def test_tfvars_tell_the_environment(tmp_path: Path) -> None:
     write(tmp_path, {"b/dev.backend.tfvars": 'bucket = "state"'})
     call("init", str(tmp_path))
     settings = IniFiles.find(tmp_path).settings({}, {})
-    assert (settings.example, settings.var_file) == (str(tmp_path / "b"), (tmp_path / "b/envs/qa.tfvars",))
+    assert (settings.example, settings.var_file[0]) == (str(tmp_path / "b"), tmp_path / "b/envs/qa.tfvars")
 
 
 def test_a_build_whose_source_can_be_had_is_preferred(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_a_build_whose_source_can_be_had_is_preferred(tmp_path: Path) -> None:
 def test_what_the_first_run_needs_is_named(tmp_path: Path) -> None:
     write(tmp_path, {"main.tf": HOSTS + 'variable "domain" {}', "prod.tfvars": 'domain = "a"', "image.json": JSON})
     said = call("init", str(tmp_path)).stdout
-    assert "this directory has no value for 1 variable: domain" in said
+    assert "./nightly.tfvars has values for 1 required variable: domain" in said
     lines = (tmp_path / "pytest.ini").read_text().splitlines()
     assert {"# nomad_var_file = ./prod.tfvars", "nomad_template_only = debian"} <= set(lines)
 

@@ -41,7 +41,7 @@ UNKNOWN = Origin()
 
 def origins(module: Module, value: Any, path: Path = (), *, owner: Mapping[str, Any] | None = None) -> list[Origin]:
     """List the origins of a value in a module, or of its part at `path`; `owner` is the body of the value's block."""
-    return list(dict.fromkeys(_Scope(module, owner or {}).value(value, path)))
+    return list(dict.fromkeys(Tracer(module, owner or {}).value(value, path)))
 
 
 def parts(value: Any, path: Path) -> list[Any]:
@@ -58,15 +58,18 @@ def parts(value: Any, path: Path) -> list[Any]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Scope:
+class Tracer:
+    """Follows the expressions of one module; `owner` is the body of their block."""
+
     module: Module
     owner: Mapping[str, Any]
     seen: set[tuple[Module, Path]] = field(default_factory=set)
     """The references that were followed already: they may form a cycle."""
-    bound: Mapping[str, tuple[_Scope, Any]] = field(default_factory=dict)
+    bound: Mapping[str, tuple[Tracer, Any]] = field(default_factory=dict)
     """The value variables of enclosing `for` expressions, each with its collection."""
 
     def value(self, value: Any, path: Path) -> Iterator[Origin]:
+        """Yield the origins of a written value, or of its part at a path."""
         if isinstance(value, dict | list):
             items = {unquoted(key): item for key, item in value.items()} if isinstance(value, dict) else value
             for item in parts(items, path[:1]) if path else ():
@@ -81,6 +84,11 @@ class _Scope:
         elif value is not None and not path:
             yield Origin(literal=str(value))
 
+    @staticmethod
+    def passes_on(function: str) -> bool:
+        """Return whether the result of a function is one of its arguments, or made of their items."""
+        return function in _SAME or function in _ITEM
+
     def _node(self, node: Any, path: Path) -> Iterator[Origin]:
         kind, below = node.data, subtrees(node)
         if kind in ("expr_term", "interpolation", "string_part") and below:
@@ -88,9 +96,9 @@ class _Scope:
         elif kind == "conditional":
             yield from (origin for branch in below[1:] for origin in self._node(branch, path))
         elif kind in _STEPS:
-            yield from self._node(below[0], (_key(below[1]), *path))
+            yield from self._node(below[0], (key_of(below[1]), *path))
         elif kind.endswith("splat_expr_term") and path:
-            yield from self._node(below[0], (ANY, *map(_key, subtrees(below[1])), *path[1:]))
+            yield from self._node(below[0], (ANY, *map(key_of, subtrees(below[1])), *path[1:]))
         elif kind == "identifier":
             yield from self._reference(str(node.children[0]), path)
         elif kind == "function_call":
@@ -98,13 +106,13 @@ class _Scope:
         elif kind in ("tuple", "object") and path:
             for item in below:
                 key, value = subtrees(item) if kind == "object" else (None, item)
-                if key is None or ANY in (path[0], _key(key)) or _key(key) == path[0]:
+                if key is None or ANY in (path[0], key_of(key)) or key_of(key) == path[0]:
                     yield from self._node(value, path[1:])
         elif kind.startswith("for_") and path:
             *_, name, collection = subtrees(below[0])
             bound = {**self.bound, str(name.children[0]): (self, collection)}
             body = below[2 if kind == "for_object_expr" else 1]
-            yield from _Scope(self.module, self.owner, self.seen, bound)._node(body, path[1:])
+            yield from type(self)(self.module, self.owner, self.seen, bound)._node(body, path[1:])
         elif (text := _text(node)) is not None:
             yield from [Origin(literal=text)] if text and not path else []
         elif kind == "string" and len(below) == 1:
@@ -133,33 +141,33 @@ class _Scope:
             scope, collection = self.bound[name]
             yield from scope._node(collection, (ANY, *path))
         elif name == "each" and path[:1] == ("value",):
-            yield from _Scope(module, {}, self.seen).value(self.owner.get("for_each"), (ANY, *path[1:]))
+            yield from type(self)(module, {}, self.seen).value(self.owner.get("for_each"), (ANY, *path[1:]))
         elif name not in ("var", "local", "module", "data") or not path:
             yield UNKNOWN
         elif (module, (name, *path)) not in self.seen:
             self.seen.add((module, (name, *path)))
-            yield from _Scope(module, {}, self.seen)._named(name, path[0], path[1:])
+            yield from type(self)(module, {}, self.seen)._named(name, path[0], path[1:])
 
     def _named(self, kind: str, name: str, path: Path) -> Iterator[Origin]:
         module = self.module
         if kind == "var" and module.parent is None:
             yield Origin(name, path)
         elif kind == "var" and module.parent is not None and name in module.call:
-            yield from _Scope(module.parent, module.call, self.seen).value(module.call[name], path)
+            yield from type(self)(module.parent, module.call, self.seen).value(module.call[name], path)
         elif kind == "var":
             yield from self.value(module.merged("variable", name).get("default"), path)
         elif kind == "local" and name in (values := module.merged("locals")):
             yield from self.value(values[name], path)
         elif kind == "module" and (child := module.children.get(name)) and path:
             path = path[1:] if {"count", "for_each"} & set(child.call) and len(path) > 1 else path
-            yield from _Scope(child, {}, self.seen).value(child.merged("output", path[0]).get("value"), path[1:])
+            yield from type(self)(child, {}, self.seen).value(child.merged("output", path[0]).get("value"), path[1:])
         elif kind == "data" and name == "aws_ami" and path[-1:] in (("id",), ("image_id",)):
             filters = [one.body for block in module.of_kind(kind, name, path[0]) for one in block.nested("filter")]
             by_id = [body.get("values") for body in filters if body.get("name") == '"image-id"']
             yield from [origin for values in by_id for origin in self.value(values, (ANY,))] if by_id else [UNKNOWN]
         elif kind == "data" and name in ("aws_vpc", "aws_subnet") and path[-1:] == ("id",):
             body = module.merged(kind, name, path[0])
-            yield from _Scope(module, body, self.seen).value(body["id"], ()) if "id" in body else [UNKNOWN]
+            yield from type(self)(module, body, self.seen).value(body["id"], ()) if "id" in body else [UNKNOWN]
         else:
             yield UNKNOWN
 
@@ -174,7 +182,7 @@ def _text(node: Any) -> str | None:
     return str(node.children[0]) if node.data == "int_lit" else None
 
 
-def _key(node: Any) -> str:
+def key_of(node: Any) -> str:
     """Return the name in an attribute, index or object key; ANY if it is computed or a number."""
     inner = next(iter(subtrees(node)), None)
     if inner is not None and node.data == "object_elem_key" and inner.data == "expr_term" and "(" not in inner.children:

@@ -1,0 +1,166 @@
+"""What a project's jobs need, and without which a night skips them or cannot submit them."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.hcl.syntax import source_of
+from nomad_testkit.hcl.variables import Declaration
+from nomad_testkit.jobs.files import read_source, shared_variables, unset_variables
+from nomad_testkit.jobs.lookups import Datum, data_read_by, templates_of
+from nomad_testkit.jobs.search import files_among, job_files
+from nomad_testkit.jobs.specifications import specifications
+from nomad_testkit.jobs.templates import template_kind
+from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review, counted
+from nomad_testkit.onboarding.repository.commands import files_in, script_text, without_comments
+from nomad_testkit.onboarding.repository.jobs import FoundJobs
+from nomad_testkit.onboarding.repository.reading import ReadTemplate
+from nomad_testkit.onboarding.repository.var_files import assigned_in, is_ignored
+from nomad_testkit.onboarding.values.shapes import Shape
+from nomad_testkit.provision.terraform.config import configuration
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.config.server_counts import scripts_of
+from nomad_testkit.redaction import is_secret_name
+from nomad_testkit.settings import Settings
+
+_VAR_FILE = "nomad_job_var_file"
+_NOMADS_ACLS = re.compile(
+    r"""\bacl\\?"?\s*[=:]?\s*\{(?P<body>[^{}]*?\benabled\\?"?\s*[=:]\s*\\?"?true[^{}]*)|(?<!\S)--?(acl-enabled|enable-acls?)\b"""
+)
+_OF_CONSUL = re.compile(r"default_policy|down_policy|enable_token_persistence|tokens")
+_BOOTSTRAPS = re.compile(r"(?<!consul )\bacl[ \"',]+bootstrap|4646/v1/acl/bootstrap|nomad_acl_bootstrap")
+
+
+def check_jobs(review: Review, settings: Settings) -> None:
+    """Check the job files of the settings, as the suites read them."""
+    paths = job_files(settings.jobs)
+    unset: dict[Path, list[Declaration]] = {}
+    read: dict[Datum, list[Path]] = {}
+    for path in paths:
+        with suppress(UsageError):  # its row in the night says why it cannot be read
+            source = read_source(path)
+            if template_kind(source.text, path):
+                continue
+            if names := unset_variables(source, shared_variables(path, settings.job_var_file, paths), os.environ):
+                unset[path] = names
+            for datum in data_read_by(templates_of(source)):
+                read.setdefault(datum, []).append(path)
+    if unset:
+        _add_variables(review, unset)
+    provided = {(one.namespace, one.name) for one in specifications(files_among(settings.jobs)) if one.items}
+    absent = {datum: jobs for datum, jobs in read.items() if (datum.namespace, datum.path) not in provided}
+    if absent and not settings.job_placeholders:
+        _add_data(review, absent, settings)
+
+
+def check_acls(review: Review, settings: Settings) -> None:
+    """Check that a night can get a token, if the servers' files enable Nomad's ACLs."""
+    folder = Path(settings.example or "")
+    if not (settings.example and folder.is_dir() and source_files(folder)):
+        return
+    if settings.bootstrap_acls or "nomad_token" in settings.credential:
+        return
+    texts = {file: without_comments([text]) for file, text in _files_of_hosts(review, folder)}
+    if not (enabling := [file for file, text in texts.items() if _enables_acls(file, text)]):
+        return
+    place = review.path(enabling[0].resolve())
+    if bootstrapping := [file for file, text in texts.items() if _BOOTSTRAPS.search(text)]:
+        review.note(
+            f"{place} enables Nomad's ACLs, and {review.path(bootstrapping[0].resolve())} bootstraps them. A night "
+            "searches the state, the servers and Consul for the token; nomad_credential names any other source"
+        )
+        return
+    review.add(
+        "acls",
+        f"{place} enables Nomad's ACLs, and nothing bootstraps them: a night needs a token for its checks and jobs",
+        review.setting("nomad_bootstrap_acls", "true", action="let the night bootstrap its own cluster; {}"),
+        Remedy("or name the token's source in nomad_credential, such as nomad_token=output:NAME"),
+    )
+
+
+def _add_variables(review: Review, unset: dict[Path, list[Declaration]]) -> None:
+    variables = {one.name: one for declared in unset.values() for one in declared}
+    secret = [name for name in variables if is_secret_name(name) and re.fullmatch(r"\w+", name, re.ASCII)]
+    remedies = []
+    if plain := [one for name, one in variables.items() if name not in secret]:
+        file = review.root / "nightly-jobs.vars.hcl"
+        lines = [f"{one.name} = {source_of(_placeholder(one))}" for one in plain]
+        action = f"{'add to' if review.will_exist(file) else 'create'} {review.path(file)}, and check the values"
+        remedies.append(Remedy(action, lines))
+        if file.resolve() not in map(Path.resolve, review.var_files(_VAR_FILE)):
+            remedies.append(review.setting(_VAR_FILE, review.path(file), action="and {}"))
+    if secret:
+        exports = [f"export NOMAD_VAR_{name}={TO_FILL_IN}" for name in secret]
+        remedies.append(Remedy("set the secret ones in the environment, here and in CI, to values for tests", exports))
+    for file in FoundJobs.find(review.root).var_files:
+        if assigned_in(file, variables) == variables.keys() and not is_ignored(file):
+            action = "or use the file that has them all, unless it is for production; {}"
+            remedies.append(review.setting(_VAR_FILE, review.path(file), action=action))
+            break
+    listed = "".join(f"\n- {review.path(job)}: {', '.join(one.name for one in unset[job])}" for job in unset)
+    what = f"a night skips {counted(len(unset), 'job')} with variables that have no value:{listed}"
+    review.add("job-variables", what, *remedies)
+
+
+def _placeholder(variable: Declaration) -> object:
+    if variable.name in ("datacenter", "datacenters", "namespace", "region", "node_pool"):
+        value = {"namespace": "default", "node_pool": "default", "region": "global"}.get(variable.name, "dc1")
+        return [value] if Shape.of(variable.type).kind == "list" else value
+    return _of_shape(Shape.of(variable.type))
+
+
+def _of_shape(shape: Shape) -> object:
+    if shape.kind in ("object", "tuple"):
+        values = {name: _of_shape(part) for name, part in shape.parts.items()}
+        return values if shape.kind == "object" else list(values.values())
+    return {"number": 1, "bool": False, "list": [], "map": {}}.get(shape.kind, TO_FILL_IN)
+
+
+def _add_data(review: Review, absent: dict[Datum, list[Path]], settings: Settings) -> None:
+    script = script_text(settings.job_pre_script) or "" if settings.job_pre_script else ""
+    fixtures = script_text(review.root / "conftest.py") or ""
+    absent = {one: jobs for one, jobs in absent.items() if one.path not in script + fixtures}
+    if not absent:
+        return
+    listed = [f"{datum} ({', '.join(map(review.path, jobs))})" for datum, jobs in absent.items()]
+    if script or "nomad_vault" in fixtures:  # which may compute the paths
+        review.note(f"unless your scripts provide these, a night skips the jobs that read them: {'; '.join(listed)}")
+        return
+    remedies = [review.setting("nomad_job_placeholders", "true", action="let a night give each the value 1; {}")]
+    if lines := [one.remedy for one in absent if one.kind != "secret"]:
+        remedies.append(Remedy("or write values for tests in a script, and name it in nomad_job_pre_script", lines))
+    if lines := [one.remedy for one in absent if one.kind == "secret"]:
+        remedies.append(Remedy("or write secrets for tests in the fixture nomad_vault", lines))
+    what = "a new cluster is empty, and a night skips the jobs whose templates read these:"
+    review.add("job-data", what + "".join(f"\n- {line}" for line in listed), *remedies)
+
+
+def _files_of_hosts(review: Review, folder: Path) -> Iterator[tuple[Path, str]]:
+    """Yield the configuration, the scripts that it names, and what the templates run and upload."""
+    with suppress(TestkitError):  # other checks report it
+        yield from scripts_of(Module.read(folder), configuration.root(folder)).items()
+    for recipe in Recipe.every(review.ini).values():
+        if recipe.template:
+            read = ReadTemplate.of(Path(os.path.normpath(recipe.template)), recipe.var_files, recipe.cwd or review.root)
+            yield from ((file, script_text(file) or "") for file in _used_by(read, recipe.only))
+
+
+def _used_by(read: ReadTemplate, only: str | None) -> Sequence[Path]:
+    files = list(read.outline.files)
+    for _, block in (step for build in read.chosen(only) for step in read.steps(build)):
+        for key in ("source", "sources", "script", "scripts"):
+            files += [file for text in read.texts(block.value(key)) if text for file in files_in(read.cwd / text)]
+    return [file for file in files if file.suffix != ".md"]
+
+
+def _enables_acls(file: Path, text: str) -> bool:
+    """Return whether a file enables the ACLs of Nomad; Consul's block has the same name."""
+    if "consul" in file.name and "nomad" not in file.name:
+        return False
+    return any(not _OF_CONSUL.search(found["body"] or "") for found in _NOMADS_ACLS.finditer(text))

@@ -1,0 +1,362 @@
+"""Choose a value for each required variable, by what it flows into, its type and its validations."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from itertools import islice, product
+from typing import Any
+
+from nomad_testkit.hcl.evaluation import INVALID, UnknownError
+from nomad_testkit.hcl.variables import Declaration
+from nomad_testkit.onboarding.repository.environments import environment_of
+from nomad_testkit.onboarding.values import blocks
+from nomad_testkit.onboarding.values.meanings import LISTS, TAGS, Meaning, meaning_of, rule_by_sink, takes_any_text
+from nomad_testkit.onboarding.values.shapes import Shape
+from nomad_testkit.onboarding.values.validations import Validations
+from nomad_testkit.provision.terraform.account.resources import TO_FILL_IN
+from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
+from nomad_testkit.provision.terraform.config.flows import Flow, Share, flows_in
+from nomad_testkit.provision.terraform.config.host_groups import BOUNDS, SERVERS, host_groups, number_in, with_role
+from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.origins import ANY, Path
+from nomad_testkit.provision.terraform.config.server_counts import count_names, server_counts
+from nomad_testkit.redaction import is_secret_name
+from nomad_testkit.settings import Settings
+
+_NAME = "nightly"
+_MOST_TRIED = 5000
+_ZONES = 3
+_PORTS = {"ssh": 22, "https": 443, "rpc": 4647, "serf": 4648, "consul": 8500, "vault": 8200, "nomad": 4646, "http": 80}
+_LOGINS = {"ubuntu|099720109477": "ubuntu", "debian|136693071363": "admin", "amzn|al2023|rhel": "ec2-user"}
+_FIRST = (Meaning.VPC_BLOCK, Meaning.SUBNET_BLOCK, Meaning.SIZE)
+_LAST = (Meaning.SERVER_COUNT, Meaning.ALLOWED_BLOCK)
+"""Some values depend on others."""
+
+
+@dataclass(frozen=True)
+class Choice:
+    """What was chosen for one variable."""
+
+    value: Any = field(repr=False)
+    """With TO_FILL_IN for each part that only the user knows; None if no such placeholder would pass a plan."""
+    is_decided: bool
+    place: str = ""
+    """An argument that it reaches."""
+
+
+@dataclass
+class Chooser:
+    """Chooses the values for one configuration or template; each choice knows the earlier ones."""
+
+    root: Module
+    known: dict[str, Any] = field(repr=False)
+    """The values of the other variables, without secrets."""
+    settings: Settings
+    scripts: Mapping[Any, str] = field(default_factory=dict, repr=False)
+    flows: list[Flow] = field(default_factory=list, repr=False)
+    """Those that the modules do not show."""
+    _turns: Counter[object] = field(default_factory=Counter)
+    """How many values each sink has got; the next one has to differ."""
+    _subnets: list[str] = field(default_factory=list)
+
+    def choose(self, variables: Sequence[Declaration], examples: Mapping[str, Any]) -> dict[str, Choice]:
+        """Return a choice for each variable, in their order. `examples` are the team's own suggestions."""
+        self.flows += flows_in(self.root, LISTS)
+        choices = {}
+        for one in sorted(variables, key=self._rank):
+            choices[one.name] = choice = self._choice(one, examples.get(one.name))
+            if choice.is_decided:
+                self.known[one.name] = choice.value
+        return {one.name: choices[one.name] for one in variables}
+
+    @property
+    def _scope(self) -> Scope:
+        return Scope(self.root, Inputs(self.known, {}))
+
+    def validations(self, declared: Declaration) -> Validations:
+        """Return the conditions of a variable, which may refer to the values so far."""
+        scope = self._scope
+        return Validations(
+            declared, lambda name: scope.value(f"${{var.{name}}}"), lambda name: scope.value(f"${{local.{name}}}")
+        )
+
+    def _rank(self, declared: Declaration) -> tuple[int, bool]:
+        flows = [flow for flow in self.flows if flow.trace.variable == declared.name]
+        meaning = self._meaning(flows, declared.name)
+        order = [*_FIRST, None, *_LAST]
+        is_validated = "validation" in declared.body
+        # A condition that names another variable can be computed only after that one.
+        refers = set(re.findall(r"\bvar\.([\w-]+)", str(declared.body.get("validation")))) - {declared.name}
+        return order.index(meaning if meaning in (*_FIRST, *_LAST) else None), bool(refers) or not is_validated
+
+    def _meaning(self, flows: Sequence[Flow], name: str) -> Meaning | Sequence[object] | None:
+        counts = count_names(self.scripts.values())
+        return meaning_of(flows, name, counts, embedded=self.settings.target == "embedded")
+
+    def _choice(self, declared: Declaration, example: Any) -> Choice:
+        flows = [flow for flow in self.flows if flow.trace.variable == declared.name]
+        part = _Part(declared.name, Shape.of(declared.type), flows, self.validations(declared))
+        strict = next((flow for flow in flows if not takes_any_text(flow)), None)
+        place = (strict or flows[0]).place if flows else ""
+        rule = rule_by_sink(flows)
+        is_secret = declared.sensitive or is_secret_name(declared.name)
+        if is_secret and not rule and part.shape.as_used([flow.trace.path for flow in flows]).kind in ("any", "string"):
+            return Choice(TO_FILL_IN, False, place)
+        # An example's sizes and addresses are those of production, or of nobody.
+        if example is not None and not rule and not _is_a_placeholder(example) and part.checks.accept(example):
+            return Choice(example, True, place)
+        options = self._options(replace(part, is_secret=is_secret))
+        for value in options[:_MOST_TRIED]:
+            if TO_FILL_IN not in str(value) and part.checks.accept(value):
+                return Choice(value, True, place)
+        can_be_planned = not strict and part.checks.accept(options[0])
+        return Choice(options[0] if can_be_planned else None, False, place)
+
+    def _options(self, part: _Part) -> list[Any]:
+        """List the values to try for a part of a variable, the best one first."""
+        shape = part.shape.as_used([flow.trace.path[part.depth :] for flow in part.flows])
+        if shape.kind in ("object", "tuple"):
+            options = {key: self._options(part.inner(key, inner)) for key, inner in shape.parts.items()}
+            values = _combinations(list(options.values()))
+            return [dict(zip(options, one, strict=True)) if shape.kind == "object" else list(one) for one in values]
+        if shape.kind in ("list", "map"):
+            return self._collections(replace(part, shape=shape))
+        if shape.kind == "any" and part.flows and all(map(_is_all_tags, part.flows)):
+            return [{}]
+        return self._primitives(part)
+
+    def _collections(self, part: _Part) -> list[Any]:
+        item = part.inner(ANY, part.shape.parts[ANY])
+        keys = [one for flow in part.flows for one in flow.trace.path[part.depth :][:1] if one != ANY]
+        meaning = self._meaning(item.flows, item.name)
+        is_text = item.shape.as_used([flow.trace.path[item.depth :] for flow in item.flows]).kind in ("any", "string")
+        if part.shape.kind == "map" and keys:
+            return self._options(replace(part, shape=Shape("object", dict.fromkeys(keys, item.shape))))
+        if part.shape.kind == "list" and is_text and meaning is Meaning.ALLOWED_BLOCK:
+            allowed = blocks.allowed_blocks(self._scope, self._turn(meaning))
+            return [allowed, allowed[:1]]
+        is_needed = any(not TAGS.search(flow.sink) for flow in part.flows) and meaning is not Meaning.NO_ITEMS
+        spans_zones = any(self._meaning([flow], "") in (Meaning.ZONE, Meaning.SUBNET_BLOCK) for flow in item.flows)
+        spans_zones |= meaning in (Meaning.ZONE, Meaning.SUBNET_BLOCK)
+        items = [self._options(replace(item, index=index)) for index in range(_ZONES if spans_zones else 1)]
+        lists = [list(one) for one in _combinations(items)]
+        lists += [one[:2] for one in lists[:1]] + [one[:1] for one in lists[:1]]
+        if not spans_zones:  # for a validation of its length
+            more = [self._options(replace(item, index=index))[0] for index in (1, 2)] if part.checks.source else []
+            lists += [[*lists[0], *more[:count]] for count in (1, 2)]
+        lists.insert(len(lists) if is_needed else 0, [])
+        if is_needed and TO_FILL_IN in str(lists[0]) and not _is_optional(part.flows):
+            lists.pop()
+        if part.shape.kind == "list":
+            return lists
+        names = self._keys(part) or [_NAME, f"{_NAME}2", f"{_NAME}3"]
+        return [dict(zip(names, one, strict=False)) for one in lists]
+
+    def _keys(self, part: _Part) -> list[str]:
+        """Return the keys by which the configuration reads a variable's map, such as the region."""
+        text = str([block.body for block in self.root.blocks])
+        keys = []
+        for source in re.findall(rf"(?:\bvar\.{part.name}\[|lookup\(var\.{part.name}, *)([\w.]+)", text):
+            with suppress(UnknownError):
+                keys.append(str(self._scope.value(f"${{{source}}}")))
+        return list(dict.fromkeys(keys))
+
+    def _primitives(self, part: _Part) -> list[Any]:
+        kind = part.shape.kind
+        if part.is_secret and kind in ("any", "string") and not rule_by_sink(part.flows):
+            return [TO_FILL_IN]
+        meaning = self._meaning(part.flows, part.name)
+        if kind == "bool" or (kind == "any" and self._is_a_switch(part)):
+            return [True, False] if meaning == [True] or self._starts_hosts(part) else [False, True]
+        usual = self._lookup_keys(part) or self._values(meaning, part)
+        options = [*usual, *part.checks.suggestions(usual or [_NAME])]
+        if kind == "number":
+            return [one for one in options if isinstance(one, int | float)] + [1]
+        if kind == "string" or isinstance(next(iter(usual), ""), str):
+            is_number = isinstance(next(iter(usual), None), int)
+            options = [str(one).lower() if isinstance(one, bool) else one for one in options]
+            options = [str(one) for one in options if isinstance(one, str) or is_number]
+        if not usual:
+            # A condition that lists the values tells more than the flows do.
+            is_listed = not part.checks.accept(TO_FILL_IN) and not re.search("regex|swith", part.checks.source)
+            return [TO_FILL_IN, *(one for one in options if is_listed and f'"{one}"' in part.checks.source)]
+        return options
+
+    def _values(self, meaning: Meaning | Sequence[object] | None, part: _Part) -> list[Any]:
+        if not isinstance(meaning, Meaning):
+            return list(meaning or ())
+        scope, settings = self._scope, self.settings
+        match meaning:
+            case Meaning.VPC_BLOCK:
+                return list(blocks.vpc_blocks(scope))
+            case Meaning.SUBNET_BLOCK:
+                free = list(blocks.subnet_blocks(scope, self._subnets))
+                self._subnets += free[:1]
+                return free[:1]
+            case Meaning.ALLOWED_BLOCK:
+                return [blocks.allowed_blocks(scope, self._turn(meaning))[0], str(blocks.network_of(scope))]
+            case Meaning.ALLOWED_ADDRESS:
+                return [str(blocks.THIS_MACHINE[1 + 4 * self._turn(meaning)])]
+            case Meaning.OTHER_BLOCK:
+                return [f"192.168.{self._turn(meaning)}.0/24"]
+            case Meaning.SIZE:
+                return self._sizes(part)
+            case Meaning.SERVER_COUNT:
+                sizes = [group.size for group in with_role(host_groups(scope), SERVERS)]
+                return [sum(filter(None, sizes)) or settings.servers or 1]
+            case Meaning.INSTANCE_TYPE:
+                family = "t4g" if os.uname().machine == "aarch64" else "t3"
+                return [f"{family}.small", f"{family}.medium", "m5.large"]
+            case Meaning.ZONE:
+                turn = part.index if part.depth else self._turn(meaning)
+                return [settings.region + "abc"[turn % _ZONES]]
+            case Meaning.REGION:
+                return [settings.region]
+            case Meaning.PORT:
+                return self._ports(part)
+            case Meaning.NOMAD_VERSION | Meaning.CONSUL_VERSION:
+                return [settings.nomad_version if meaning is Meaning.NOMAD_VERSION else settings.consul_version]
+            case Meaning.LOGIN:
+                text = str([block.body for block in self.root.blocks]).lower()
+                return [user for pattern, user in _LOGINS.items() if re.search(pattern, text)][:1]
+            case Meaning.NAME | Meaning.DOMAIN:
+                name = self._name(part)
+                return [name, "dev"] if meaning is Meaning.NAME else [f"{name}.example.com"]
+        return []
+
+    def _name(self, part: _Part) -> str:
+        """Return a name that no other resource of the same type gets."""
+        sinks = {flow.sink for flow in part.flows if flow.trace.share is Share.WHOLE and not TAGS.search(flow.sink)}
+        turn = max((self._turn(sink) for sink in sorted(sinks)), default=part.index)
+        return f"{_NAME}{turn + 1}" if turn else _NAME
+
+    def _turn(self, what: object) -> int:
+        self._turns[what] += 1
+        return self._turns[what] - 1
+
+    def _ports(self, part: _Part) -> list[int]:
+        arguments = {flow.sink.rpartition(".")[2] for flow in part.flows}
+        if arguments in ({"from_port"}, {"to_port"}):  # the rule may be the one that the agents need
+            return [1] if arguments == {"from_port"} else [65535]
+        named = [port for word, port in _PORTS.items() if word in part.name.lower()]
+        if not named and part.depth:
+            named = [(4646, 4647, 4648)[part.index % 3]]
+        # Two rules or listeners must not get one port.
+        return [port for port in named[:1] if not self._turn(port)] or [8080 + self._turn(Meaning.PORT)]
+
+    def _sizes(self, part: _Part) -> list[int]:
+        """Return one host, unless the other sizes of its group, or the servers' scripts, need more."""
+        least, most = [1], list[int]()
+        scopes = {scope.module: scope for scope in self._scope.scopes()}
+        servers = [group.sized.block.address for group in with_role(host_groups(self._scope), SERVERS)]
+        for flow in (one for one in part.flows if one.module in scopes):
+            argument = flow.sink.rpartition(".")[2]
+            if argument == "count" and flow.block.labels[0] == "aws_subnet":
+                least.append(2)  # for a load balancer
+            if flow.block.address in servers and "client" not in str(flow.trace.names):
+                least += [int(one.text) for one in server_counts(self.scripts) if one.text.isdigit()][:1]
+            for other in BOUNDS if argument in BOUNDS else ():
+                if (size := number_in(scopes[flow.module], flow.block.body.get(other))) is not None:
+                    is_below = BOUNDS.index(other) < BOUNDS.index(argument)
+                    (least if is_below else most).append(size)
+        size = min([max(least), *most])
+        return [size, *range(size + 1, 10)]
+
+    def _lookup_keys(self, part: _Part) -> list[str]:
+        """Return the keys of the maps in which a value is looked up, those of small environments first."""
+        scopes = {scope.module: scope for scope in self._scope.scopes()}
+        found = []
+        for flow in part.flows:
+            if flow.sink == "[]" and flow.trace.share is Share.WHOLE and flow.module in scopes:
+                with suppress(UnknownError, *INVALID):
+                    if isinstance(items := _Keys.of(scopes[flow.module]).compute(flow.collection), dict):
+                        found.append(list(items))
+        common = [key for key in (found[0] if found else ()) if all(key in keys for keys in found)]
+        return sorted(common, key=lambda key: (key != self.settings.region, environment_of([key])))
+
+    def _is_a_switch(self, part: _Part) -> bool:
+        """Return whether a variable without a type is a condition."""
+        text = str([block.body for block in self.root.blocks])
+        return not part.depth and bool(re.search(rf"([{{(!]|&& |\|\| )var\.{part.name} *(\?|&&|\|\|)", text))
+
+    def _starts_hosts(self, part: _Part) -> bool:
+        """Return whether the cluster has servers or clients only if a variable is true."""
+
+        def roles(value: bool) -> set[str]:
+            scope = Scope(self.root, Inputs({**self.known, part.name: value}, {}))
+            return {group.role for group in host_groups(scope) if group.size != 0} - {"other"}
+
+        return not part.depth and roles(True) > roles(False)
+
+
+@dataclass(frozen=True)
+class _Part:
+    """A variable, or an item or attribute at any depth in it."""
+
+    name: str
+    shape: Shape
+    flows: Sequence[Flow]
+    checks: Validations
+    depth: int = 0
+    index: int = 0
+    """Of the item of a list that it is, or is in."""
+    is_secret: bool = False
+
+    def inner(self, key: str, shape: Shape) -> _Part:
+        flows = [flow for flow in self.flows if _leads_to(flow.trace.path[self.depth :], key)]
+        name = self.name if key == ANY or key.isdigit() else key
+        is_secret = self.is_secret or is_secret_name(name)
+        return replace(self, name=name, shape=shape, flows=flows, depth=self.depth + 1, is_secret=is_secret)
+
+
+@dataclass(frozen=True)
+class _Keys(Scope):
+    """Computes the keys of a map whose values only the cloud knows."""
+
+    @classmethod
+    def of(cls, scope: Scope) -> _Keys:
+        return cls(scope.module, scope.inputs, scope.call)
+
+    def value(self, value: Any) -> Any:
+        try:
+            return super().value(value)
+        except UnknownError:
+            if not isinstance(value, dict):
+                raise
+            return super().value(dict.fromkeys(value))
+
+
+def _leads_to(path: Path, key: str) -> bool:
+    return not path or ANY in (path[0], key) or path[0] == key
+
+
+def _is_all_tags(flow: Flow) -> bool:
+    """Return whether a value is a map of tags, and not the value of one."""
+    names = set(flow.trace.names) - {flow.trace.variable}
+    return flow.sink.endswith("tags") and not flow.trace.share and all(name.endswith("tags") for name in names)
+
+
+def _is_optional(flows: Collection[Flow]) -> bool:
+    """Return whether a collection only repeats blocks, so that it may be empty."""
+    repeats = [flow for flow in flows if flow.sink.endswith((".for_each", ".count"))]
+    return bool(repeats) and not any(
+        re.search("instance|autoscaling|subnet|module", one.block.address) for one in repeats
+    )
+
+
+def _is_a_placeholder(value: Any) -> bool:
+    return bool(re.search(r"(?i)<.*>|x{3,}|your|change.?me|replace|todo|^$", str(value)))
+
+
+def _combinations(options: Sequence[Sequence[Any]]) -> Iterator[tuple[Any, ...]]:
+    """Yield the first of each, then each with one other option, and then all."""
+    first = tuple(one[0] for one in options)
+    yield first
+    for number, others in enumerate(options):
+        yield from ((*first[:number], other, *first[number + 1 :]) for other in others[1:50])
+    yield from islice(product(*options), _MOST_TRIED)
