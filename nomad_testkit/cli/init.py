@@ -62,6 +62,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     """
     from nomad_testkit.onboarding.repository.settings import RepositorySettings
     from nomad_testkit.onboarding.source_settings import choose_sources
+    from nomad_testkit.onboarding.value_settings import choose_values
 
     source, root = click.get_current_context().get_parameter_source, folder.resolve()
     chosen = source("example") != click.core.ParameterSource.DEFAULT
@@ -73,6 +74,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         if found.example:
             _choose_workspace(found, root / found.example)
         choose_sources(found)
+        choose_values(found)
     is_nightly = found is not None
     if found:
         keeps_its_ci = configured and source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder)

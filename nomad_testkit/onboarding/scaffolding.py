@@ -31,6 +31,7 @@ def adopt(
     # A pytest.ini would hide the repository's own configuration of pytest.
     ini = configured or folder / (OWN_INI if pytest_file(folder) else "pytest.ini")
     files = {} if configured else {ini: found.text()}
+    files |= {folder / path.relative_to(found.root): text for path, text in found.files.items()}
     options = f" -- -c {OWN_INI}" if ini.name == OWN_INI else ""
     if ci != "none":
         files |= missing_workflows(folder, found, ci, options, is_configured=configured is not None)
