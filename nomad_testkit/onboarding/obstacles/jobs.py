@@ -163,4 +163,5 @@ def _enables_acls(file: Path, text: str) -> bool:
     """Return whether a file enables the ACLs of Nomad; Consul's block has the same name."""
     if "consul" in file.name and "nomad" not in file.name:
         return False
+    text = re.sub(r"[$%]\{[^{}]*\}", " ", text)  # the braces of a template
     return any(not _OF_CONSUL.search(found["body"] or "") for found in _NOMADS_ACLS.finditer(text))

@@ -20,7 +20,7 @@ from nomad_testkit.onboarding.values.shapes import Shape
 from nomad_testkit.onboarding.values.validations import Validations
 from nomad_testkit.provision.terraform.account.resources import TO_FILL_IN
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
-from nomad_testkit.provision.terraform.config.flows import Flow, Share, flows_in
+from nomad_testkit.provision.terraform.config.flows import CONDITION, KEY, Flow, Share, flows_in
 from nomad_testkit.provision.terraform.config.host_groups import BOUNDS, SERVERS, host_groups, number_in, with_role
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import ANY, Path
@@ -85,14 +85,17 @@ class Chooser:
             declared, lambda name: scope.value(f"${{var.{name}}}"), lambda name: scope.value(f"${{local.{name}}}")
         )
 
-    def _rank(self, declared: Declaration) -> tuple[int, bool]:
+    def _rank(self, declared: Declaration) -> tuple[int, bool, bool]:
         flows = [flow for flow in self.flows if flow.trace.variable == declared.name]
         meaning = self._meaning(flows, declared.name)
         order = [*_FIRST, None, *_LAST]
         is_validated = "validation" in declared.body
         # A condition that names another variable can be computed only after that one.
         refers = set(re.findall(r"\bvar\.([\w-]+)", str(declared.body.get("validation")))) - {declared.name}
-        return order.index(meaning if meaning in (*_FIRST, *_LAST) else None), bool(refers) or not is_validated
+        # The key of a map may be another variable.
+        is_collection = any(flow.trace.path for flow in flows)
+        step = order.index(meaning if meaning in (*_FIRST, *_LAST) else None)
+        return step, is_collection, bool(refers) or not is_validated
 
     def _meaning(self, flows: Sequence[Flow], name: str) -> Meaning | Sequence[object] | None:
         counts = count_names(self.scripts.values())
@@ -120,6 +123,12 @@ class Chooser:
     def _options(self, part: _Part) -> list[Any]:
         """List the values to try for a part of a variable, the best one first."""
         shape = part.shape.as_used([flow.trace.path[part.depth :] for flow in part.flows])
+        if part.shape.kind == "any" and shape.kind == "list" and self._is_a_map(part):
+            shape = replace(shape, kind="map")
+        elif (
+            shape.kind == "any" and not part.depth and self._in_templates(r"(%\{~? *for [\w, ]+ in |join\(\S+ )", part)
+        ):
+            shape = Shape("list", {ANY: Shape()})
         if shape.kind in ("object", "tuple"):
             options = {key: self._options(part.inner(key, inner)) for key, inner in shape.parts.items()}
             values = _combinations(list(options.values()))
@@ -130,9 +139,13 @@ class Chooser:
             return [{}]
         return self._primitives(part)
 
+    def _is_a_map(self, part: _Part) -> bool:
+        repeats = (str(flow.block.body.get("for_each")) for flow in part.flows if flow.sink.endswith("for_each"))
+        return not part.depth and (bool(self._keys(part)) or any(re.fullmatch(r"\$\{[\w.]+\}", one) for one in repeats))
+
     def _collections(self, part: _Part) -> list[Any]:
         item = part.inner(ANY, part.shape.parts[ANY])
-        keys = [one for flow in part.flows for one in flow.trace.path[part.depth :][:1] if one != ANY]
+        keys = [one for flow in part.flows for one in flow.trace.path[part.depth :][:1] if one not in (ANY, KEY)]
         meaning = self._meaning(item.flows, item.name)
         is_text = item.shape.as_used([flow.trace.path[item.depth :] for flow in item.flows]).kind in ("any", "string")
         if part.shape.kind == "map" and keys:
@@ -142,7 +155,9 @@ class Chooser:
             return [allowed, allowed[:1]]
         is_needed = any(not TAGS.search(flow.sink) for flow in part.flows) and meaning is not Meaning.NO_ITEMS
         spans_zones = any(self._meaning([flow], "") in (Meaning.ZONE, Meaning.SUBNET_BLOCK) for flow in item.flows)
-        spans_zones |= meaning in (Meaning.ZONE, Meaning.SUBNET_BLOCK)
+        of_keys = [flow for flow in part.flows if flow.trace.path[part.depth :] == (KEY,)]
+        is_by_zone = self._meaning(of_keys, "") is Meaning.ZONE
+        spans_zones |= is_by_zone or meaning in (Meaning.ZONE, Meaning.SUBNET_BLOCK)
         items = [self._options(replace(item, index=index)) for index in range(_ZONES if spans_zones else 1)]
         lists = [list(one) for one in _combinations(items)]
         lists += [one[:2] for one in lists[:1]] + [one[:1] for one in lists[:1]]
@@ -155,6 +170,8 @@ class Chooser:
         if part.shape.kind == "list":
             return lists
         names = self._keys(part) or [_NAME, f"{_NAME}2", f"{_NAME}3"]
+        if is_by_zone:
+            names = [self.settings.region + letter for letter in "abc"]
         return [dict(zip(names, one, strict=False)) for one in lists]
 
     def _keys(self, part: _Part) -> list[str]:
@@ -164,7 +181,7 @@ class Chooser:
         for source in re.findall(rf"(?:\bvar\.{part.name}\[|lookup\(var\.{part.name}, *)([\w.]+)", text):
             with suppress(UnknownError):
                 keys.append(str(self._scope.value(f"${{{source}}}")))
-        return list(dict.fromkeys(keys))
+        return [key for key in dict.fromkeys(keys) if not key.isdigit()]
 
     def _primitives(self, part: _Part) -> list[Any]:
         kind = part.shape.kind
@@ -280,9 +297,14 @@ class Chooser:
         return sorted(common, key=lambda key: (key != self.settings.region, environment_of([key])))
 
     def _is_a_switch(self, part: _Part) -> bool:
-        """Return whether a variable without a type is a condition."""
-        text = str([block.body for block in self.root.blocks])
-        return not part.depth and bool(re.search(rf"([{{(!]|&& |\|\| )var\.{part.name} *(\?|&&|\|\|)", text))
+        """Return whether a value without a type is a condition, in the configuration or in a template."""
+        return any(flow.sink == CONDITION for flow in part.flows) or self._in_templates(r"%\{~? *if +!?", part)
+
+    def _in_templates(self, before: str, part: _Part) -> bool:
+        """Return whether a script's directive ends with the name under which it gets a value."""
+        names = {name for flow in part.flows if flow.sink.endswith("user_data") for name in flow.trace.names}
+        text = "\n".join(self.scripts.values())
+        return any(re.search(rf"{before}{re.escape(name)} *~?[}})]", text) for name in names)
 
     def _starts_hosts(self, part: _Part) -> bool:
         """Return whether the cluster has servers or clients only if a variable is true."""
@@ -332,7 +354,7 @@ class _Keys(Scope):
 
 
 def _leads_to(path: Path, key: str) -> bool:
-    return not path or ANY in (path[0], key) or path[0] == key
+    return not path or (path[0] != KEY and ANY in (path[0], key)) or path[0] == key
 
 
 def _is_all_tags(flow: Flow) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from enum import Enum, auto
 
 from nomad_testkit.provision.terraform.account.resources import DISCARDED_KEY
-from nomad_testkit.provision.terraform.config.flows import Flow, Share
+from nomad_testkit.provision.terraform.config.flows import CONDITION, NUMBER, Flow, Share
 from nomad_testkit.provision.terraform.config.server_counts import is_count_name
 
 
@@ -129,7 +129,7 @@ LISTS = re.compile(
 TAGS = re.compile(r"\.(\w*tags?|tags_all)(\.|$)")
 _NAMES = re.compile(
     r"\.((\w+_)?name(_prefix)?|(\w+_)?description|comment|bucket(_prefix)?|identifier|cluster_id|creation_token"
-    r"|iam_instance_profile|role|alias|for_each)$"
+    r"|iam_instance_profile|role|alias|for_each|prefix|keepers\.\w+)$"
 )
 _SCRIPTS = re.compile(
     r"\.(user_data\w*|vars\.[\w-]+|content|inline|environment_vars|env\.\w+|extra_arguments|template|jobspec|value"
@@ -157,10 +157,12 @@ def meaning_of(
         return Meaning.SERVER_COUNT
     if any(flow.sink.endswith((".count", "_size", ".desired_capacity")) for flow in open_) and not _of_items(open_):
         return Meaning.SIZE
-    if all(map(takes_any_text, flows)):
+    if all(takes_any_text(flow) or flow.trace.share is Share.IN_TEXT or flow.sink == NUMBER for flow in flows):
         for pattern, meaning in BY_NAME:
             if any(re.fullmatch(pattern, one) for one in names):
                 return meaning if embedded or meaning is not Meaning.ALLOWED_BLOCK else None
+    if any(flow.sink == NUMBER for flow in flows):
+        return [1]
     is_in_names = any(_NAMES.search(flow.sink) for flow in flows if flow not in open_)
     return Meaning.NAME if not open_ or (is_in_names and all(map(takes_any_text, open_))) else None
 
@@ -178,7 +180,7 @@ def takes_any_text(flow: Flow) -> bool:
 
 def _takes_any_name(flow: Flow) -> bool:
     is_a_length = flow.sink.endswith(".count") and ("*" in flow.trace.path or flow.trace.share is Share.IN_TEXT)
-    return bool(TAGS.search(flow.sink) or _NAMES.search(flow.sink)) or flow.sink == "[]" or is_a_length
+    return bool(TAGS.search(flow.sink) or _NAMES.search(flow.sink)) or flow.sink in ("[]", CONDITION) or is_a_length
 
 
 def _of_items(flows: Sequence[Flow]) -> bool:

@@ -9,6 +9,7 @@ from typing import Any
 
 from nomad_testkit.hcl.evaluation import Evaluator
 from nomad_testkit.hcl.syntax import expression_tree, subtrees, word
+from nomad_testkit.provision.terraform.config.flows import KEY
 from nomad_testkit.provision.terraform.config.origins import ANY, Path
 
 
@@ -33,6 +34,8 @@ class Shape:
         steps = list(dict.fromkeys(path[0] for path in paths if path))
         if self.kind != "any" or not steps:
             return self
+        if KEY in steps:
+            return Shape("map", {ANY: Shape()})
         return Shape("list", {ANY: Shape()}) if steps == [ANY] else Shape("object", _any(set(steps) - {ANY}))
 
 

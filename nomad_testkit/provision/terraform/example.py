@@ -129,11 +129,11 @@ class TerraformExample(Example):
         return dataclasses.replace(example, wanted_sizes={**self.wanted_sizes, **wanted}) if wanted else example
 
     def _require_resizable(self, role: str, size: int, settings: Settings) -> None:
-        """Raise SettingsError before anything is built; a module that is not downloaded yet may have the hosts."""
+        """Raise SettingsError before anything is built, if a copy could not get this size."""
         root = Module.read(self.folder, workspace=settings.workspace)
         resizing = Resizing(root, dict(self.variables), self.given)
         try:
-            if root.is_complete and (group := resizing.group_of(role, size)):
+            if group := resizing.group_of(role, size):
                 resizing.resize(group, role, size)
         except SettingsError as error:
             raise SettingsError(f"{settings.source(role.removeprefix('nomad_'))}: {self.folder}: {error}") from None

@@ -197,9 +197,9 @@ PASTED: dict[str, tuple[dict[str, str], str, str]] = {
     ),
     "lookup": (terraform('data "aws_route53_zone" "a" { name = "corp.example" }'), "lookups", "corp.example"),
     "lookup by a variable": (
-        terraform('variable "zone" {}\ndata "aws_route53_zone" "a" { zone_id = var.zone }'),
+        terraform('variable "disks" {}\ndata "aws_kms_key" "a" { key_id = var.disks }'),
         "lookups",
-        "data.aws_route53_zone.a",
+        "data.aws_kms_key.a",
     ),
     "own lookup": (
         terraform('resource "aws_s3_bucket" "a" { bucket = "b-1" }\ndata "aws_s3_bucket" "a" { bucket = "b-1" }'),

@@ -114,6 +114,13 @@ CHOSEN = {
         variable("type = list(string)") + resource("autoscaling_group", "target_group_arns = var.v"),
         [],
     ),
+    "zones as keys": (
+        variable() + resource("subnet", "for_each = var.v", "availability_zone = each.key", "cidr_block = each.value"),
+        {f"us-east-1{letter}": f"172.31.{128 + number}.0/24" for number, letter in enumerate("abc")},
+    ),
+    "compared": (variable() + resource("eip", "count = var.v > 2 ? 1 : 0"), 1),
+    "zone id": (variable() + block('data "aws_route53_zone" "a"', "zone_id = var.v"), "Z0NIGHTLY"),
+    "switch in a template": (variable() + SCRIPT.replace("x =", "y ="), False),
     "switch": (variable() + resource("eip", "count = var.v ? 1 : 0"), False),
     "switch of the clients": (
         variable("type = bool") + resource("instance", "count = var.v ? 1 : 0", name="client"),
@@ -141,7 +148,7 @@ CHOSEN = {
 
 @pytest.mark.parametrize(("text", "value"), CHOSEN.values(), ids=CHOSEN)
 def test_a_value_is_chosen_by_where_it_goes(text, value):
-    answer = init({"main": HOSTS + text, "a.sh": "bootstrap_expect = ${x}"})
+    answer = init({"main": HOSTS + text, "a.sh": "bootstrap_expect = ${x} %{ if y }%{ endif }"})
     assert (written(), answer["obstacles"]) == ({"v": value}, [])
 
 
@@ -235,7 +242,7 @@ MET = {
     "specification": job(data=READS) | {"jobs/web.nv.hcl": 'path = "nomad/jobs/web"\nitems {\n user = "a"\n}'},
     "optional key": job(data='{{ keyOrDefault "a" "b" }}'),
     "bootstrapped": ACLS | {"server.hcl": ACLS["server.hcl"] + "nomad acl bootstrap > /root/token"},
-    "Consul's ACLs": ACLS | {"server.hcl": 'acl {\n enabled = true\n default_policy = "allow"\n}'},
+    "Consul's ACLs": ACLS | {"server.hcl": 'acl {\n enabled = true\n %{ if a }default_policy = "allow"%{ endif }\n}'},
     "commented out": ACLS | {"server.hcl": "# acl { enabled = true }"},
 }
 

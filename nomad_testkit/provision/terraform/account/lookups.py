@@ -330,6 +330,8 @@ class _Search:
         if type_ in ("aws_vpc", "aws_subnet") or (type_ == "aws_route53_zone" and is_zone_id(text)):
             return None
         variables = [origin for origin in found if origin.variable]
+        if type_ == "aws_route53_zone" and any(one.variable not in self.values.example.variables for one in variables):
+            return None  # the variable gets its own error, and any id that it then has gets a stand-in
         if len(variables) != 1 or variables[0].path not in ((), (ANY,)) or Origin(literal=text) in found:
             return replace(wanted, arguments={key or "arn": text})
         name, variable = KINDS[type_].name if type_ in KINDS else "", variables[0].variable

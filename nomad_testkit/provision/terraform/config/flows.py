@@ -26,6 +26,10 @@ _OF_TERRAFORM = ("source", "version", "providers", "provider", "depends_on", "li
 _LABEL = re.compile(r"""([A-Za-z][\w-]*)["']?(?:\s*[=:]\s*|\s+)["']?\Z""")
 _REFERENCES = re.compile(r"\b(?:var|local)\.[\w-]+(?:\.[A-Za-z_][\w-]*)*")
 _LONGEST_PATH = 8
+KEY = "#key"
+"""In a path, the keys of a map."""
+NUMBER, CONDITION = "number()", "condition()"
+"""The sinks of operators, which tell only the type."""
 
 
 class Share(IntEnum):
@@ -109,23 +113,31 @@ def _of_body(
 
 
 def _of_expression(tree: Any, module: Module, block: Block, owner: Mapping[str, Any]) -> Iterator[Flow]:
-    """Yield the flows into the first argument of a function, and into the key of a lookup."""
+    """Yield the flows into operators, the first argument of a function, and the key of a lookup."""
     for node in tree.iter_subtrees():
         below, tracer = subtrees(node), _Tracer(module, owner)
         if node.data == "index_expr_term" and (key := subtrees(below[1])):
             yield from _flows(tracer.node(key[0]), "[]", module, block, below[0])
+        elif node.data == "conditional" or (node.data == "unary_op" and word(node) == "!"):
+            yield from _flows(tracer.node(below[0]), CONDITION, module, block)
+        elif node.data == "binary_op" and (sign := word(subtrees(below[1])[0])) not in ("==", "!="):
+            for operand in (below[0], subtrees(below[1])[1]):
+                yield from _flows(tracer.node(operand), CONDITION if sign in ("&&", "||") else NUMBER, module, block)
         elif node.data == "function_call" and below[-1].data == "arguments":
             first, *others = subtrees(below[-1])
             if word(below[0]) == "lookup" and others:
                 yield from _flows(tracer.node(others[0]), "[]", module, block, first)
+            elif word(below[0]) in ("range", "tonumber", "ceil", "floor"):
+                yield from _flows(tracer.node(first), NUMBER, module, block)
             elif re.match(r"cidr|file|templatefile|\w+decode$", word(below[0])):
                 yield from _flows(tracer.node(first), f"{word(below[0])}()", module, block)
 
 
 def _flows(found: Iterable[Origin], sink: str, module: Module, block: Block, collection: Any = None) -> Iterator[Flow]:
     for origin in dict.fromkeys(found):
-        if origin.variable:
-            yield Flow(_marked(origin), sink, module, block, collection)
+        trace = _marked(origin)
+        if trace.variable and not (trace.share and sink in (NUMBER, CONDITION)):
+            yield Flow(trace, sink, module, block, collection)
 
 
 def _trees(value: Any) -> Iterator[Any]:
@@ -150,6 +162,8 @@ class _Tracer(Tracer):
         return self._node(node, ())
 
     def value(self, value: Any, path: Path) -> Iterator[Origin]:
+        if KEY in path[:1] and not (isinstance(value, str) and _REFERENCES.fullmatch(value[2:-1])):
+            return  # only a plain reference has the keys of a variable
         if isinstance(value, dict | list) and not path:
             for key, item in value.items() if isinstance(value, dict) else (("", one) for one in value):
                 yield from (_marked(origin, name=unquoted(key)) for origin in self.value(item, ()))
@@ -212,11 +226,11 @@ class _Tracer(Tracer):
 
     def _reference(self, name: str, path: Path) -> Iterator[Origin]:
         collection = self.owner.get("for_each" if name == "each" else f"dynamic {name}")
-        is_item = path[:1] == ("value",) or (path[:1] == ("key",) and "toset(" in str(collection))
-        if collection is not None and is_item and name not in self.bound and len(path) <= _LONGEST_PATH:
+        step = KEY if path[:1] == ("key",) and "toset(" not in str(collection) else ANY
+        if collection is not None and path and name not in self.bound and len(path) <= _LONGEST_PATH:
             # An iterator may have the name of the one around it.
             outer = {key: value for key, value in self.owner.items() if value is not collection}
-            yield from type(self)(self.module, outer, self.seen).value(collection, (ANY, *path[1:]))
+            yield from type(self)(self.module, outer, self.seen).value(collection, (step, *path[1:]))
         else:
             called = path[0] if name in ("var", "local") and path[1:] == () and path else ""
             yield from (_marked(origin, name=called) for origin in super()._reference(name, path))

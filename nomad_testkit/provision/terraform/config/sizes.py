@@ -80,8 +80,13 @@ class Resizing:
         return Scope(self.root, Inputs(self.variables, {}))
 
     def group_of(self, role: str, size: int) -> HostGroup | None:
-        """Return the group that has to change; None if the role has that size. Raise SettingsError."""
+        """Return the group that has to change; None if the role has that size. Raise SettingsError.
+
+        It is None too while a module that is not downloaded may have the role's hosts.
+        """
         every = host_groups(self.scope)
+        if not (self.root.installed or self.root.is_complete or any(one.role == role for one in every)):
+            return None
         groups, hosts = with_role(every, role), role.removeprefix("nomad_")
         if groups and sum(one.size or 0 for one in groups) == size and all(one.size is not None for one in groups):
             return None

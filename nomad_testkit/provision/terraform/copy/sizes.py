@@ -79,8 +79,6 @@ class Sizes:
             if len(groups) != 1 or groups[0].size != size:
                 return
             group, places = groups[0], resizing.widen(groups[0], role)
-        elif not (resizing.root.installed or resizing.root.is_complete):
-            return  # a module that is not downloaded yet may have the group
         elif found := resizing.group_of(role, size):
             group, places = found, resizing.resize(found, role, size)
         else:
@@ -92,7 +90,7 @@ class Sizes:
             folder = resizing.root.folder
             places += [f"{relative(one.file.parent, folder)}{one.file.name}:{one.line}" for one in counts]
         if places:
-            instead = "the size" if old in (None, size) else f"the {old} hosts"
+            instead = "the size" if old in (None, size) else f"the size {old}"
             listed = ", ".join(dict.fromkeys(places))
             self.substitutions.append(f"{role} = {size} stands in for {instead} of {group.address}, in {listed}")
 

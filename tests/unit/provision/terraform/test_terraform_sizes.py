@@ -116,7 +116,7 @@ def test_a_size_changes_where_it_is_written(tmp_path, files, expected):
 def test_the_substitution_names_each_place(tmp_path):
     files = {"main": hosts("server", 'user_data = file("a.sh")', "count = 3"), "a.sh": "\nbootstrap_expect = 3"}
     (line,) = sized(tmp_path, files).substitutions
-    assert line == "nomad_servers = 1 stands in for the 3 hosts of aws_instance.server, in main.tf:3, a.sh:2"
+    assert line == "nomad_servers = 1 stands in for the size 3 of aws_instance.server, in main.tf:3, a.sh:2"
 
 
 def test_the_bounds_make_room_for_a_variable(tmp_path):
