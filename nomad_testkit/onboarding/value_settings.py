@@ -6,9 +6,11 @@ import logging
 import os
 import shlex
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from nomad_testkit.amis.recipe import Recipe
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.onboarding.obstacles.review import counted
 from nomad_testkit.onboarding.repository.files import ini_path
@@ -52,7 +54,9 @@ def _missing(found: RepositorySettings) -> Iterator[tuple[Missing, tuple[str, st
     """Yield what is missing, each with the setting and the name of its line, if it has one."""
     ini, settings = found.read()
     for name, recipe in Recipe.every(ini).items():
-        if recipe.template:
+        if not recipe.template:
+            continue
+        with suppress(TestkitError):  # it is listed as an obstacle, and the configuration still gets its values
             path = Path(os.path.normpath(recipe.template))
             read = ReadTemplate.of(path, recipe.var_files, recipe.cwd or found.root)
             line = ("nomad_builds", name) if name else None

@@ -144,7 +144,8 @@ def _note_stand_ins(review: Review, values: Values) -> None:
         root = Module.read(values.example.folder, workspace=values.settings.workspace)  # the plan has all modules
         for line in Sizes.find(values.example, root, configuration.root(values.example.folder)).substitutions:
             review.note_substitution(line)
-    for zone_id, name in named_zones(values).items():
+    zones = {} if values.settings.setup else named_zones(values)  # an output may replace an id; the plan shows that
+    for zone_id, name in zones.items():
         review.note_substitution(zone_substitution(zone_id, name))
 
 

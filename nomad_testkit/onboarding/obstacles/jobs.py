@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import UsageError
 from nomad_testkit.hcl.syntax import source_of
 from nomad_testkit.hcl.variables import Declaration
 from nomad_testkit.jobs.files import read_source, shared_variables, unset_variables
@@ -18,14 +16,11 @@ from nomad_testkit.jobs.search import files_among, job_files
 from nomad_testkit.jobs.specifications import specifications
 from nomad_testkit.jobs.templates import template_kind
 from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review, counted
-from nomad_testkit.onboarding.repository.commands import files_in, script_text, without_comments
+from nomad_testkit.onboarding.repository.commands import script_text, without_comments
+from nomad_testkit.onboarding.repository.host_files import files_of_configuration, files_of_templates
 from nomad_testkit.onboarding.repository.jobs import FoundJobs
-from nomad_testkit.onboarding.repository.reading import ReadTemplate
 from nomad_testkit.onboarding.repository.var_files import assigned_in, is_ignored
 from nomad_testkit.onboarding.values.shapes import Shape
-from nomad_testkit.provision.terraform.config import configuration
-from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
-from nomad_testkit.provision.terraform.config.server_counts import scripts_of
 from nomad_testkit.redaction import is_secret_name
 from nomad_testkit.settings import Settings
 
@@ -61,12 +56,11 @@ def check_jobs(review: Review, settings: Settings) -> None:
 
 def check_acls(review: Review, settings: Settings) -> None:
     """Check that a night can get a token, if the servers' files enable Nomad's ACLs."""
-    folder = Path(settings.example or "")
-    if not (settings.example and folder.is_dir() and source_files(folder)):
+    configured = files_of_configuration(settings)
+    if not configured or settings.bootstrap_acls or "nomad_token" in settings.credential:
         return
-    if settings.bootstrap_acls or "nomad_token" in settings.credential:
-        return
-    texts = {file: without_comments([text]) for file, text in _files_of_hosts(review, folder)}
+    files = configured | files_of_templates(review.root, review.ini)
+    texts = {file: without_comments([text]) for file, text in files.items()}
     if not (enabling := [file for file, text in texts.items() if _enables_acls(file, text)]):
         return
     place = review.path(enabling[0].resolve())
@@ -141,27 +135,9 @@ def _add_data(review: Review, absent: dict[Datum, list[Path]], settings: Setting
     review.add("job-data", what + "".join(f"\n- {line}" for line in listed), *remedies)
 
 
-def _files_of_hosts(review: Review, folder: Path) -> Iterator[tuple[Path, str]]:
-    """Yield the configuration, the scripts that it names, and what the templates run and upload."""
-    with suppress(TestkitError):  # other checks report it
-        yield from scripts_of(Module.read(folder), configuration.root(folder)).items()
-    for recipe in Recipe.every(review.ini).values():
-        if recipe.template:
-            read = ReadTemplate.of(Path(os.path.normpath(recipe.template)), recipe.var_files, recipe.cwd or review.root)
-            yield from ((file, script_text(file) or "") for file in _used_by(read, recipe.only))
-
-
-def _used_by(read: ReadTemplate, only: str | None) -> Sequence[Path]:
-    files = list(read.outline.files)
-    for _, block in (step for build in read.chosen(only) for step in read.steps(build)):
-        for key in ("source", "sources", "script", "scripts"):
-            files += [file for text in read.texts(block.value(key)) if text for file in files_in(read.cwd / text)]
-    return [file for file in files if file.suffix != ".md"]
-
-
 def _enables_acls(file: Path, text: str) -> bool:
     """Return whether a file enables the ACLs of Nomad; Consul's block has the same name."""
-    if "consul" in file.name and "nomad" not in file.name:
+    if "consul" in file.name and "nomad" not in file.name and "nomad" not in text:
         return False
     text = re.sub(r"[$%]\{[^{}]*\}", " ", text)  # the braces of a template
     return any(not _OF_CONSUL.search(found["body"] or "") for found in _NOMADS_ACLS.finditer(text))

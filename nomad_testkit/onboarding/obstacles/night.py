@@ -16,6 +16,7 @@ from nomad_testkit.errors import MISSING, Requirement, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.onboarding.obstacles.ami_sets import check_ami_sets
 from nomad_testkit.onboarding.obstacles.configuration import check_configuration
+from nomad_testkit.onboarding.obstacles.image_sizes import check_image_sizes
 from nomad_testkit.onboarding.obstacles.jobs import check_acls, check_jobs
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
 from nomad_testkit.onboarding.obstacles.sources import check_sources
@@ -47,6 +48,7 @@ def review_night(root: Path, progress: Progress) -> Review:
         ("settings", "the source images", check_sources),
         ("configuration", "the configuration", check_configuration),
         ("ami-set", "the places of the AMIs", check_ami_sets),
+        ("size", "the AMI's number of servers", check_image_sizes),
         ("acls", "the ACLs", check_acls),
         ("settings", "the jobs", check_jobs),
         ("outside", "the consents", _check_consents),

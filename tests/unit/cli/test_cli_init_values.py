@@ -225,6 +225,15 @@ def test_a_size_that_cannot_be_given_hides_nothing_and_makes_no_false_note():
     assert "matches no AMI" not in str(answer["notes"])
 
 
+@pytest.mark.parametrize(("expected", "is_listed"), [(3, True), (1, False)])
+def test_a_number_of_servers_in_the_ami_cannot_follow(expected, is_listed):
+    upload = block('provisioner "file"', 'source = "nomad.hcl"', 'destination = "/etc/nomad.d/"')
+    template = block('source "amazon-ebs" "a"') + block("build", 'sources = ["amazon-ebs.a"]', upload)
+    ini = INI + "nomad_template = a.pkr.hcl\nnomad_servers = 1\n"
+    files = {"a.pkr.hcl": template, "nomad.hcl": block("server", f"bootstrap_expect = {expected}"), "pytest.ini": ini}
+    assert ("wait for 3 (./nomad.hcl:2)" in str(init(files | {"main": HOSTS})["obstacles"])) == is_listed
+
+
 def job(head="", data=""):
     template = block("template", f"data = <<E\n{data}\nE") if data else ""
     return {"jobs/web.nomad.hcl": head + block('job "web"', block('group "a"', block('task "a"', template)))}

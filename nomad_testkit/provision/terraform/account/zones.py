@@ -35,7 +35,11 @@ def provide_zones(values: Values, target: Target) -> list[str]:
     for zone_id, name in named_zones(values).items():
         client = target.client("route53")
         if _zone(client, zone_id) is None:
-            client.create_hosted_zone(Name=name, CallerReference=ZONE_WITH_ID + zone_id)
+            # A lookup by name has to find one zone only, which the set-up configuration may have created.
+            is_taken = any(one["Name"] == f"{name}." for one in client.list_hosted_zones()["HostedZones"])
+            client.create_hosted_zone(
+                Name=_made_up(zone_id) if is_taken else name, CallerReference=ZONE_WITH_ID + zone_id
+            )
         if (zone := _zone(client, zone_id)) and zone.get("CallerReference") == ZONE_WITH_ID + zone_id:
             lines.append(zone_substitution(zone_id, zone["Name"].rstrip(".")))
     return lines
@@ -56,9 +60,12 @@ def named_zones(values: Values) -> dict[str, str]:
             for zone_id in _ids(instance, values):
                 found.setdefault(zone_id, []).extend(_domains(instance))
     return {
-        zone_id: Counter(names).most_common(1)[0][0] if names else f"{zone_id.lower()}.example"
-        for zone_id, names in found.items()
+        zone_id: Counter(names).most_common(1)[0][0] if names else _made_up(zone_id) for zone_id, names in found.items()
     }
+
+
+def _made_up(zone_id: str) -> str:
+    return f"{zone_id.lower()}.example"
 
 
 def _ids(instance: Instance, values: Values) -> list[str]:
