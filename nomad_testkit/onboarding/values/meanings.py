@@ -149,7 +149,7 @@ def meaning_of(
     if rule := rule_by_sink(flows):
         return rule[1] if embedded or rule not in OF_THE_EMBEDDED_EC2 else None
     open_ = [flow for flow in flows if not _takes_any_name(flow)]
-    if meaning := _in_a_text(open_):
+    if meaning := _in_a_text(flows):
         return meaning if embedded or meaning is not Meaning.ALLOWED_ADDRESS else None
     names = [name, *(one for flow in open_ for one in (*flow.trace.names, flow.sink.rpartition(".")[2]))]
     names = [one.lower().replace("-", "_") for one in names]

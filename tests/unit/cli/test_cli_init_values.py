@@ -68,6 +68,7 @@ def test_the_values_of_a_whole_configuration_fit_each_other():
     for allowed in (values["b"], values["g"][0]["who"]):
         assert any(vpc.subnet_of(IPv4Network(one)) for one in allowed)
     assert (values["n"], values["o"], values["f"]) == (3, 3, {"kind": SMALL, "disk": 20, "hosts": 1})
+    assert values["q"] == "nightly.example.com"
     assert (values["h"], values["m"], values["r"], values["k"]) == ("staging", "small", "cc-1111", {})
 
 

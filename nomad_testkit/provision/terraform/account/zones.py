@@ -31,9 +31,13 @@ def is_zone_id(text: str) -> bool:
 
 def provide_zones(values: Values, target: Target) -> list[str]:
     """Create the zones that an embedded EC2 does not have, and return a substitution for each stand-in."""
+    from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+    if not isinstance(target, EmbeddedTarget):
+        return []
     lines = []
     for zone_id, name in named_zones(values).items():
-        client = target.client("route53")
+        client = target.ec2.client("route53")  # as the cloud's owner: a run on AWS never needs this permission
         if _zone(client, zone_id) is None:
             # A lookup by name has to find one zone only, which the set-up configuration may have created.
             is_taken = any(one["Name"] == f"{name}." for one in client.list_hosted_zones()["HostedZones"])
