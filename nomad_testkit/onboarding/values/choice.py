@@ -32,6 +32,7 @@ _NAME = "nightly"
 _MOST_TRIED = 5000
 _ZONES = 3
 _PORTS = {"ssh": 22, "https": 443, "rpc": 4647, "serf": 4648, "consul": 8500, "vault": 8200, "nomad": 4646, "http": 80}
+_AGENT_PORTS = (4646, 4647, 4648, 22, 8300, 8301, 8500)
 _LOGINS = {"ubuntu|099720109477": "ubuntu", "debian|136693071363": "admin", "amzn|al2023|rhel": "ec2-user"}
 _FIRST = (Meaning.VPC_BLOCK, Meaning.SUBNET_BLOCK, Meaning.SIZE)
 _LAST = (Meaning.SERVER_COUNT, Meaning.ALLOWED_BLOCK)
@@ -63,6 +64,7 @@ class Chooser:
     _turns: Counter[object] = field(default_factory=Counter)
     """How many values each sink has got; the next one has to differ."""
     _subnets: list[str] = field(default_factory=list)
+    _allowing: dict[object, int] = field(default_factory=dict)
 
     def choose(self, variables: Sequence[Declaration], examples: Mapping[str, Any]) -> dict[str, Choice]:
         """Return a choice for each variable, in their order. `examples` are the team's own suggestions."""
@@ -145,34 +147,51 @@ class Chooser:
 
     def _collections(self, part: _Part) -> list[Any]:
         item = part.inner(ANY, part.shape.parts[ANY])
-        keys = [one for flow in part.flows for one in flow.trace.path[part.depth :][:1] if one not in (ANY, KEY)]
+        steps = [flow.trace.path[part.depth :] for flow in part.flows]
+        if part.shape.kind == "list":
+            return self._lists(part, item, self._length(item))
+        if keys := [path[0] for path in steps if path and path[0] not in (ANY, KEY)]:
+            return self._options(replace(part, shape=Shape("object", dict.fromkeys(keys, item.shape))))
+        names, length = self._keys(part) or [_NAME, *(f"{_NAME}{one}" for one in range(2, 9))], self._length(item)
+        of_keys = [flow for flow, path in zip(part.flows, steps, strict=True) if path == (KEY,)]
+        if self._meaning(of_keys, "") is Meaning.ZONE:
+            names, length = [self.settings.region + letter for letter in "abc"], _ZONES
+        lists = self._lists(part, item, length)
+        maps = [dict(zip(names, one, strict=False)) for one in lists]
+        # A validation may require keys, such as those of tags.
+        required = [one for one in part.checks.suggestions([]) if isinstance(one, str)]
+        return [*maps, *(dict.fromkeys(required, one[0]) for one in lists[:2] if one and required)]
+
+    def _length(self, item: _Part) -> int:
+        """Return how many items a collection needs: one for each zone, or for each port of Nomad."""
+        meanings = [self._meaning([flow], "") for flow in item.flows] + [self._meaning(item.flows, item.name)]
+        ports = [flow for flow in item.flows if flow.sink.endswith((".from_port", ".to_port"))]
+        if len({flow.sink for flow in ports}) > len({flow.trace.path for flow in ports}):
+            return len(_AGENT_PORTS)
+        return _ZONES if Meaning.ZONE in meanings or Meaning.SUBNET_BLOCK in meanings else 1
+
+    def _lists(self, part: _Part, item: _Part, length: int) -> list[list[Any]]:
+        """List the items to try for a list or map."""
         meaning = self._meaning(item.flows, item.name)
         is_text = item.shape.as_used([flow.trace.path[item.depth :] for flow in item.flows]).kind in ("any", "string")
-        if part.shape.kind == "map" and keys:
-            return self._options(replace(part, shape=Shape("object", dict.fromkeys(keys, item.shape))))
-        if part.shape.kind == "list" and is_text and meaning is Meaning.ALLOWED_BLOCK:
-            allowed = blocks.allowed_blocks(self._scope, self._turn(meaning))
-            return [allowed, allowed[:1]]
-        is_needed = any(not TAGS.search(flow.sink) for flow in part.flows) and meaning is not Meaning.NO_ITEMS
-        spans_zones = any(self._meaning([flow], "") in (Meaning.ZONE, Meaning.SUBNET_BLOCK) for flow in item.flows)
-        of_keys = [flow for flow in part.flows if flow.trace.path[part.depth :] == (KEY,)]
-        is_by_zone = self._meaning(of_keys, "") is Meaning.ZONE
-        spans_zones |= is_by_zone or meaning in (Meaning.ZONE, Meaning.SUBNET_BLOCK)
-        items = [self._options(replace(item, index=index)) for index in range(_ZONES if spans_zones else 1)]
+        if is_text and meaning is Meaning.ALLOWED_BLOCK:
+            allowed = self._allowed(part)
+            narrow = [str(blocks.network_of(self._scope)), str(blocks.THIS_MACHINE)]
+            return [allowed, narrow, allowed[:1], narrow[:1]]
+        items = [self._options(replace(item, index=index)) for index in range(length)]
         lists = [list(one) for one in _combinations(items)]
-        lists += [one[:2] for one in lists[:1]] + [one[:1] for one in lists[:1]]
-        if not spans_zones:  # for a validation of its length
-            more = [self._options(replace(item, index=index))[0] for index in (1, 2)] if part.checks.source else []
-            lists += [[*lists[0], *more[:count]] for count in (1, 2)]
-        lists.insert(len(lists) if is_needed else 0, [])
-        if is_needed and TO_FILL_IN in str(lists[0]) and not _is_optional(part.flows):
-            lists.pop()
-        if part.shape.kind == "list":
-            return lists
-        names = self._keys(part) or [_NAME, f"{_NAME}2", f"{_NAME}3"]
-        if is_by_zone:
-            names = [self.settings.region + letter for letter in "abc"]
-        return [dict(zip(names, one, strict=False)) for one in lists]
+        if part.checks.source:  # it may limit the length
+            longer = [*lists[0], *(self._options(replace(item, index=index))[0] for index in range(length, _ZONES))]
+            lists += [longer[:count] for count in (3, 2, 1)]
+        is_for_tags = all(TAGS.search(flow.sink) or flow.sink.endswith("for_each") for flow in part.flows)
+        is_an_addition = any(_is_added_group(flow) for flow in part.flows)
+        if (
+            (is_for_tags and is_text and not _repeats_hosts(part.flows))
+            or is_an_addition
+            or meaning is Meaning.NO_ITEMS
+        ):
+            return [[], *lists]
+        return [*lists, []] if TO_FILL_IN not in str(lists[0]) or _is_optional(part.flows) else lists
 
     def _keys(self, part: _Part) -> list[str]:
         """Return the keys by which the configuration reads a variable's map, such as the region."""
@@ -194,7 +213,9 @@ class Chooser:
         options = [*usual, *part.checks.suggestions(usual or [_NAME])]
         if kind == "number":
             return [one for one in options if isinstance(one, int | float)] + [1]
-        if kind == "string" or isinstance(next(iter(usual), ""), str):
+        # A set for `for_each` has only texts.
+        is_key = any(flow.sink.endswith(".for_each") and len(flow.trace.path) == part.depth > 0 for flow in part.flows)
+        if kind == "string" or isinstance(next(iter(usual), ""), str) or (is_key and part.is_in_a_list):
             is_number = isinstance(next(iter(usual), None), int)
             options = [str(one).lower() if isinstance(one, bool) else one for one in options]
             options = [str(one) for one in options if isinstance(one, str) or is_number]
@@ -216,7 +237,7 @@ class Chooser:
                 self._subnets += free[:1]
                 return free[:1]
             case Meaning.ALLOWED_BLOCK:
-                return [blocks.allowed_blocks(scope, self._turn(meaning))[0], str(blocks.network_of(scope))]
+                return [self._allowed(part)[0], str(blocks.network_of(scope))]
             case Meaning.ALLOWED_ADDRESS:
                 return [str(blocks.THIS_MACHINE[1 + 4 * self._turn(meaning)])]
             case Meaning.OTHER_BLOCK:
@@ -252,6 +273,11 @@ class Chooser:
         turn = max((self._turn(sink) for sink in sorted(sinks)), default=part.index)
         return f"{_NAME}{turn + 1}" if turn else _NAME
 
+    def _allowed(self, part: _Part) -> list[str]:
+        """Return the blocks for a rule; the items of one collection are different rules, and get the same."""
+        origin = frozenset((flow.trace.variable, flow.trace.path) for flow in part.flows)
+        return blocks.allowed_blocks(self._scope, self._allowing.setdefault(origin, len(self._allowing)))
+
     def _turn(self, what: object) -> int:
         self._turns[what] += 1
         return self._turns[what] - 1
@@ -262,9 +288,10 @@ class Chooser:
             return [1] if arguments == {"from_port"} else [65535]
         named = [port for word, port in _PORTS.items() if word in part.name.lower()]
         if not named and part.depth:
-            named = [(4646, 4647, 4648)[part.index % 3]]
-        # Two rules or listeners must not get one port.
-        return [port for port in named[:1] if not self._turn(port)] or [8080 + self._turn(Meaning.PORT)]
+            named = [_AGENT_PORTS[part.index % len(_AGENT_PORTS)]]
+        # Two rules or listeners of a block must not get one port.
+        places = frozenset(flow.block.address for flow in part.flows)
+        return [port for port in named[:1] if not self._turn((places, port))] or [8080 + self._turn(Meaning.PORT)]
 
     def _sizes(self, part: _Part) -> list[int]:
         """Return one host, unless the other sizes of its group, or the servers' scripts, need more."""
@@ -328,12 +355,15 @@ class _Part:
     index: int = 0
     """Of the item of a list that it is, or is in."""
     is_secret: bool = False
+    is_in_a_list: bool = False
 
     def inner(self, key: str, shape: Shape) -> _Part:
-        flows = [flow for flow in self.flows if _leads_to(flow.trace.path[self.depth :], key)]
+        # The items of a set are its keys too.
+        steps = (key, KEY) if self.shape.kind == "list" else (key,)
+        flows = [flow for flow in self.flows if any(_leads_to(flow.trace.path[self.depth :], one) for one in steps)]
         name = self.name if key == ANY or key.isdigit() else key
         is_secret = self.is_secret or is_secret_name(name)
-        return replace(self, name=name, shape=shape, flows=flows, depth=self.depth + 1, is_secret=is_secret)
+        return _Part(name, shape, flows, self.checks, self.depth + 1, self.index, is_secret, self.shape.kind == "list")
 
 
 @dataclass(frozen=True)
@@ -364,11 +394,19 @@ def _is_all_tags(flow: Flow) -> bool:
 
 
 def _is_optional(flows: Collection[Flow]) -> bool:
-    """Return whether a collection only repeats blocks, so that it may be empty."""
-    repeats = [flow for flow in flows if flow.sink.endswith((".for_each", ".count"))]
-    return bool(repeats) and not any(
-        re.search("instance|autoscaling|subnet|module", one.block.address) for one in repeats
-    )
+    """Return whether a collection repeats blocks without which the cluster works, so that it may be empty."""
+    return any(flow.sink.endswith((".for_each", ".count")) for flow in flows) and not _repeats_hosts(flows)
+
+
+def _repeats_hosts(flows: Collection[Flow]) -> bool:
+    repeated = [flow.block.address for flow in flows if flow.sink.endswith((".for_each", ".count"))]
+    return any(re.search("instance|autoscaling|launch|subnet|module", address) for address in repeated)
+
+
+def _is_added_group(flow: Flow) -> bool:
+    """Return whether a list has further security groups, besides those of the configuration."""
+    argument = flow.sink.rpartition(".")[2]
+    return "security_group" in argument and "concat(" in str(flow.block.body.get(argument))
 
 
 def _is_a_placeholder(value: Any) -> bool:

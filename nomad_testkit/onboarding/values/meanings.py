@@ -53,7 +53,9 @@ BY_SINK: Sequence[Rule] = (
     (r"aws_vpc\.cidr_block|module\.(vpc_)?cidr", Meaning.VPC_BLOCK),
     (r"aws_subnet\.cidr_block|module\.(public|private|intra|database)_subnets", Meaning.SUBNET_BLOCK),
     (r"cidrsubnets?\(\)", Meaning.VPC_BLOCK),
+    (r"newbits\(\)", [8]),
     *OF_THE_EMBEDDED_EC2,
+    (r"aws_\w+\.(\w+\.)*(kms_key_id|kms_key_arn|kms_master_key_id|permissions_boundary)", [""]),
     (r"\w+\.(\w+\.)?ipv6_cidr_blocks", Meaning.NO_ITEMS),
     (r"\w+\.(destination_|route\.)cidr_block|cidr(host|netmask)\(\)", Meaning.OTHER_BLOCK),
     (r"(aws_autoscaling_(group|schedule)|module)\.(min_size|max_size|desired_capacity)|\w*\.count", Meaning.SIZE),
@@ -71,7 +73,7 @@ BY_SINK: Sequence[Rule] = (
     (r"\w+\.(health_check_grace_period|default_cooldown|idle_timeout|ttl|period)", [300]),
     (r"aws_a?lb\.load_balancer_type", ["application"]),
     (r"aws_a?lb_listener\.ssl_policy", ["ELBSecurityPolicy-TLS13-1-2-2021-06"]),
-    (r"aws_a?lb(_target_group)?\.name_prefix", ["night"]),
+    (r"aws_a?lb(_target_group)?\.name_prefix", ["nt"]),
     (r"aws_autoscaling_group\.health_check_type", ["EC2"]),
     (r"aws_autoscaling_group\.termination_policies", ["Default"]),
     (r"aws_autoscaling_group\.(target_group_arns|load_balancers|suspended_processes)", Meaning.NO_ITEMS),
@@ -112,6 +114,7 @@ BY_NAME: Sequence[Rule] = (
     (r"(\w+_)?port", Meaning.PORT),
     (r"(\w+_)?(volume|disk)_size(_gb)?", [20]),
     (r"(\w+_)?(count|(min|max|cluster)_size|desired_capacity)|num_\w+", Meaning.SIZE),
+    (r"(\w+_)?(pub(lic)?_?key|authorized_keys?)", [DISCARDED_KEY]),
     (r"(\w+_)?log_level", ["INFO"]),
     (r"(\w+_)?email", ["nightly@example.com"]),
     (r"(aws_)?account_id", [_ACCOUNT]),
@@ -146,12 +149,15 @@ def meaning_of(
     """
     if any(re.match(r"file|templatefile|\w+decode\(", flow.sink) and _is_whole(flow) for flow in flows):
         return None
-    if rule := rule_by_sink(flows):
+    if (rule := rule_by_sink(flows)) and rule[1] in (Meaning.ALLOWED_BLOCK, Meaning.OTHER_BLOCK) and _lead_out(flows):
+        return ["0.0.0.0/0"]
+    if rule:
         return rule[1] if embedded or rule not in OF_THE_EMBEDDED_EC2 else None
     open_ = [flow for flow in flows if not _takes_any_name(flow)]
     if meaning := _in_a_text(flows):
         return meaning if embedded or meaning is not Meaning.ALLOWED_ADDRESS else None
-    names = [name, *(one for flow in open_ for one in (*flow.trace.names, flow.sink.rpartition(".")[2]))]
+    names = [name, *(one for flow in open_ for one in flow.trace.names)]
+    names += [flow.sink.rpartition(".")[2] for flow in open_ if _is_whole(flow)]
     names = [one.lower().replace("-", "_") for one in names]
     if any(is_count_name(one, {count.lower() for count in counts}) for one in names):
         return Meaning.SERVER_COUNT
@@ -183,6 +189,16 @@ def _takes_any_name(flow: Flow) -> bool:
     return bool(TAGS.search(flow.sink) or _NAMES.search(flow.sink)) or flow.sink in ("[]", CONDITION) or is_a_length
 
 
+def _lead_out(flows: Sequence[Flow]) -> bool:
+    """Return whether a block is only what hosts may reach, or the destination of a route to a gateway."""
+
+    def leads_out(flow: Flow) -> bool:
+        is_to_a_gateway = flow.sink.startswith("aws_route") and re.search(r"'(nat_)?gateway_id'", str(flow.block.body))
+        return "egress" in flow.sink or flow.block.body.get("type") == '"egress"' or bool(is_to_a_gateway)
+
+    return all(leads_out(flow) for flow in flows if "cidr" in flow.sink)
+
+
 def _of_items(flows: Sequence[Flow]) -> bool:
     return any(flow.trace.path[-1:] == ("*",) for flow in flows)
 
@@ -202,6 +218,8 @@ def _in_a_text(flows: Sequence[Flow]) -> Meaning | Sequence[object] | None:
             return [".".join(["10", "0", "0", "0"][: 4 - after.count(".")])]
         if meaning is Meaning.ZONE:
             return Meaning.REGION if after or "region" in str(flow.trace.names) else ["a", "b", "c"]
+        if flow.sink.endswith(".name_prefix") and not isinstance(meaning, Meaning | None):
+            return meaning
         if meaning is Meaning.DOMAIN:
             return Meaning.NAME if after else Meaning.DOMAIN
     return None

@@ -119,6 +119,24 @@ CHOSEN = {
         variable() + resource("subnet", "for_each = var.v", "availability_zone = each.key", "cidr_block = each.value"),
         {f"us-east-1{letter}": f"172.31.{128 + number}.0/24" for number, letter in enumerate("abc")},
     ),
+    "keys of a set": (
+        variable("type = set(string)") + resource("subnet", "for_each = var.v", "availability_zone = each.key"),
+        ["us-east-1a", "us-east-1b", "us-east-1c"],
+    ),
+    "egress": (variable() + resource("security_group", block("egress", "cidr_blocks = var.v")), ["0.0.0.0/0"]),
+    "formatted address": (
+        variable() + resource("security_group_rule", 'cidr_blocks = [format("%s/32", var.v)]'),
+        "169.254.253.1",
+    ),
+    "open ports": (
+        variable()
+        + resource("security_group_rule", "for_each = toset(var.v)", "from_port = each.key", "to_port = each.key"),
+        ["4646", "4647", "4648", "22", "8300", "8301", "8500"],
+    ),
+    "required tag": (
+        variable("type = map(string)", condition='contains(keys(var.v), "Owner")') + resource("eip", "tags = var.v"),
+        {"Owner": "nightly"},
+    ),
     "compared": (variable() + resource("eip", "count = var.v > 2 ? 1 : 0"), 1),
     "zone id": (variable() + block('data "aws_route53_zone" "a"', "zone_id = var.v"), "Z0NIGHTLY"),
     "switch in a template": (variable() + SCRIPT.replace("x =", "y ="), False),

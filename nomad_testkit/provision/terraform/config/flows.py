@@ -25,6 +25,7 @@ from nomad_testkit.provision.terraform.config.origins import ANY, Origin, Path, 
 _OF_TERRAFORM = ("source", "version", "providers", "provider", "depends_on", "lifecycle", "iterator")
 _LABEL = re.compile(r"""([A-Za-z][\w-]*)["']?(?:\s*[=:]\s*|\s+)["']?\Z""")
 _REFERENCES = re.compile(r"\b(?:var|local)\.[\w-]+(?:\.[A-Za-z_][\w-]*)*")
+_VERB = re.compile(r"%[-0-9]*[sdvq]")
 _LONGEST_PATH = 8
 KEY = "#key"
 """In a path, the keys of a map."""
@@ -131,6 +132,8 @@ def _of_expression(tree: Any, module: Module, block: Block, owner: Mapping[str, 
                 yield from _flows(tracer.node(first), NUMBER, module, block)
             elif re.match(r"cidr|file|templatefile|\w+decode$", word(below[0])):
                 yield from _flows(tracer.node(first), f"{word(below[0])}()", module, block)
+            if word(below[0]) == "cidrsubnet" and others:
+                yield from _flows(tracer.node(others[0]), "newbits()", module, block)
 
 
 def _flows(found: Iterable[Origin], sink: str, module: Module, block: Block, collection: Any = None) -> Iterator[Flow]:
@@ -162,8 +165,6 @@ class _Tracer(Tracer):
         return self._node(node, ())
 
     def value(self, value: Any, path: Path) -> Iterator[Origin]:
-        if KEY in path[:1] and not (isinstance(value, str) and _REFERENCES.fullmatch(value[2:-1])):
-            return  # only a plain reference has the keys of a variable
         if isinstance(value, dict | list) and not path:
             for key, item in value.items() if isinstance(value, dict) else (("", one) for one in value):
                 yield from (_marked(origin, name=unquoted(key)) for origin in self.value(item, ()))
@@ -186,7 +187,10 @@ class _Tracer(Tracer):
 
     def _node(self, node: Any, path: Path) -> Iterator[Origin]:
         kind, below = node.data, subtrees(node)
-        if kind == "string" and len(below) > 1:
+        if kind == "for_object_expr" and path[:1] == (KEY,):
+            *_, name, collection = subtrees(below[0])
+            yield from replace(self, bound={**self.bound, word(name): (self, collection)})._node(below[1], ())
+        elif kind == "string" and len(below) > 1:
             literals = ["", *("" if subtrees(part) else word(part) for part in below), ""]
             for number, part in enumerate(below):
                 label = _LABEL.search(literals[number])
@@ -208,7 +212,14 @@ class _Tracer(Tracer):
 
     def _call(self, function: str, node: Any, path: Path) -> Iterator[Origin]:
         arguments = subtrees(node) if node.data == "arguments" else []
-        if function == "split" and arguments[1:]:
+        if function == "toset" and path[:1] == (KEY,):
+            yield from super()._call(function, node, (ANY,))
+        elif function in ("format", "formatlist") and arguments:
+            literals = _VERB.split("".join(word(part) for part in arguments[0].find_data("string_part")))
+            for argument, after in zip(arguments[1:], [*literals[1:], *[""] * len(arguments)], strict=False):
+                found = self._node(argument, () if function == "format" else (ANY,))
+                yield from (_marked(origin, Share.IN_TEXT, after=after) for origin in found)
+        elif function == "split" and arguments[1:]:
             yield from self._node(arguments[1], ())
         elif function == "flatten" and arguments:
             # Nothing tells how deeply its argument is nested.
@@ -221,12 +232,12 @@ class _Tracer(Tracer):
         elif self.passes_on(function):
             yield from super()._call(function, node, path)
         else:
-            share = Share.IN_TEXT if re.match(r"format|replace|substr|title|trim", function) else Share.COMPUTED
+            share = Share.IN_TEXT if re.match(r"replace|substr|title|trim", function) else Share.COMPUTED
             yield from (_marked(origin, share) for argument in arguments for origin in self._node(argument, ()))
 
     def _reference(self, name: str, path: Path) -> Iterator[Origin]:
         collection = self.owner.get("for_each" if name == "each" else f"dynamic {name}")
-        step = KEY if path[:1] == ("key",) and "toset(" not in str(collection) else ANY
+        step = KEY if path[:1] == ("key",) else ANY
         if collection is not None and path and name not in self.bound and len(path) <= _LONGEST_PATH:
             # An iterator may have the name of the one around it.
             outer = {key: value for key, value in self.owner.items() if value is not collection}
