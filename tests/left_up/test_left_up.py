@@ -5,16 +5,21 @@ Not in the usual suites: each release is installed from its commit, and boots re
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pytest
+from commits import commit_all
 from own_packer import get_packer
 from plain_agents import PlainCluster, call, network
 from tutorial import with_opentofu, write_tutorial
+
+from nomad_testkit.files.git import git
 
 CHECKOUT = Path(__file__).parents[2]
 RELEASES = {
@@ -24,9 +29,13 @@ RELEASES = {
     "0.4": "a9a73895",
     "0.5": "ae23439a",
     "0.6": "94a244e8",
+    "0.7": "3083159e",
 }
 WITHOUT_CONNECT = ("0.1", "0.2")
-WITH_BASELINES = ("0.6",)
+WITH_BASELINES = ("0.6", "0.7")
+WITH_ACCEPTANCES = sorted(
+    file.parents[1].name for file in CHECKOUT.glob("tests/releases/*/red-night/nomad-accepted.toml")
+)
 CORRECTED_KEYS = {".variables.AWS_SECRET_ACCESS_KEY"}
 """Keys that `--json` must not print: 0.1 printed this secret, and `env` names its file instead."""
 SMALL = ("--servers", "1", "--timeout", "600")
@@ -193,3 +202,29 @@ def test_a_night_goes_on_from_the_last_good_one(release: str, tmp_path: Path) ->
     assert (second["releasable"], second["from_ami"]) == (True, first["ami"])
     assert (second["losses"], second["not_compared"]) == ([], [])
     assert json_keys(first) <= json_keys(second)
+
+
+@pytest.mark.parametrize("release", WITH_ACCEPTANCES)
+def test_a_night_passes_with_what_the_earlier_release_has_accepted(release: str, tmp_path: Path) -> None:
+    """The earlier release has the last good night, and this one finds the failures of its archived red night."""
+    earlier, archive = installed(release, tmp_path), CHECKOUT / "tests/releases" / release
+    shutil.copytree(archive / "repositories/tutorial", earlier.folder, dirs_exist_ok=True)
+    commit_all(shutil.copytree(archive / "repositories/queue", tmp_path / "queue"))
+    services = earlier.folder / "terraform/services.tf"
+    environment = {**earlier.environment, **with_opentofu(tmp_path)}
+    (earlier.folder / ".gitignore").write_text("nomad-artifacts\n")
+
+    def night(programs: Path) -> Any:
+        commit_all(earlier.folder)
+        return json.loads(Release(programs, earlier.folder, environment).kit("nightly", "--culprit-time=0", "--json"))
+
+    archived = services.read_text()
+    services.write_text(archived.replace("/srv", str(tmp_path)))
+    night(earlier.programs)
+    services.write_text(archived)
+    git(earlier.folder, "apply", str(archive / "repositories/red.patch"))
+    services.write_text(services.read_text().replace("/srv", str(tmp_path)))
+    shutil.copy(archive / "red-night/nomad-accepted.toml", earlier.folder)
+    verdict = night(Path(sys.executable).parent)
+    assert verdict["releasable"]
+    assert {one["state"] for one in verdict["acceptances"]} == {"used"}

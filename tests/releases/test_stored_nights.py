@@ -2,33 +2,52 @@
 
 A release's folder `night` is the state folder after the tutorial's first night, without the AMI's files. It also has
 that night's night.json, and the file of its setting nomad_baseline.
+
+Since 0.7 that night is of `repositories/tutorial`, which adds a further example and a module from the git repository
+`repositories/queue`. `red-night` is of the next night, after `repositories/red.patch`: its verdict, its records, the
+state's `versions`, and the file that `nomad-testkit accept --all` then wrote. `tox -e left-up` repeats that night with
+this release.
 """
 
 import json
 import shutil
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
+from command_line import json_answer
 
 from nomad_testkit import Settings
-from nomad_testkit.amis.keep import NightlyAmis, last_good
-from nomad_testkit.baseline.record import read_record
+from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
+from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.record import Record, read_record
+from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.baselines import Stored
 from nomad_testkit.nightly.configurations import stored_name
-from nomad_testkit.nightly.suite_record import suites_in
-from nomad_testkit.results.result import JOB, PASSED, Result
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.review.versions import KnownVersions, amis_for
+from nomad_testkit.nightly.suite_record import from_text, inputs_in, row_in, suites_in
+from nomad_testkit.provision.terraform.stored import Inputs, as_stored
+from nomad_testkit.provision.terraform.versions import pin_versions, pinned_source
+from nomad_testkit.results.acceptances import accepting, utc_today
+from nomad_testkit.results.accepted_file import acceptances_in
+from nomad_testkit.results.result import FAILED, JOB, PASSED, Result
+from nomad_testkit.results.values import located
+from nomad_testkit.results.verdict import judge
 
-NAME = "tutorial"
+HERE = Path(__file__).parent
+NAME, FURTHER = "tutorial", "staging"
 
 
-@pytest.fixture(params=sorted(Path(__file__).parent.glob("*/night")), ids=lambda path: path.parent.name)
+@pytest.fixture(params=sorted(HERE.glob("*/night")), ids=lambda path: path.parent.name)
 def state(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
     return Path(shutil.copytree(request.param, tmp_path / "state"))
 
 
 def test_the_last_good_ami_has_its_baseline(state: Path) -> None:
-    (good,) = last_good(NightlyAmis.of(Settings(), NAME, print).every())
+    good = last_good_ami()
     assert good.ami_id == json.loads((state / "night.json").read_text())["ami"]
     file = Stored(stored_name(NAME, "embedded")).find(good.ami_id)
     assert file is not None
@@ -40,4 +59,111 @@ def test_the_last_good_ami_has_its_baseline(state: Path) -> None:
 @pytest.mark.parametrize("pattern", ["baseline.json", "baselines/*.json"])
 def test_no_fact_of_a_baseline_is_dropped(state: Path, pattern: str) -> None:
     (file,) = state.glob(pattern)
-    assert read_record(file).describe()["groups"] == json.loads(file.read_text())["groups"]
+    assert_whole(read_record(file), json.loads(file.read_text()))
+
+
+def assert_whole(record: Record, stored: dict[str, Any]) -> None:
+    described = record.describe()
+    assert described["groups"] == stored["groups"]
+    assert (described["views"], described["results"]) == (stored.get("views", {}), stored.get("results", {}))
+
+
+@pytest.fixture(params=sorted(HERE.glob("*/red-night")), ids=lambda path: path.parent.name)
+def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The folder of a release. Its repository is the working directory, with the acceptances and the night's state."""
+    folder: Path = request.param.parent
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(shutil.copytree(folder / "night", tmp_path / "state")))
+    monkeypatch.chdir(shutil.copytree(folder / "repositories/tutorial", tmp_path / NAME))
+    shutil.copy(request.param / "nomad-accepted.toml", Path())
+    return folder
+
+
+@pytest.fixture(params=["", FURTHER], ids=["the first example", "the further example"])
+def project(request: pytest.FixtureRequest, release: Path) -> Project:
+    settings, row = Settings(), request.param
+    acceptances = acceptances_in(Path.cwd(), settings, row)
+    return Project(NAME, settings, Mock(), {}, False, False, acceptances=acceptances, row=row)
+
+
+def last_good_ami() -> NightlyAmi:
+    (good,) = last_good(NightlyAmis.of(Settings(), NAME, print).every())
+    return good
+
+
+def baseline_of(project: Project) -> Path:
+    file = Stored.of(project).find(last_good_ami().ami_id)
+    assert file is not None
+    return file
+
+
+def test_each_example_has_its_baseline(project: Project) -> None:
+    file = baseline_of(project)
+    assert (FURTHER in file.parts) == bool(project.row)
+    assert_whole(read_record(file), json.loads(file.read_text()))
+
+
+def test_each_example_has_its_configuration_with_the_versions_of_modules(project: Project) -> None:
+    stored = project.configurations.of_amis([last_good_ami().ami_id])
+    assert stored is not None
+    folder, _ = project.configurations.deployable(stored, Path("terraform"), "tonight")
+    inputs = Inputs.read(folder)
+    assert inputs is not None
+    settings = as_stored(Settings(), folder)
+    assert [file.read_text() for file in settings.var_file] == ['environment = "staging"\n'] * bool(project.row)
+    assert (inputs.top(folder) / "worker.nomad.hcl").exists()
+    pin_versions(folder, inputs.versions)
+    assert pinned_source(folder, "queue") == f"git::file:///srv/queue?ref={inputs.versions['module queue']}"
+    assert 'version = "6.46.0"' in (folder / ".terraform.lock.hcl").read_text()
+
+
+def test_the_tags_of_the_ami_have_what_a_runner_without_state_needs(project: Project) -> None:
+    ami, file = last_good_ami(), baseline_of(project)
+    text, commit = row_in(ami.results, project.row) if project.row else (ami.results, ami.commit)
+    assert commit == json.loads(file.read_text())["commit"]
+    in_tags, in_state = from_text(text), suites_in(read_record(file))
+    assert in_tags is not None
+    assert in_tags == in_state
+    assert Result(JOB, "reindex", PASSED) in in_tags.results
+    stored = project.configurations.of_amis([ami.ami_id])
+    assert stored is not None
+    assert inputs_in(text) == Inputs.read(stored)
+
+
+def test_the_versions_that_reviews_reuse_are_read_whole(release: Path) -> None:
+    """A version that cannot be read is silently tested again, so nothing else would notice."""
+    ami = json.loads((release / "red-night/night.json").read_text())["ami"]
+    (file,) = shutil.copytree(release / "red-night/versions", state_path() / "versions").glob("*/*.json")
+    stored = json.loads(file.read_text())
+    (version,) = KnownVersions.of(NAME, "embedded").usable([ami])
+    assert amis_for(stored["fingerprint"], [version]) == {"": ami}
+    assert version.examples.keys() == {"", FURTHER}
+    for name, findings in version.examples.items():
+        assert_whole(findings.record, stored["examples"][name]["record"])
+        assert findings.inputs is not None
+        assert findings.inputs.versions == stored["examples"][name]["inputs"]["versions"]
+        assert findings.failures == stored["examples"][name]["failures"] != {}
+
+
+def test_the_failures_of_the_red_night_are_accepted(release: Path, project: Project) -> None:
+    failures = json.loads((release / "red-night/night.json").read_text())["failures"]
+    found = [one for failure in failures if failure.get("example", "") == project.row for one in failure["results"]]
+    results = [Result(one["kind"], one["subject"], FAILED, values=tuple(one["values"])) for one in found]
+    assert {one.kind for one in results} >= {"defect", "fact", "job"}
+    assert len(judge((), results, (), (), utc_today()).failures) == len(results)
+    verdict = judge((), results, (), project.acceptances, utc_today())
+    assert (verdict.failures, verdict.spent) == ([], [])
+
+
+def test_accept_reads_the_red_nights_verdict_and_has_nothing_to_add(release: Path) -> None:
+    file, options = Path("nomad-accepted.toml"), ("--all", "--reason", "Again.")
+    json_answer("accept", *options, "--from", str(release / "red-night/night.json"))
+    assert file.read_text() == (release / "red-night" / file).read_text()
+
+
+def test_the_losses_that_this_release_finds_in_the_red_night_are_accepted(release: Path, project: Project) -> None:
+    name = f"baseline-{project.row}.json" if project.row else "baseline.json"
+    losses = compare(read_record(baseline_of(project)), read_record(release / "red-night" / name)).losses
+    assert {loss.section for loss in losses} >= {"ingress", "programs", "role"}
+    places = {"servers": "nomad_servers", "clients": "nomad_clients"}
+    results = [located(loss.result(), places) for loss in losses]
+    assert [one for one in results if not accepting(one, project.acceptances, utc_today())] == []
