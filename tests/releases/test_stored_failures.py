@@ -19,7 +19,11 @@ RELEASES = sorted(path.parent.name for path in HERE.glob("*/failures.toml"))
 
 NO_FAILURE: dict[tuple[str, str], str] = {}
 """By family and case, why what an earlier release has reported is no failure."""
-RETIRED: dict[str, tuple[int, str]] = {}
+_OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
+RETIRED: dict[str, tuple[int, str]] = {
+    "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,
+    "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
+}
 """For a pinned text, how many of its copies may be gone, and why no acceptance needs them."""
 RETIRED_KINDS: dict[str, str] = {}
 """For a pinned kind, why no acceptance needs it."""
