@@ -84,7 +84,8 @@ class CommandSources:
         if _UPSTREAM in lookup.owners and not is_chosen:
             self._with_agents(lookup)
         elif is_chosen or self._is_of_others(lookup):
-            answer_source(self._answers, lookup, imitation)
+            # No template names the login, so the command expects that of the AMI that it has asked for.
+            answer_source(self._answers, lookup, imitation, lambda: catalogue.usual_login(lookup))
 
     def _is_of_others(self, lookup: Lookup) -> bool:
         """Tools also look for AMIs that they hope not to find, such as one with the name of the one that they build."""

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import vendor_mirror
@@ -20,6 +21,7 @@ from nomad_testkit.downloads.source_images.lookup import CANONICAL
 from nomad_testkit.ec2.api import held_lookups
 from nomad_testkit.ec2.stand_in import command_client
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets.embedded import source_images, stand_in_image
 
 OWN = replace(DEBIAN, name="nomad-consul-1", layers=(Path(),))
 NOBLE = f"ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{ARCH}-server-"
@@ -86,6 +88,18 @@ def test_an_id_of_nomad_sources_can_be_launched(run: Run) -> None:
     with pytest.raises(ClientError, match="NotFound"):
         run(launch)
     assert run(launch, source_images=("ami-09730698a875f6abd = debian-12",)) == "ami-09730698a875f6abd"
+
+
+def test_a_mapped_image_has_the_login_of_the_ami_that_was_asked_for(
+    run: Run,
+    mirror: FileSite,  # noqa: F811
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    made = Mock(wraps=stand_in_image.mapped_image)
+    monkeypatch.setattr(source_images, "mapped_image", made)
+    mirror.files = vendor_mirror.debian(b"disk")
+    assert run(lookup("ubuntu/images/*", CANONICAL), source_images=("ubuntu/* = debian-12",))
+    assert made.call_args.kwargs["login"] == "ubuntu"
 
 
 def test_the_kits_image_stands_in_for_upstreams_public_ami(run: Run, said: list[str]) -> None:
