@@ -21,7 +21,7 @@ from nomad_testkit.downloads.source_images.lookup import CANONICAL
 from nomad_testkit.ec2.api import held_lookups
 from nomad_testkit.ec2.stand_in import command_client
 from nomad_testkit.settings import Settings
-from nomad_testkit.targets.embedded import source_images
+from nomad_testkit.targets.embedded import source_images, stand_in_image
 
 OWN = replace(DEBIAN, name="nomad-consul-1", layers=(Path(),))
 NOBLE = f"ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{ARCH}-server-"
@@ -95,7 +95,7 @@ def test_a_mapped_image_has_the_login_of_the_ami_that_was_asked_for(
     mirror: FileSite,  # noqa: F811
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    made = Mock(wraps=source_images.mapped_image)
+    made = Mock(wraps=stand_in_image.mapped_image)
     monkeypatch.setattr(source_images, "mapped_image", made)
     mirror.files = vendor_mirror.debian(b"disk")
     assert run(lookup("ubuntu/images/*", CANONICAL), source_images=("ubuntu/* = debian-12",))
