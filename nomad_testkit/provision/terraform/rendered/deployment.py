@@ -12,6 +12,7 @@ from nomad_testkit.baseline.record import Facts, Value
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.resources import NULL, OUTPUTS, RESOURCE, VERSIONS
 from nomad_testkit.files.git import is_likely_secret
+from nomad_testkit.files.git.secret_files import decrypted_near
 from nomad_testkit.hcl import var_files
 from nomad_testkit.hcl.syntax import read_text, unquoted
 from nomad_testkit.provision.terraform.account.setup import states_below
@@ -98,14 +99,17 @@ def _with_user_data(resource: Resource, target: Target) -> Resource:
 
 
 def _source(workspace: Workspace, modules: Module) -> str:
-    """Return the text of the modules, and of the scripts and templates in their directories."""
+    """Return the text of the modules, and of their scripts and templates; not that of a file that git encrypts."""
+    decrypted = decrypted_near(workspace.origin.resolve())
     texts: list[str] = []
     for folder in {module.folder for module in modules.walk()}:
-        texts += map(read_text, source_files(_as_written(folder, workspace)))
+        texts += [read_text(file) for file in source_files(_as_written(folder, workspace)) if file not in decrypted]
+    encrypted = {file.name for file in decrypted}  # the copy has them at other paths
     written = {workspace.directory / path for path in workspace.files_written()}
     code = "".join(texts)
     for file in workspace.folder.glob("source/**/*"):
-        is_template = file.name in code and file not in written and not is_likely_secret(file)
+        is_secret = is_likely_secret(file) or file.name in encrypted
+        is_template = file.name in code and file not in written and not is_secret
         if is_template and file.is_file() and file.stat().st_size <= _LARGEST_TEMPLATE:
             texts.append(file.read_text(errors="replace"))
     return "\n".join(texts)
@@ -114,7 +118,7 @@ def _source(workspace: Workspace, modules: Module) -> str:
 def _as_written(folder: Path, workspace: Workspace) -> Path:
     """Return the user's own directory of a module, if there is one: the copy has ids of this one deployment."""
     path = os.path.relpath(folder.resolve(), workspace.directory.resolve())
-    own = workspace.origin.resolve() / path
+    own = (workspace.origin.resolve() / path).resolve()
     return own if own.is_dir() and not path.startswith(".terraform") else folder
 
 

@@ -7,6 +7,7 @@ import gzip
 import re
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from configurations import write
@@ -19,6 +20,7 @@ from nomad_testkit.baseline.views.resources import compare_resources
 from nomad_testkit.baseline.wording import by_patterns
 from nomad_testkit.cluster.missing_rules import Party
 from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.rendered import deployment as rendering
 from nomad_testkit.provision.terraform.rendered.attributes import Attributes
 from nomad_testkit.provision.terraform.rendered.generated import Generated
 from nomad_testkit.provision.terraform.state import Resource, State
@@ -73,6 +75,14 @@ def test_a_chosen_name_stays_and_a_sensitive_value_does_not(tmp_path: Path) -> N
     resource = Resource("", "aws_ssm_parameter", "a", None, values, frozenset({"value"}))
     facts = Attributes(Generated(State((resource,)), Module.read(write(tmp_path, main=main)), main), main).of(resource)
     assert (facts["name"], "swordfish" in str(facts)) == ("/team/db-2", False)
+
+
+def test_the_words_of_a_file_that_git_encrypts_are_not_public(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    files = {"secret.sh": "swordfish", "plain.sh": "marlin", "secret": "# tuna", "main": "# secret.sh plain.sh"}
+    origin, copy = write(tmp_path / "team", **files), write(tmp_path / "run/source", **files)
+    monkeypatch.setattr(rendering, "decrypted_near", lambda folder: {origin / "secret.sh", origin / "secret.tf"})
+    workspace = Mock(origin=origin, directory=copy, folder=copy.parent, files_written=list)
+    assert re.findall("swordfish|tuna|marlin", rendering._source(workspace, Module.read(copy))) == ["marlin"]
 
 
 def test_secrets_are_masked(tmp_path: Path) -> None:
