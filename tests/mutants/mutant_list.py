@@ -372,9 +372,14 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("baseline/views/permissions.py", "cloud_grants"): [
         ("_by_requests", "bool(lost) or is_wide", "bool(lost)"),
-        ("_requests", "in _contexts(statement)", "in ()"),
+        ("_requests", "in _contexts(statement)", "in ()", "rules find the same losses; tests/releases pins the words"),
         ("compare_roles", "{**old, **of_aws}", "old"),
         ("_name_at_aws", '":iam::aws:policy/" in arn', "arn"),
+    ],
+    ("onboarding/obstacles/jobs.py", "cli_init_values"): [
+        ("check_jobs", "if unset:", "if False:"),
+        ("check_jobs", "if absent and not settings.job_placeholders:", "if False:"),
+        ("check_acls", "settings.bootstrap_acls or ", "True or "),
     ],
     ("baseline/views/rules.py", "cloud_grants"): [
         ("Role.not_proven_in", " and _is_covered(both, other._limits)", ""),
