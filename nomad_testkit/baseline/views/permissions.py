@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any
 
 from nomad_testkit.baseline.record import Facts
@@ -163,9 +164,13 @@ def _role(facts: Facts) -> Role:
 
 def _by_action(doubts: Iterable[Doubt], shown: Sequence[AccessRequest]) -> dict[str, list[Doubt]]:
     """Group the doubts that none of the `shown` requests explains."""
+    of_action: dict[str, list[AccessRequest]] = {}
+    for request in shown:
+        of_action.setdefault(request.action.lower(), []).append(request)
     grouped: dict[str, list[Doubt]] = {}
     for doubt in doubts:
-        if not any(map(doubt.is_about, shown)):
+        # A policy of AWS may have thousands of actions, and mostly a request of the same one explains a doubt.
+        if not any(map(doubt.is_about, chain(of_action.get(doubt.action.lower(), ()), shown))):
             grouped.setdefault(doubt.action.lower(), []).append(doubt)
     return grouped
 
