@@ -105,7 +105,7 @@ def test_each_example_has_its_baseline(project: Project) -> None:
 def test_each_example_has_its_configuration_with_the_versions_of_modules(project: Project) -> None:
     stored = project.configurations.of_amis([last_good_ami().ami_id])
     assert stored is not None
-    folder, _ = project.configurations.deployable(stored, Path("terraform"), "tonight")
+    folder, _ = project.configurations.deployable(stored, Path("terraform"))
     inputs = Inputs.read(folder)
     assert inputs is not None
     settings = as_stored(Settings(), folder)
