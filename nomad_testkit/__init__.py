@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.deployment.lifecycle import deployed
     from nomad_testkit.examples.example import Example
+    from nomad_testkit.jobs.allocation import Allocation
+    from nomad_testkit.jobs.deployments import Deployment
     from nomad_testkit.jobs.job import Job
     from nomad_testkit.provision.terraform.changes.reapply import reapply
     from nomad_testkit.provision.terraform.changes.second_plan import pending_changes
@@ -25,8 +27,10 @@ if TYPE_CHECKING:
 __version__ = "0.8.0"
 __all__ = [
     "Agent",
+    "Allocation",
     "Cluster",
     "Deadline",
+    "Deployment",
     "Example",
     "Host",
     "Job",
@@ -41,8 +45,10 @@ __all__ = [
 
 _HOMES = {
     "Agent": "nomad_testkit.agents.agent",
+    "Allocation": "nomad_testkit.jobs.allocation",
     "Cluster": "nomad_testkit.cluster.cluster",
     "Deadline": "nomad_testkit.wait",
+    "Deployment": "nomad_testkit.jobs.deployments",
     "Example": "nomad_testkit.examples.example",
     "Host": "nomad_testkit.cluster.host",
     "Job": "nomad_testkit.jobs.job",

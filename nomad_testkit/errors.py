@@ -301,6 +301,13 @@ class NothingLookedAt(CheckFailed):
     """None of the required checks can be made from here, which says nothing about the cluster."""
 
 
+class JobError(TestkitError):
+    """A method of a job or an allocation failed; the message has the cause and a task's last output."""
+
+    is_transient = False
+    """Whether another try may succeed, as for a file that is not there yet; `wait_until` then goes on."""
+
+
 class HistoryError(TestkitError):
     """The file with the history of runs cannot be used."""
 

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar, overload
 
-from nomad_testkit.errors import BrokenError, Cause, WaitTimeout, stable
+from nomad_testkit.errors import BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
 
 logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 Clock = Callable[[], float]
+DEFAULT_WITHIN = 60.0
 REMINDER_SECONDS = 10.0
 """A wait logs this often that it goes on."""
 
@@ -112,18 +114,48 @@ class Deadline:
         return self.remaining() == 0.0
 
 
+@overload
 def wait_until(
     what: str,
     probe: Callable[[], Ok[T] | Pending | Broken],
     *,
-    deadline: Deadline,
+    within: float | Deadline | None = ...,
+    deadline: Deadline | None = ...,
+    where: str = ...,
+    interval: float = ...,
+    longest: float = ...,
+    sleep: Callable[[float], None] = ...,
+    on_pending: Callable[[str], None] | None = ...,
+) -> T: ...
+@overload
+def wait_until(
+    what: str,
+    probe: Callable[[], T | None],
+    *,
+    within: float | Deadline | None = ...,
+    deadline: Deadline | None = ...,
+    where: str = ...,
+    interval: float = ...,
+    longest: float = ...,
+    sleep: Callable[[float], None] = ...,
+    on_pending: Callable[[str], None] | None = ...,
+) -> T: ...
+def wait_until(
+    what: str,
+    probe: Callable[[], Any],
+    *,
+    within: float | Deadline | None = None,
+    deadline: Deadline | None = None,
     where: str = "",
     interval: float = 0.2,
     longest: float = 0.0,
     sleep: Callable[[float], None] = time.sleep,
     on_pending: Callable[[str], None] | None = None,
-) -> T:
-    """Call `probe` until it returns Ok, and return its value.
+) -> Any:
+    """Call `probe` until it returns a true value, and return that value; `within` is in seconds, by default 60.
+
+    A transient JobError, as for a file that is not there yet, counts as false. To describe what it sees, or to give up
+    early, a probe can return Pending or Broken instead, and at last Ok with any value.
 
     The first call is made at once and the last at the deadline. `interval` is in seconds, and grows by half each time
     up to `longest`, if that is more. `on_pending` gets each change of what was seen.
@@ -132,16 +164,20 @@ def wait_until(
     what was last seen, where, for how long and after how many tries. Both have the causes of the last answer; if it has
     none, their cause is what was awaited.
 
-    >>> wait_until("a number", lambda: Ok(42), deadline=Deadline.after(1))
+    >>> wait_until("a number", lambda: 42, within=1)
     42
     """
+    __tracebackhide__ = True  # pytest then shows the test's own line
+    deadline = _deadline_of(within, deadline)
+    if not callable(probe):
+        raise UsageError(f"wait_until({what!r}, {probe!r}): expected a description, then a function such as a lambda")
     started = deadline.clock()
     tries = 0
     place = f" on {where}" if where else ""
     last, reminded = "", 0.0
     while True:
         final = deadline.passed
-        answer = probe()
+        answer = _ask(what, probe)
         tries += 1
         if isinstance(answer, Ok):
             return answer.value
@@ -167,3 +203,45 @@ def wait_until(
             logger.info("waiting for %s%s, at most %.0f s more: %s", what, place, deadline.remaining(), last)
         sleep(min(interval, deadline.remaining()))
         interval = max(interval, min(interval * 1.5, longest))
+
+
+def is_seconds(value: object) -> bool:
+    """Return whether a value can be the length of a wait."""
+    return isinstance(value, int | float) and not isinstance(value, bool) and value >= 0
+
+
+def _deadline_of(within: float | Deadline | None, deadline: Deadline | None) -> Deadline:
+    if within is not None and deadline is not None:
+        raise UsageError("wait_until(): expected within= or deadline=, found both")
+    given = deadline if deadline is not None else within
+    if given is None:
+        return Deadline.after(DEFAULT_WITHIN)
+    if isinstance(given, Deadline):
+        return given
+    if not is_seconds(given):
+        raise UsageError(f"wait_until(within={given!r}): expected seconds, 0 or more, or a Deadline")
+    return Deadline.after(given)
+
+
+def _ask(what: str, probe: Callable[[], object]) -> Ok[Any] | Pending | Broken:
+    __tracebackhide__ = True
+    try:
+        value = probe()
+    except JobError as error:
+        if not error.is_transient:
+            raise
+        return Pending(str(error))
+    if isinstance(value, Ok | Pending | Broken):
+        return value
+    if remedy := _why_always_true(value):
+        raise UsageError(f"the condition for {what} returned a {type(value).__name__}, which is always true; {remedy}")
+    return Ok(value) if value else Pending(repr(value))
+
+
+def _why_always_true(value: object) -> str:
+    """Return the remedy for a value that would end any wait at once, whatever it stands for; else an empty text."""
+    if inspect.isroutine(value):
+        return "call it"
+    if isinstance(value, Iterator) or inspect.isawaitable(value):
+        return "return a list, or use all() or any()"
+    return str(getattr(type(value), "_no_condition", ""))

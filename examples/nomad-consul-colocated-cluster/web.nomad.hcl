@@ -17,6 +17,11 @@ job "web" {
       attribute = "${node.unique.id}"
     }
 
+    update {
+      # A test watches each task for so long; the default is 10 s.
+      min_healthy_time = "2s"
+    }
+
     network {
       port "http" {}
     }

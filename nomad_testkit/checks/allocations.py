@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from itertools import takewhile
 from typing import Any, Self
 
-from nomad_testkit.checks.intended_exits import IntendedExits, intended_exits
+from nomad_testkit.jobs.intended_exits import IntendedExits, intended_exits
+from nomad_testkit.jobs.task_events import last_event
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class Allocation:
             node=str(alloc.get("NodeName") or alloc["NodeID"]),
             desired=str(alloc["DesiredStatus"]),
             status=str(alloc["ClientStatus"]),
-            event=_last_event(alloc, group or {}),
+            event=last_event(alloc, group or {}),
             version=int(alloc.get("JobVersion") or 0),
             changed_at=int(alloc.get("ModifyTime") or 0),
             replaced_at=tuple(int(event["RescheduleTime"]) for event in tracked),
@@ -142,73 +142,3 @@ def will_replace(alloc: Allocation, policy: Mapping[str, Any]) -> bool:
         return False
     recent = [at for at in alloc.replaced_at if alloc.changed_at - at < (policy.get("Interval") or 0)]
     return bool(policy.get("Unlimited")) or len(recent) < (policy.get("Attempts") or 0)
-
-
-_SIGNALED = "Restart Signaled"
-_CAUSES = (
-    "Disk Resources Exceeded",
-    "Driver Failure",
-    "Failed Artifact Download",
-    "Failed Restoring Task",
-    "Failed Validation",
-    "Plugin became unhealthy",
-    _SIGNALED,
-    "Setup Failure",
-    "Task hook failed",
-    "Template",
-    "Terminated",
-)
-"""Events that say what went wrong; later ones only say that Nomad gives up."""
-
-
-def _is_cause(event: Mapping[str, Any]) -> bool:
-    """When Nomad gives up on a template or a Vault token, the error is in the event with which it kills the task."""
-    gave_up = str(event.get("DisplayMessage")).startswith(("Template failed", "Vault: "))
-    return (gave_up and event.get("Type") == "Killing") or str(event.get("Type")).startswith(_CAUSES)
-
-
-def _last_event(alloc: Mapping[str, Any], group: Mapping[str, Any]) -> str:
-    """Pick the most useful event: a cause rather than its consequences, a failed task's rather than a waiting one's."""
-    candidates = []
-    for task, state in sorted((alloc.get("TaskStates") or {}).items()):
-        events = state.get("Events") or []
-        causes = [event for event in events if _is_cause(event)]
-        if not events:
-            continue
-        last = (causes or events)[-1]
-        if last["Type"] == "Terminated" and causes[-2:-1] and causes[-2]["Type"] == _SIGNALED:
-            last = causes[-2]  # a failing check or a changed template ended the task
-        message = " ".join(str(last.get("DisplayMessage") or "").split())
-        text = f"task {task}: {last.get('Type')}: {message}".rstrip(": ")
-        if last is (causes or events)[-1] and not _stopped_by_nomad(events, last):
-            text += _out_of_memory(last, next((one for one in group.get("Tasks") or () if one["Name"] == task), {}))
-        candidates.append(((bool(causes), bool(state.get("Failed")), state.get("State") == "pending"), text))
-    if candidates:
-        return max(candidates, key=lambda candidate: candidate[0])[1]
-    # No task has started, for example while the allocation's network is created.
-    described = str(alloc.get("ClientDescription") or "")
-    return described if alloc.get("ClientStatus") == "failed" else ""
-
-
-def _stopped_by_nomad(events: Sequence[Mapping[str, Any]], end: Mapping[str, Any]) -> bool:
-    """Return whether Nomad began to stop a task between its last start and an event."""
-    before = [event.get("Type") for event in takewhile(lambda event: event is not end, events)]
-    since_start = takewhile(lambda kind: kind != "Started", reversed(before))
-    return bool({"Killing", _SIGNALED} & set(since_start))
-
-
-def _out_of_memory(event: Mapping[str, Any], task: Mapping[str, Any]) -> str:
-    """Name the memory limit for the event of a task that the kernel has killed; empty for another event.
-
-    Drivers often miss that it was for memory, so SIGKILL alone is named as the likely cause.
-    """
-    details = event.get("Details") or {}
-    certain = details.get("oom_killed") == "true"
-    if not (certain or details.get("signal") == "9" or details.get("exit_code") == "137"):
-        return ""
-    resources = task.get("Resources") or {}
-    memory, most = resources.get("MemoryMB"), resources.get("MemoryMaxMB") or 0
-    limit = f" of {memory} MB" if memory else ""
-    if memory and most > 0:  # only the scheduler's configuration tells whether memory_max applies
-        limit += f", or {most} MB with memory oversubscription"
-    return f" ({'' if certain else 'probably '}out of memory: killed at its memory limit{limit})"

@@ -9,13 +9,14 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from nomad_testkit.agents.agent import AgentName, serf_status
-from nomad_testkit.checks.deployments import why_it_waits
+from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.checks.per_agent import agents_of, servers_of
 from nomad_testkit.checks.scheduling import JobCheck, JobView, judge_running, on_hosts
-from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Unanswered, Verdict, ask_every
+from nomad_testkit.cluster.check import UNNAMED, Answer, Check, ClusterView, HostRef, Unanswered, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -287,23 +288,30 @@ class SameNodes(Check[NodeIds]):
 
 @dataclass(frozen=True)
 class DeploymentSucceeds(JobCheck):
-    """The deployment with an id is successful, according to every server.
+    """The deployment of a job's current version, or the one with an id, is successful according to every server.
 
     One that failed, was cancelled or is paused is Broken, and so is one whose canaries await promotion.
 
-    >>> require(cluster, DeploymentSucceeds(job, deployment_id), within=120)  # doctest: +SKIP
+    >>> require(cluster, DeploymentSucceeds(job), within=120)  # doctest: +SKIP
     """
 
-    deployment: str
+    deployment: str = field(default="", metadata=UNNAMED)
 
     @property
     def wanted(self) -> str:
-        return f"deployment {self.deployment[:8]} of {self.job.id} successful on every server"
+        which = f"deployment {self.deployment[:8]}" if self.deployment else "the current deployment"
+        return f"{which} of {self.job.id} successful on every server"
+
+    def _find(self, state: JobState, submitted: int | None) -> Deployment | None:
+        if self.deployment:
+            return next((one for one in state.deployments if one.id == self.deployment), None)
+        return deployment_of(state.deployments, state.version, submitted)
 
     def judge(self, observed: JobView) -> Verdict:
-        waiting = []
+        waiting, found = [], ""
         for answer in observed.answers:
-            state = next((one for one in answer.value.deployments if one.id == self.deployment), None)
+            state = self._find(answer.value, observed.version)
+            found = state.id if state else found
             if state is None:
                 waiting.append(f"{answer.host} does not know it")
             elif state.status in ("failed", "cancelled"):
@@ -312,7 +320,7 @@ class DeploymentSucceeds(JobCheck):
                 return Broken(why)
             elif state.status != "successful":
                 waiting.append(f"{answer.host}: {state.status}: {state.description}")
-        return Pending("; ".join(waiting)) if waiting else Ok(f"deployment {self.deployment[:8]} is successful")
+        return Pending("; ".join(waiting)) if waiting else Ok(f"deployment {found[:8]} is successful")
 
 
 provide_old_names(__name__)

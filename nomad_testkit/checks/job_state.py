@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Literal
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.allocations import Allocation, will_replace
 from nomad_testkit.checks.capacity import explaining_clients
-from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.evaluations import BY_CLASS, Evaluation, PlacementFailure
 from nomad_testkit.checks.placement import BY_DRIVERS, BY_NETWORK, BY_VOLUMES, open_failures, reasons_of
 from nomad_testkit.checks.units import STEADY_SECONDS
@@ -32,6 +31,7 @@ from nomad_testkit.jobs.demands import (
     unavailable,
     unmet,
 )
+from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.job import Job
 
 if TYPE_CHECKING:
@@ -95,6 +95,8 @@ class JobState:
     remedy: str = ""
     """What would let it be placed on this kind of cluster."""
     is_stopped: bool = False
+    counts: Mapping[str, int] = field(default_factory=dict)
+    """The count of each group in the current version, whoever has submitted that."""
 
     @property
     def decisive(self) -> Sequence[Evaluation]:
@@ -207,6 +209,7 @@ def job_state(
         left_out=absent,
         in_flux=in_flux,
         is_stopped=bool(facts["Stop"]),
+        counts=job.groups,
         volumes=_awaited_volumes(nomad, facts, last_word(current) if job.everywhere else current),
     )
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.per_agent import own_hosts
-from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.files.scripts import script
+from nomad_testkit.jobs.ports import Port, ports_of
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -25,39 +25,6 @@ _LOST_NETWORK = (
     "its bridge network is gone, as after a reboot: Nomad restores it only since 1.9.5 and with CNI plugins 1.3 or "
     "newer (nomad#24292); upgrade these, or remove the containers nomad_init_* at boot, before Nomad starts"
 )
-
-
-@dataclass(frozen=True, slots=True)
-class Port:
-    """A port of an allocation."""
-
-    label: str
-    address: str
-    number: int
-    """Its number on the host."""
-    to: int = 0
-    """The number that it is mapped to; 0 if it is not."""
-
-
-def ports_of(alloc: Json) -> list[Port]:
-    """List the ports in GET /v1/allocation/:id, also those that older jobs have in a task's resources."""
-    resources = alloc.get("AllocatedResources") or {}
-    ports = [
-        Port(port["Label"], port["HostIP"], port["Value"], max(port.get("To") or 0, 0))
-        for port in (resources.get("Shared") or {}).get("Ports") or ()
-    ]
-    return ports + [
-        Port(port["Label"], network["IP"], port["Value"])
-        for task in (resources.get("Tasks") or {}).values()
-        for network in task.get("Networks") or ()
-        for port in (*(network.get("ReservedPorts") or ()), *(network.get("DynamicPorts") or ()))
-    ]
-
-
-def host_of(cluster: ClusterView, node: Json) -> Host | None:
-    """Return the host of a node of Nomad or Consul."""
-    found = HostIndex(cluster.hosts).find(Listed.of(node))
-    return next((host for host in cluster.hosts if found and host.instance_id == found.instance_id), None)
 
 
 def why_refused(cluster: ClusterView, nomad: NomadClient, alloc_id: str) -> str:

@@ -11,11 +11,12 @@ from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.checks.registration import ServiceInstance, unresolved
 from nomad_testkit.checks.services import ServiceHealthy
 from nomad_testkit.cluster.calls import NO_RESPONSE, callers, connect
-from nomad_testkit.cluster.check import Check, ClusterView, HostRef, Verdict, ask_every
+from nomad_testkit.cluster.check import Check, ClusterView, HostRef, Verdict, ask_every, jobs_with_service
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import NeedsAccess
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.wait import Ok, Pending
 
@@ -54,6 +55,9 @@ class ServiceReachable(Check[tuple[Call, ...]]):
     @property
     def wanted(self) -> str:
         return f"every instance of service {self.service} accepts a connection from another host"
+
+    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+        return jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> tuple[Call, ...]:
         """Ask the servers for the instances, and connect to each from one other host."""

@@ -22,11 +22,13 @@ from nomad_testkit.cluster.check import (
     ask_every,
     host_refs,
     is_shared,
+    jobs_with_service,
     merged,
 )
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, NeedsAccess
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 
 _NOMAD_SERVICES = {"nomad": "_nomad-server-", "nomad-client": "_nomad-client-"}
@@ -133,6 +135,9 @@ class Registered(Check[ServiceView]):
         else:
             where = "at least once" if self.count is None else f"{self.count} times"
         return f"service {self.service} in Consul, passing, {where}, asked on every Consul server"
+
+    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+        return () if self.count == 0 else jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> ServiceView:
         """Ask every Consul server (GET /v1/health/service/:service)."""

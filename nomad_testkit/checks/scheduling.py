@@ -10,7 +10,6 @@ from typing import Any
 from nomad_testkit.checks.allocations import Allocation
 from nomad_testkit.checks.capacity import first_few
 from nomad_testkit.checks.causes import explained_state
-from nomad_testkit.checks.deployments import why_failed, why_it_waits
 from nomad_testkit.checks.job_state import Goal, JobState
 from nomad_testkit.checks.placement import lacks_room, nowhere, open_failures, why_not_placed
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged, seen_in
@@ -18,6 +17,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.jobs.demands import unavailable
+from nomad_testkit.jobs.deployments import why_failed, why_it_waits
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -43,7 +43,8 @@ class JobView:
 
     def done(self, goal: Goal) -> int:
         """Count the allocations that have reached the goal, according to the first server."""
-        return sum(self.answers[0].value.done(goal, name) for name, _ in self.groups)
+        state = self.answers[0].value
+        return sum(state.done(goal, name) for name in state.counts or dict(self.groups))
 
 
 def observe_job(cluster: ClusterView, job: Job, *, autoscaled: bool = False) -> JobView:
@@ -98,8 +99,8 @@ def judge_state(
     It cannot if its deployment failed or waits for a person, if no node fits it, or if it is dead for good: no
     deployment runs, no evaluation is pending or delayed, and no allocation is due to be replaced. A system job should
     have an allocation on every client that it fits, and on every client that is left out only by a defect. `growth`
-    says why clients may come for what waits for room. A count that was changed since the submission is the one that
-    counts.
+    says why clients may come for what waits for room. The groups and counts are those of the current version, also if
+    somebody has changed them since the submission.
     """
     if state.launches:
         return Broken(f"is {state.launches}: it has no allocations of its own, but starts jobs (Job.children) that do")
@@ -124,9 +125,9 @@ def awaits_scheduler(state: JobState) -> bool:
 def _faults(state: JobState, goal: Goal, groups: Sequence[tuple[str, int]]) -> list[str]:
     """List what separates a job from its goal."""
     faults = []
-    for name, submitted in groups:
+    for name, count in sorted(state.counts.items()) or groups:
         done = state.done(goal, name)
-        wanted = _wanted_count(state, name, submitted)
+        wanted = _wanted_count(state, name, count)
         if done != wanted:
             faults.append(f"{done} of {wanted} allocations of group {name!r} {_DOES[goal]}")
     if goal == "running" and (older := _older(state)):
@@ -137,14 +138,12 @@ def _faults(state: JobState, goal: Goal, groups: Sequence[tuple[str, int]]) -> l
     return faults
 
 
-def _wanted_count(state: JobState, group: str, submitted: int) -> int:
-    """Return how many allocations of a group have to reach the goal; `submitted` is the count in the job's file."""
-    if group in state.scaled:
-        return state.scaled[group].count
+def _wanted_count(state: JobState, group: str, count: int) -> int:
+    """Return how many allocations of a group have to reach the goal; `count` is the one in the job."""
     if not state.everywhere:
-        return submitted
+        return count
     # The scheduler decides how many allocations a system job gets, but none at all is no success.
-    least = 1 if submitted else 0
+    least = 1 if count else 0
     return max(least, state.alive(group))
 
 
@@ -312,14 +311,17 @@ class JobCheck(Check[JobView]):
         """Ask every Nomad server (GET /v1/job/:id with evaluations, deployments and allocations)."""
         return observe_job(cluster, self.job, autoscaled=self.autoscaled)
 
+    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+        return (self.job,)
+
 
 @dataclass(frozen=True)
 class AllocationsRunning(JobCheck):
     """As many allocations run as the job asks for, according to every server; a system job's on every client it fits.
 
     An allocation runs if all its main tasks do and its hooks have ended well. One that was restarted or replaced after
-    a failure within the last STEADY_SECONDS does not count. A job that cannot be placed is Broken at once, with Nomad's
-    reasons, so wait for NodesReady before submitting.
+    a failure within the last 8 s does not count, and `require` fails if a task crashes within its `min_healthy_time`.
+    A job that cannot be placed is Broken at once, with Nomad's reasons, so wait for NodesReady before submitting.
 
     >>> with cluster.submitted("exec.nomad.hcl", count=3) as job:  # doctest: +SKIP
     ...     require(cluster, AllocationsRunning(job), within=60)
@@ -413,6 +415,9 @@ class BatchCompleted(JobCheck):
     def wanted(self) -> str:
         logged = f", each having written {self.output!r}" if self.output else ""
         return f"{_wanted(self.job, 'complete')}{logged}"
+
+    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+        return ()  # what has completed cannot crash any more
 
     def observe(self, cluster: ClusterView) -> JobView:
         """Ask every Nomad server; once all are complete, read the logs (GET /v1/client/fs/logs/:id)."""

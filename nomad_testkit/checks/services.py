@@ -24,10 +24,12 @@ from nomad_testkit.cluster.check import (
     Verdict,
     ask_every,
     is_shared,
+    jobs_with_service,
     merged,
 )
 from nomad_testkit.cluster.host import CONSUL_DNS_PORT, Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
+from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Ok, Pending
 
 if TYPE_CHECKING:
@@ -158,6 +160,9 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
     @property
     def wanted(self) -> str:
         return f"{self.service}.service.consul resolves to the passing instances on every Consul server"
+
+    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+        return jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[DnsView], ...]:
         """Ask every Consul server's DNS port for A and SRV records, and its HTTP API for the instances."""

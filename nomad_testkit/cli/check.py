@@ -15,12 +15,12 @@ from nomad_testkit.cli.group import FAILED, answer, completing, json_option, mai
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.cli.options import Duration
 from nomad_testkit.cli.watching import show, watch_option
-from nomad_testkit.cluster.check import DEFAULT_WITHIN, NotLookedAt, brief, count_unseen, explained
+from nomad_testkit.cluster.check import NotLookedAt, brief, count_unseen, explained
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import AgentApiError, UsageError, WaitTimeout, near_miss
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.substitutions import closing_lines
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import DEFAULT_WITHIN, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.checks.diagnosis import Judged

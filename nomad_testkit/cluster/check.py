@@ -11,7 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import MISSING, dataclass, fields, is_dataclass
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from itertools import chain
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.answers import (
@@ -43,8 +44,12 @@ from nomad_testkit.errors import (
     full_message,
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
+from nomad_testkit.jobs import crashes
 from nomad_testkit.results.of_errors import from_cause, with_results
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import DEFAULT_WITHIN, Broken, Deadline, Ok, Pending, is_seconds, wait_until
+
+if TYPE_CHECKING:
+    from nomad_testkit.jobs.job import Job
 
 logger = logging.getLogger(__name__)
 
@@ -73,6 +78,8 @@ class NotLookedAt:
 
     needs: str
 
+    _no_condition = "give the check to require() instead"  # for `wait_until`
+
     @property
     def why(self) -> str:
         """The reason, as reports show it."""
@@ -85,7 +92,6 @@ Verdict = Ok[str] | Pending | Broken
 UNNAMED = {"nomad_testkit": "unnamed"}
 """The metadata of an optional field whose value is shown without its name."""
 
-DEFAULT_WITHIN = 60.0
 _THREADS = 16
 _HOSTS_AT_ONCE = 8000
 
@@ -132,6 +138,8 @@ class Check(ABC, Generic[ObservationT]):
     only_deployed: ClassVar[bool] = False
     """Whether the check is about how nomad_testkit deploys, so that a connected cluster need not pass it."""
 
+    _no_condition = "give it to require() instead"  # for `wait_until`
+
     @property
     def needs_fresh_evidence(self) -> bool:
         """Whether `require` judges it only after the agents that a fault or an operation touched have responded."""
@@ -140,6 +148,10 @@ class Check(ABC, Generic[ObservationT]):
     @property
     def required_agents(self) -> tuple[AgentName, ...]:
         """The agents without which a cluster cannot be asked."""
+        return ()
+
+    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+        """List the jobs that a pass says are running, so that their tasks have to outlive `min_healthy_time`."""
         return ()
 
     def __post_init__(self) -> None:
@@ -181,6 +193,9 @@ class Check(ABC, Generic[ObservationT]):
             return Pending("; ".join(seen), Cause("hosts-missing"))
         if isinstance(verdict, Pending | Broken):
             return dataclasses.replace(verdict, cause=_causes(self, verdict))
+        if isinstance(verdict, Ok):
+            for job in self._jobs(cluster):
+                job._crashes.rely()
         return verdict
 
     def _look_if_possible(self, cluster: ClusterView) -> Verdict | NotLookedAt:
@@ -201,6 +216,12 @@ class Check(ABC, Generic[ObservationT]):
         if isinstance(verdict, Ok) and is_bundled(self) and is_empty(observed):
             return Pending("nothing was read: there is no host to ask")
         return verdict
+
+
+def jobs_with_service(cluster: ClusterView, service: str) -> Sequence[Job]:
+    """List the submitted jobs that register a service; a user's own view of a cluster knows none."""
+    find: Callable[[str], Sequence[Job]] = getattr(cluster, "_jobs_with_service", lambda service: ())
+    return find(service)
 
 
 def _shown_argument(field: dataclasses.Field[Any], value: object) -> str:
@@ -257,7 +278,9 @@ def require(
     """Wait until all checks hold at the same time; `within` is in seconds.
 
     `on_pending` gets each change of what was seen. After a fault or an operation, the agents that it touched have to
-    respond first: until then the servers may still report the state from before.
+    respond first: until then the servers may still report the state from before. After a check of a job or of its
+    service has passed, the job's tasks are watched for crashes until they are as old as their `min_healthy_time`, or
+    10 s. That does not count against `within`.
 
     Raises CheckFailed at the deadline, or as soon as one check can no longer hold. The message says for each failed
     check what was wanted, what was seen on which host, and after how many seconds and tries. Checks that cannot be made
@@ -271,12 +294,15 @@ def require(
     rounds = _Rounds(cluster, checks, deadline)
     try:
         wait_until("the checks", rounds.probe, deadline=deadline, on_pending=on_pending)
-        rounds.emit_results()
     except (WaitTimeout, BrokenError):
-        rounds.emit_results()
-        raise rounds.failure() from None
+        rounds.forget_jobs()
+    else:
+        rounds.watch_jobs(on_pending)
     finally:
         emit(WaitEvent(run_of(cluster), "", 0.0))
+    rounds.emit_results()
+    if rounds.has_failed:
+        raise rounds.failure()
     if not rounds.any_has_passed:
         raise NothingLookedAt("; ".join(f"{check}: {seen_in(verdict)}" for check, verdict in rounds.skipped.items()))
 
@@ -308,6 +334,32 @@ class _Rounds:
     def any_has_passed(self) -> bool:
         """Whether one of the caller's checks has passed; the preconditions do not count."""
         return bool(self._passing.keys() - self._preconditions)
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether a check fails."""
+        return bool(self._failing)
+
+    def watch_jobs(self, on_pending: Callable[[str], None] | None) -> None:
+        """Fail the checks whose jobs crash. One look also passes a task that is about to."""
+        watches = {check: [job._crashes for job in check._jobs(self._cluster)] for check in self._passing}
+
+        def report(seen: str) -> None:
+            emit(WaitEvent(run_of(self._cluster), seen, crashes.MIN_HEALTHY_TIME))
+            if on_pending:
+                on_pending(seen)
+
+        failed = crashes.watch(chain.from_iterable(watches.values()), crashes.MIN_HEALTHY_TIME, report)
+        for check, own in watches.items():
+            if verdict := next((failed[watch] for watch in own if watch in failed), None):
+                del self._passing[check]
+                self._failing[check] = verdict
+
+    def forget_jobs(self) -> None:
+        """Stop watching the jobs of failed checks: a test that expects the failure has had it."""
+        for check in self._failing:
+            for job in check._jobs(self._cluster):
+                job._crashes.forget()
 
     def probe(self) -> Ok[None] | Pending | Broken:
         """Ask the failing checks again. Once none of them fails, all checks have to pass in the same round."""
@@ -402,12 +454,8 @@ def _refuse_arguments(checks: Sequence[object], within: object) -> None:
             raise UsageError(f"require({item.__name__}): expected a check, found its class; write {item.__name__}(...)")
         if not isinstance(item, Check):
             raise UsageError(f"require({item!r}): expected a check such as NodesReady(3), found {type(item).__name__}")
-    if not isinstance(within, Deadline) and not _is_seconds(within):
+    if not isinstance(within, Deadline) and not is_seconds(within):
         raise UsageError(f"require(within={within!r}): expected seconds, 0 or more, or a Deadline")
-
-
-def _is_seconds(value: object) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool) and value >= 0
 
 
 def run_of(cluster: object) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -15,10 +15,11 @@ from nomad_testkit.cluster.disturbances import Disturbances
 from nomad_testkit.cluster.groups import group_names, largest_sizes
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.lost_quorum import LostQuorum
+from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.timeline import HostTimeline
-from nomad_testkit.errors import AgentApiError, DeployError, Lacking
+from nomad_testkit.errors import AgentApiError, DeployError, Lacking, UsageError, did_you_mean
 from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.old_names import OldCluster
 from nomad_testkit.targets.base import as_target, has_ec2
@@ -78,6 +79,7 @@ class Cluster(OldCluster):
     """The groups of a Terraform configuration that are not part of the cluster, such as a bastion."""
 
     disturbances: Disturbances = field(default_factory=Disturbances, init=False, repr=False, compare=False)
+    _submitted: list[Job] = field(default_factory=list, init=False, repr=False, compare=False)
     _ssh_ports: dict[str, int] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -195,7 +197,11 @@ class Cluster(OldCluster):
         return self.consul_servers if agent == "consul" else self.nomad_servers
 
     def require(self, *checks: Check[Any], within: float | Deadline = 60.0) -> None:
-        """Wait until every check holds, all at the same time; `within` is in seconds. Raises CheckFailed."""
+        """Wait until every check holds, all at the same time; `within` is in seconds. Raises CheckFailed.
+
+        After a check of a job or of its service has passed, the job's tasks are watched for crashes until they are as
+        old as their `min_healthy_time`, or 10 s. That does not count against `within`.
+        """
         from nomad_testkit.cluster.check import require
 
         __tracebackhide__ = True  # pytest then shows the test's own line
@@ -314,22 +320,102 @@ class Cluster(OldCluster):
         )
 
     @contextmanager
-    def submitted(self, job: str | Path, **overrides: Any) -> Iterator[Job]:
-        """Run a job for the duration of a `with` block; see `jobs.job.submitted` for the options."""
+    def submitted(
+        self,
+        job: str | Path | Mapping[str, Any],
+        *,
+        name: str | None = None,
+        count: int | None = None,
+        datacenters: Sequence[str] | None = None,
+        var_files: Sequence[str | Path] = (),
+        stop_within: float | Deadline = 180.0,
+        keep_id: bool = False,
+        may_crash: bool = False,
+        **variables: Any,
+    ) -> Iterator[Job]:
+        """Run a job for the duration of a `with` block, then purge it and wait until none of its allocations runs.
+
+        `job` is a file, the text itself, or a dictionary like `Job.spec`. A text is HCL, or JSON as printed by
+        `nomad job inspect` and `nomad job run -output`. A relative path is looked for in the current directory, then
+        beside the calling code, and last among the bundled jobs.
+
+        - `name`: the job's id before its random suffix; by default the one in the file.
+        - `count`: the count of every task group.
+        - `datacenters`: replace those in the file; without either, Nomad chooses.
+        - `var_files`: files with variables. They override NOMAD_VAR_name in the environment.
+        - `stop_within`: the seconds that the job and its children may take to stop.
+        - `keep_id`: add no suffix, so that the job can read its own variables (``nomad/jobs/ID``) and Vault secrets.
+          It never replaces or purges another job with that id, even a stopped one.
+        - `may_crash`: accept tasks that crash within their `min_healthy_time`.
+        - Any other argument is a variable of the job, and overrides `var_files`.
+
+        Once a check of the job or of its services has passed, or `Job.running` has listed an allocation, its tasks have
+        to outlive their `min_healthy_time`. The end of the block waits for what is left of that time, and raises
+        CheckFailed after a crash. On a connected cluster, the job is kept apart from those of others.
+
+        Raises UsageError for a job that Nomad cannot parse, a variable that it does not declare or an id that is taken,
+        AgentApiError if Nomad rejects the job, and WaitTimeout if it does not stop. An error while stopping never hides
+        one from the block.
+        """
         from nomad_testkit.jobs.job import submitted
 
+        __tracebackhide__ = True
         server = self._leading("nomad")
-        with submitted(server.nomad, job, **overrides) as made:
-            made.follow(
-                lambda: server.nomad if server in self.nomad_servers else self.nomad,
-                gone=self._gone,
-                leaderless=self._lost_quorum.persists,
-            )
+        submission = submitted(
+            server.nomad,
+            job,
+            name=name,
+            count=count,
+            datacenters=datacenters,
+            var_files=var_files,
+            stop_within=stop_within,
+            keep_id=keep_id,
+            may_crash=may_crash,
+            **variables,
+        )
+        with submission as made:
+            self._adopt(made, server)
+            self._submitted.append(made)
             try:
                 yield made
             except BaseException:
                 self._lost_quorum.look()
                 raise
+            finally:
+                self._submitted.remove(made)
+
+    def job(self, job_id: str, *, namespace: str | None = None, may_crash: bool = False) -> Job:
+        """Return a job that Nomad has already, such as one from your Terraform. Nothing stops it or undoes a change.
+
+        Raises UsageError if there is no such job.
+        """
+        from nomad_testkit.jobs.job import Job
+
+        server = self._leading("nomad")
+        nomad = server.nomad.in_namespace(namespace or server.nomad.namespace)
+        if (spec := nomad.find_job(job_id)) is None:
+            meant = ""
+            with suppress(AgentApiError):  # a token may lack list-jobs
+                meant = did_you_mean(job_id, (job["ID"] for job in nomad.get("/v1/jobs")))
+            raise UsageError(f"the namespace {nomad.namespace} has no job {job_id!r}{meant}")
+        found = Job(nomad, spec, may_crash=may_crash)
+        self._adopt(found, server)
+        return found
+
+    def _adopt(self, job: Job, server: Host) -> None:
+        """Let a job use the cluster. It keeps its server until that may be gone: finding the leader takes requests."""
+        disturbed = self.disturbances.from_now_on()
+        job.follow(
+            lambda: server.nomad if server in self.nomad_servers and not disturbed() else self.nomad,
+            gone=self._gone,
+            leaderless=self._lost_quorum.persists,
+        )
+        job._join(lambda node: host_of(self, node), disturbed)
+
+    def _jobs_with_service(self, service: str) -> list[Job]:
+        """List the jobs of open `submitted` blocks that register a service. Consul ignores the case of names."""
+        jobs = [job for parent in list(self._submitted) for job in parent._with_dispatched()]
+        return [job for job in jobs if service.lower() in map(str.lower, job.services)]
 
     @cached_property
     def _lost_quorum(self) -> LostQuorum:

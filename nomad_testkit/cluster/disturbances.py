@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from itertools import count
 
 from nomad_testkit.cluster.host import Host
 
@@ -14,8 +13,8 @@ class Disturbances:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._numbers = count()
         self._faults: set[int] = set()
+        self._latest = -1
         self._touched: dict[str, int] = {}
         self.reported: set[str] = set()
         """The ids of hosts whose failure has been reported; it must not count against the next server too."""
@@ -25,13 +24,23 @@ class Disturbances:
     def touch(self, hosts: Iterable[Host]) -> None:
         """Record that what the servers know of some hosts may be out of date."""
         with self._lock:
-            self._touched |= dict.fromkeys((host.instance_id for host in hosts), next(self._numbers))
+            self._touched |= dict.fromkeys((host.instance_id for host in hosts), self._next())
 
     def fault(self) -> Callable[[], None]:
         """Record a fault that lasts until the returned function is called."""
         with self._lock:
-            self._faults.add(number := next(self._numbers))
+            self._faults.add(number := self._next())
         return lambda: self._faults.discard(number)
+
+    def _next(self) -> int:
+        self._latest += 1
+        return self._latest
+
+    def from_now_on(self) -> Callable[[], bool]:
+        """Return a function that tells whether a fault or an operation has touched the cluster since this call."""
+        with self._lock:
+            before, has_fault = self._latest, bool(self._faults)
+        return lambda: has_fault or self._latest != before
 
     def pending(self) -> Mapping[str, int]:
         """Return the ids of the touched hosts, for `settle`; none during a fault, when agents may well be silent."""

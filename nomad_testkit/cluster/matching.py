@@ -131,6 +131,12 @@ def _ref(host: Host | HostRef) -> HostRef:
     return host if isinstance(host, HostRef) else HostRef.of(host)
 
 
+def host_of(cluster: Any, node: Row) -> Host | None:
+    """Return the host of a node of Nomad or Consul."""
+    found = HostIndex(cluster.hosts).find(Listed.of(node))
+    return next((host for host in cluster.hosts if found and host.instance_id == found.instance_id), None)
+
+
 def gone_ids(cluster: Any) -> set[str]:
     """Return the instance ids of the hosts that a cluster has lost; one that was stopped and runs again is not lost."""
     return set(getattr(cluster, "former_hosts", ())) - {host.instance_id for host in cluster.hosts}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
@@ -28,11 +28,12 @@ _OWN_NAME = re.compile(r"\$\{NOMAD_(ALLOC_ID|SHORT_ALLOC_ID)\}")
 _JOB_NAME = re.compile(r"\$\{NOMAD_(JOB_ID|JOB_NAME|ALLOC_NAME)\}")
 
 
-def isolate(spec: Json, original: str, nomad: NomadClient, suffix: str) -> None:
+def isolate(spec: Json, original: str, nomad: NomadClient, suffix: str, *, own: Collection[str] = ()) -> None:
     """Change a test's job so that it disturbs nobody; `original` is its id in the file, `suffix` a random text.
 
     It runs in the connection's region and namespace, joins no existing service, and has no routing tags. Unless faults
-    are allowed it preempts nothing, and what cannot be kept apart raises WriteRefused.
+    are allowed it preempts nothing, and what cannot be kept apart raises WriteRefused. `own` are the services of
+    its earlier version, which keep their names.
     """
     if (sharing := nomad.sharing) is None:
         return
@@ -40,7 +41,7 @@ def isolate(spec: Json, original: str, nomad: NomadClient, suffix: str) -> None:
         sharing.require_faults_allowed(f"the job {original} has {'; '.join(shared)}")
     if not sharing.allows_faults:
         spec["Priority"] = min(spec.get("Priority") or HARMLESS_PRIORITY, HARMLESS_PRIORITY)
-    changes = [*_isolate_services(spec, original, nomad, sharing, suffix), *_isolate_containers(spec)]
+    changes = [*_isolate_services(spec, original, nomad, sharing, suffix, own), *_isolate_containers(spec)]
     if (namespace := own_namespace(spec)) not in (None, nomad.namespace):
         changes.append(f"it runs in the namespace {nomad.namespace}, not in {namespace}")
     spec |= {"Namespace": nomad.namespace, "Region": sharing.region, "Multiregion": None}
@@ -53,7 +54,9 @@ def own_namespace(spec: Mapping[str, Any]) -> str | None:
     return None if spec.get("Namespace") in (None, "", "default") else str(spec["Namespace"])
 
 
-def _isolate_services(spec: Json, original: str, nomad: NomadClient, sharing: Sharing, suffix: str) -> Iterator[str]:
+def _isolate_services(
+    spec: Json, original: str, nomad: NomadClient, sharing: Sharing, suffix: str, own: Collection[str]
+) -> Iterator[str]:
     """Rename the services that others may use, drop routing tags, and describe each change."""
     registered = cache(lambda provider: sharing.services(provider, nomad.namespace))
     namespaces = {nomad.namespace, own_namespace(spec) or nomad.namespace}
@@ -66,8 +69,14 @@ def _isolate_services(spec: Json, original: str, nomad: NomadClient, sharing: Sh
         except AgentApiError:
             return True
 
+    def renamed(name: str) -> str:
+        whole = f"test-{suffix}-{name}"
+        return whole if "${" in name else whole[:_DNS_LABEL].rstrip("-")
+
     def may_be_used(name: str, provider: str) -> bool:
-        if suffix in name or _OWN_NAME.search(name) or (suffix in spec["ID"] and _JOB_NAME.search(name)):
+        if renamed(name) in own:
+            return True
+        if name in own or suffix in name or _OWN_NAME.search(name) or (suffix in spec["ID"] and _JOB_NAME.search(name)):
             return False
         # Consul ignores the case of names. What a reference stands for is known only on the client.
         known = registered(provider)
@@ -76,8 +85,7 @@ def _isolate_services(spec: Json, original: str, nomad: NomadClient, sharing: Sh
     for name, service in list(services_of(spec)):
         sidecar = (service.get("Connect") or {}).get("SidecarService") or {}
         if used := may_be_used(name, provider_of(service)):
-            renamed = f"test-{suffix}-{name}"
-            service["Name"] = renamed if "${" in name else renamed[:_DNS_LABEL].rstrip("-")
+            service["Name"] = renamed(name)
             service["Meta"] = service["CanaryMeta"] = None
             redirect_lookups(spec, name, service["Name"])
             yield f"its service {name} is named {service['Name']}"

@@ -356,9 +356,14 @@ def _plainly_declares(text: str, variables: Mapping[str, Any]) -> bool:
     )
 
 
+def declared_variables(source: JobSource) -> list[str]:
+    """List the variables that a job declares."""
+    return list(names_in(source.text, "variable"))
+
+
 def refuse_unknown(source: JobSource, names: Iterable[str]) -> None:
     """Raise UsageError for names that a job does not declare as variables, with the nearest ones."""
-    _refuse_unknown(source.label, names, dict.fromkeys(names_in(source.text, "variable"), True))
+    _refuse_unknown(source.label, names, dict.fromkeys(declared_variables(source), True))
 
 
 def _refuse_unknown(label: str, names: Iterable[str], declared: Mapping[str, bool]) -> None:

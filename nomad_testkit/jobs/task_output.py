@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import AgentApiError, TestkitError, headline
+from nomad_testkit.errors import AgentApiError, TestkitError, headline, notes_of
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ _COMPLAINT = re.compile(r"error|fail|fatal|panic|exception|denied|not found|no s
 
 @dataclass(frozen=True, slots=True)
 class TaskOutput:
-    """The end of a failed task's standard error, or else of its standard output; redacted."""
+    """The end of a task's standard error, or else of its standard output; redacted."""
 
     job: str
     allocation: str
@@ -50,6 +50,11 @@ class TaskOutput:
         """The line that most likely says why the task failed."""
         return (list(filter(_COMPLAINT.search, self.lines)) or self.lines)[-1].strip()
 
+    @property
+    def summary(self) -> str:
+        """Its cause, as the end of a message."""
+        return f"its task {self.task} wrote: {self.cause}"
+
     def __str__(self) -> str:
         head = f"{self.stream} of the task {self.task} in allocation {self.allocation[:8]} of {self.job} ends:"
         return "\n".join([head, *(f"    | {line}" for line in self.lines)])
@@ -65,7 +70,7 @@ def failed_outputs(nomad: NomadClient, allocations: Iterable[Mapping[str, Any]])
         if alloc["ClientStatus"] not in ("lost", "unknown") and _has_failed(state)
     }
     chosen = sorted(newest.items(), key=lambda item: -item[1]["ModifyIndex"])[:MOST_TASKS]
-    return [output for (_, _, task), alloc in chosen if (output := _read(nomad, alloc, task))]
+    return [output for (_, _, task), alloc in chosen if (output := read_output(nomad, alloc, task))]
 
 
 def _has_failed(state: Mapping[str, Any]) -> bool:
@@ -73,7 +78,8 @@ def _has_failed(state: Mapping[str, Any]) -> bool:
     return ran and bool(state.get("Failed") or state.get("Restarts"))
 
 
-def _read(nomad: NomadClient, alloc: Mapping[str, Any], task: str) -> TaskOutput | None:
+def read_output(nomad: NomadClient, alloc: Mapping[str, Any], task: str) -> TaskOutput | None:
+    """Read the end of a task's output; None if it has none, or if Nomad does not return it."""
     with suppress(AgentApiError):
         for stream in ("stderr", "stdout"):
             text = nomad.in_namespace(alloc["Namespace"]).logs(alloc["ID"], task, stream=stream, last=_BYTES)
@@ -92,10 +98,11 @@ def note_outputs(error: BaseException, job_id: str, read: Callable[[], Sequence[
         logger.debug("the output of %s cannot be read: %s", job_id, second)
         return
     cause = headline(error)
-    if outputs and isinstance(error, TestkitError) and job_id in cause:
+    if outputs and isinstance(error, TestkitError) and job_id in cause and outputs[0].summary not in cause:
         error.cause = f"{cause}; its task {outputs[0].task} wrote: {outputs[0].cause}"
-    for output in outputs:
-        error.add_note(str(output))
+    for note in map(str, outputs):
+        if note not in notes_of(error):
+            error.add_note(note)
     setattr(error, _ATTRIBUTE, [*outputs_of(error), *outputs])
 
 

@@ -36,11 +36,13 @@ _LOG_CHANNEL = f"{__name__}.transport"
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """The result of a command on a host."""
+    """The result of a command on a host or in a task."""
 
     status: int
     stdout: str
     stderr: str
+
+    _no_condition = "compare its status or its stdout"  # for `wait_until`
 
 
 class SshConnection:

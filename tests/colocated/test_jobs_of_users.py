@@ -82,7 +82,10 @@ def test_jobs_that_nomad_reschedules_are_not_dead(nomad_cluster: Cluster) -> Non
         return has_failed
 
     with ExitStack() as stack, ThreadPoolExecutor(5) as pool:
-        jobs = [stack.enter_context(nomad_cluster.submitted(text, name=f"again{number}")) for number in range(5)]
+        jobs = [
+            stack.enter_context(nomad_cluster.submitted(text, name=f"again{number}", may_crash=True))
+            for number in range(5)
+        ]
         list(pool.map(lambda job: eventually("a rescheduled allocation", lambda: runs_after_its_failure(job)), jobs))
 
 

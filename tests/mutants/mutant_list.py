@@ -71,8 +71,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("agents/clients/structs.py", "checks_zero_values"): [("_decoded", "shape() if value is None else value", "value")],
     ("jobs/job.py", "kept_ids"): [
         ("_register_new", "only_new=True", "only_new=False"),
-        ("Job._is_own", "and _submission(current) == submission", ""),
     ],
+    ("jobs/stopping.py", "kept_ids"): [("Stop._is_own", "and submission_of(current) == submission", "")],
     # The frame of the checks, and their arguments
     ("cluster/check.py", "checks_frame checks_require checks_unseen"): [
         ("Check.verdict", 'tuple(getattr(cluster, "missing_hosts", ()))', "()"),
@@ -323,10 +323,10 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("WorkerGroup._find", "if resource.result() != result:", "if False:"),
         ("WorkerGroup._await_the_last", 'last.acquire("the other workers to end")', "pass"),
     ],
-    ("jobs/job.py", "jobs"): [
-        ("Job._deregister", "error.is_transient", "error.status is None"),
-        ("Job._ended", "not error.is_transient", "False"),
-        ("Job._ended", "not in _ENDED", 'not in (*_ENDED, "pending")'),
+    ("jobs/stopping.py", "jobs"): [
+        ("Stop._deregister", "error.is_transient", "error.status is None"),
+        ("Stop._ended", "not error.is_transient", "False"),
+        ("Stop._ended", "not in ENDED", 'not in (*ENDED, "pending")'),
     ],
     ("faults/workload.py", "workload"): [
         ("Register._look", "number < self.acknowledged", "number > self.acknowledged"),

@@ -147,7 +147,8 @@ def test_every_module_has_a_layer() -> None:
 @pytest.mark.parametrize("path", modules(), ids=lambda path: dotted(path) or "nomad_testkit")
 def test_a_module_imports_only_what_it_may(path: Path) -> None:
     part = part_of(dotted(path))
-    found = imports_of(path.read_text(), for_types=dotted(path) not in ("", "operations"))  # they export lazily
+    # The first two export lazily. An allocation returns the `Host` that its cluster finds, and uses it only as given.
+    found = imports_of(path.read_text(), for_types=dotted(path) not in ("", "operations", "jobs.allocation"))
     assert [f"{path}:{line}: {why}" for line, imported in found if (why := objection(part, imported))] == []
 
 

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import shlex
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import closing
 from functools import cached_property
 from typing import Any, Protocol
 from urllib.parse import quote
 
 from nomad_testkit.agents.clients.references import meant_attributes
-from nomad_testkit.agents.clients.remote_exec import first_line
+from nomad_testkit.agents.clients.remote_exec import Output, run_in_task
 from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, in_path
-from nomad_testkit.errors import AgentApiError
+from nomad_testkit.errors import AgentApiError, CommandFailed
 from nomad_testkit.old_names import OldNomadClient
+from nomad_testkit.redaction import hide_known
 
 Json = dict[str, Any]
 
 SENDING_TIMEOUT = 120.0
+_EXEC_SECONDS = 60.0
 
 
 JOB_PREFIX = "nomad-testkit-"
@@ -249,15 +253,42 @@ class NomadClient(AgentClient, OldNomadClient):
         """
         params = {"task": task, "type": stream, "plain": "true", "follow": "false"}
         params |= {} if last is None else {"origin": "end", "offset": str(last)}
-        return self._session.fetch("GET", f"/v1/client/fs/logs/{in_path(alloc_id)}", params=params).text
+        return self._text(f"/v1/client/fs/logs/{in_path(alloc_id)}", params)
+
+    def read_file(self, alloc_id: str, path: str) -> str:
+        """Read a text file below an allocation's directory (GET /v1/client/fs/cat/:id)."""
+        return self._text(f"/v1/client/fs/cat/{in_path(alloc_id)}", {"path": path})
+
+    def execute(self, alloc_id: str, task: str, command: Sequence[str], *, timeout: float) -> tuple[int, str, str]:
+        """Run a command in a task, and return its status, stdout and stderr. Raises TimeoutError."""
+        *_, output = self._exec(alloc_id, task, command, timeout)
+        return output.status or 0, output.stdout.decode(errors="replace"), output.stderr.decode(errors="replace")
 
     def exec_output(self, alloc_id: str, task: str, command: Sequence[str]) -> str:
-        """Run a command in a task, and return the first line of its output (GET /v1/client/allocation/:id/exec)."""
-        return first_line(self._session, f"/v1/client/allocation/{in_path(alloc_id)}/exec", task, command)
+        """Start a command in a task, and return the first line of its output; `Allocation.run` awaits its status.
+
+        Raises CommandFailed if the command fails without having printed anything.
+        """
+        try:
+            with closing(self._exec(alloc_id, task, command, _EXEC_SECONDS)) as outputs:
+                output = next(one for one in outputs if b"\n" in one.stdout or one.status is not None)
+        except TimeoutError as late:
+            raise AgentApiError(self.product, self.address, 408, f"{late}, and printed no line") from None
+        if output.status and not output.stdout:
+            where, stderr = f"task {task} of allocation {alloc_id[:8]}", output.stderr.decode(errors="replace")
+            raise CommandFailed(where, hide_known(shlex.join(command)), output.status, "", hide_known(stderr))
+        return output.stdout.partition(b"\n")[0].decode(errors="replace")
 
     def allocation_checks(self, alloc_id: str) -> list[Json]:
         """List the checks of the services that Nomad itself registers (GET /v1/client/allocation/:id/checks)."""
         return list((self.get(f"/v1/client/allocation/{in_path(alloc_id)}/checks") or {}).values())
+
+    def _exec(self, alloc_id: str, task: str, command: Sequence[str], seconds: float) -> Generator[Output, None, None]:
+        return run_in_task(self._session, f"/v1/client/allocation/{in_path(alloc_id)}/exec", task, command, seconds)
+
+    def _text(self, path: str, params: Mapping[str, str]) -> str:
+        # Nomad names no charset, for which requests would assume Latin-1.
+        return self._session.fetch("GET", path, params=params).content.decode(errors="replace")
 
     def _send(self, method: str, path: str, **request: Any) -> Json:
         # Nomad needs a minute to read a job of some megabytes.

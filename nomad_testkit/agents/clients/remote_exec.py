@@ -1,26 +1,46 @@
-"""The reading half of `nomad alloc exec`: a WebSocket (RFC 6455) on which Nomad sends JSON messages."""
+"""`nomad alloc exec` without a terminal and without input: a WebSocket (RFC 6455) with JSON messages."""
 
 from __future__ import annotations
 
 import base64
 import json
 import secrets
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import cycle
 from typing import IO, Any
 
 from nomad_testkit.agents.clients.session import AgentSession, describe_request_error
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.wait import Deadline
 
-_SECONDS = 60.0
+_LEAST_SECONDS = 0.001
+"""A socket with a time-out of 0 would not wait at all, and report no time-out."""
 _SWITCHING_PROTOCOLS = 101
 _CLOSE = 8
+_WHOLE_TEXT, _MASKED = 0x81, 0x80
 _LENGTH_BYTES = {126: 2, 127: 8}
 """With these lengths, the real one follows in so many bytes."""
 
 
-def first_line(session: AgentSession, path: str, task: str, command: Sequence[str]) -> str:
-    """Start a command without a terminal, and return the first line that it prints. Raises AgentApiError."""
-    url = f"{session.address}{path}"
+@dataclass
+class Output:
+    """What a command has printed so far, and its status once it has exited."""
+
+    stdout: bytearray = field(default_factory=bytearray)
+    stderr: bytearray = field(default_factory=bytearray)
+    status: int | None = None
+
+
+def run_in_task(
+    session: AgentSession, path: str, task: str, command: Sequence[str], seconds: float
+) -> Generator[Output, None, None]:
+    """Start a command, and yield its output each time that it grows, until the command has exited.
+
+    Raises TimeoutError if the command takes longer than `seconds`, and AgentApiError.
+    """
+    url, deadline = f"{session.address}{path}", Deadline.after(seconds)
     headers = {
         "Connection": "Upgrade",
         "Upgrade": "websocket",
@@ -29,26 +49,51 @@ def first_line(session: AgentSession, path: str, task: str, command: Sequence[st
     }
     params = {"task": task, "tty": "false", "command": json.dumps(list(command))}
     try:
-        with session.request("GET", url, params=params, headers=headers, stream=True, timeout=_SECONDS) as response:
+        with session.request("GET", url, params=params, headers=headers, stream=True) as response:
             if response.status_code != _SWITCHING_PROTOCOLS:
                 raise AgentApiError("nomad", url, response.status_code, response.text)
             raw: Any = response.raw
-            return read_line(raw._fp.fp, url)  # for HTTP the response has no body, so only its file has the frames
+            stream = raw._fp.fp  # for HTTP the response has no body, so only its file has the frames
+            connection = stream.raw._sock
+            # Nomad reports the exit only after the input has ended. If it has refused the command, its reason follows.
+            with suppress(OSError):
+                connection.sendall(_frame({"stdin": {"close": True}}))
+            connection.settimeout(max(deadline.remaining(), _LEAST_SECONDS))
+            for output in read_output(stream, url):
+                yield output
+                if output.status is None and deadline.passed:
+                    raise TimeoutError
+                connection.settimeout(max(deadline.remaining(), _LEAST_SECONDS))
+    except TimeoutError:
+        raise TimeoutError(f"the command did not end within {seconds:g} s") from None
     except OSError as error:  # including those of requests
         raise AgentApiError("nomad", url, None, describe_request_error(error)) from error
 
 
-def read_line(stream: IO[bytes], url: str) -> str:
-    """Read messages until the output has a whole line, or the command has exited. Raises AgentApiError."""
-    output = b""
+def read_output(stream: IO[bytes], url: str) -> Iterator[Output]:
+    """Read messages until the command has exited, and yield its output after each. Raises AgentApiError."""
+    output = Output()
     for opcode, payload in _messages(stream):
         if opcode == _CLOSE:  # a status of two bytes, then Nomad's error
-            raise AgentApiError("nomad", url, 500, payload[2:].decode(errors="replace"))
+            raise AgentApiError("nomad", url, 500, payload[2:].decode(errors="replace") or "it closed the connection")
         message = json.loads(payload)
-        output += base64.b64decode((message.get("stdout") or {}).get("data") or "")
-        if b"\n" in output or message.get("exited"):
-            return output.partition(b"\n")[0].decode(errors="replace")
+        output.stdout += base64.b64decode((message.get("stdout") or {}).get("data") or "")
+        output.stderr += base64.b64decode((message.get("stderr") or {}).get("data") or "")
+        if message.get("exited"):
+            output.status = int((message.get("result") or {}).get("exit_code") or 0)
+        yield output
+        if output.status is not None:
+            return
+    if output.stdout:
+        raise AgentApiError("nomad", url, None, "the connection was closed before the command exited")
     raise AgentApiError("nomad", url, None, "the connection was closed before the command printed a line")
+
+
+def _frame(message: object) -> bytes:
+    """Encode a message of less than 126 bytes. A client has to mask its frames."""
+    payload, mask = json.dumps(message).encode(), secrets.token_bytes(4)
+    masked = bytes(byte ^ key for byte, key in zip(payload, cycle(mask)))
+    return bytes([_WHOLE_TEXT, _MASKED | len(payload)]) + mask + masked
 
 
 def _messages(stream: IO[bytes]) -> Iterator[tuple[int, bytes]]:

@@ -55,7 +55,8 @@ def in_order(cluster: Cluster, hosts: Iterable[Host]) -> list[Host]:
 def running_jobs(cluster: Cluster, specs: Iterable[Mapping[str, Any]]) -> list[AllocationsRunning]:
     """Return a check for each of some jobs that has all its allocations running now, in whichever version."""
     jobs = {(spec.get("Namespace"), spec["ID"]): {**spec, "JobModifyIndex": 0} for spec in specs}
-    checks = [AllocationsRunning(Job(cluster.nomad, spec)) for spec in jobs.values()]
+    # A rollout has its own proof of jobs, which knows how often each has crashed before.
+    checks = [AllocationsRunning(Job(cluster.nomad, spec, may_crash=True)) for spec in jobs.values()]
     return [check for check in checks if isinstance(check.verdict(cluster), Ok)]
 
 

@@ -10,9 +10,11 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from nomad_testkit.checks.listeners import host_of, ports_of, why_refused
+from nomad_testkit.checks.listeners import why_refused
 from nomad_testkit.checks.reachability import CloudRules, reach
 from nomad_testkit.cluster.calls import callers, connect, is_loopback
+from nomad_testkit.cluster.matching import host_of
+from nomad_testkit.jobs.ports import ports_of
 
 if TYPE_CHECKING:
     from nomad_testkit.checks.allocations import Allocation

@@ -8,8 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.session import in_path
-from nomad_testkit.checks.listeners import host_of, why_refused
+from nomad_testkit.checks.listeners import why_refused
 from nomad_testkit.checks.service_health import REFUSED, ServiceInstance
+from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.jobs.services import group_services, provider_of, services_of
 
 if TYPE_CHECKING:

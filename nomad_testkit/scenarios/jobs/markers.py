@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.allocations import Allocation
-from nomad_testkit.checks.listeners import host_of
+from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.copies import writable_mounts
 from nomad_testkit.runs.tags import RUN_TAG

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from nomad_testkit.checks.listeners import host_of
-from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids
+from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids, host_of
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.lookups import node_facts
 

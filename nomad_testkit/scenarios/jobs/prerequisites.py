@@ -14,8 +14,8 @@ from urllib.parse import quote
 
 from nomad_testkit import substitutions
 from nomad_testkit.agents.clients.session import in_path
-from nomad_testkit.checks.listeners import host_of
 from nomad_testkit.checks.retries import once_started
+from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
 from nomad_testkit.errors import AgentApiError, Cause, CheckFailed
 from nomad_testkit.files.scratch import scratch_folder

@@ -8,7 +8,6 @@ from verdicts import broken, pending
 
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import Check
-from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.healing import (
     Attempt,
     DeploymentSucceeds,
@@ -21,6 +20,7 @@ from nomad_testkit.checks.healing import (
 )
 from nomad_testkit.checks.scheduling import Allocation, JobState, JobView
 from nomad_testkit.cluster.check import Answer, HostRef
+from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 

@@ -394,7 +394,7 @@ def test_a_batch_job_without_allocations_is_no_completed_one() -> None:
     cluster = recorded("batch-complete")
     check = BatchCompleted(cluster.job)
     view = check.observe(cluster)
-    nothing = replace(view, groups=(("batch", 0),), answers=everyone(view.answers, allocations=()))
+    nothing = replace(view, answers=everyone(view.answers, allocations=(), counts={"batch": 0}))
     assert check.judge(nothing) == broken("asks for no allocations")
 
 

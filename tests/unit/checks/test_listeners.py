@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.checks.listeners import Port, network_mistakes, on_loopback_only
+from nomad_testkit.checks.listeners import network_mistakes, on_loopback_only
+from nomad_testkit.jobs.ports import Port
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,6 @@ from verdicts import Scripted
 
 from nomad_testkit.agents.clients.session import AgentSession
 from nomad_testkit.checks import CHECKS
-from nomad_testkit.checks.deployments import Deployment
 from nomad_testkit.checks.diagnosis import Judged, checks_for, in_order
 from nomad_testkit.checks.scheduling import Allocation, JobState
 from nomad_testkit.cli import events, job, logs, shell, ui
@@ -25,6 +24,7 @@ from nomad_testkit.cli.lookup import opened_cluster
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.roles import AgentCounts
+from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.wait import Broken, Ok, Pending
 
 EVERYWHERE = {"CidrIp": "0.0.0.0/0"}

@@ -99,6 +99,7 @@ class FakeNomad:
                 "NodeID": "n-1",
                 "ClientStatus": status,
                 "TaskGroup": "front",
+                "TaskStates": {"server": {"StartedAt": "2026-01-01T00:00:00Z"}},
             }
         ]
 

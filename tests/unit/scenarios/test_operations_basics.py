@@ -1,8 +1,5 @@
 """What the basics conclude from processes, secrets and servers, and which hosts they disturb together."""
 
-import base64
-import io
-import json
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
@@ -10,7 +7,6 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from nomad_testkit.agents.clients.remote_exec import read_line
 from nomad_testkit.checks import probe_tasks
 from nomad_testkit.checks.confinement import with_confinement
 from nomad_testkit.cluster.check import NotLookedAt
@@ -158,29 +154,6 @@ def test_a_path_that_the_kernel_refuses_is_not_tried_again(message: str, is_fina
 def test_a_wait_that_ends_pending_stops_the_attempt() -> None:
     with pytest.raises(Stopped, match="not yet after 0 s"):
         until(lambda: Pending("not yet"), 0)
-
-
-def frame(first: int, payload: bytes) -> bytes:
-    length = bytes([len(payload)]) if len(payload) < 126 else b"\x7e" + len(payload).to_bytes(2)
-    return bytes([first]) + length + payload
-
-
-def output(text: str) -> bytes:
-    return json.dumps({"stdout": {"data": base64.b64encode(text.encode()).decode()}}).encode()
-
-
-def test_the_output_of_a_command_is_read_across_messages_and_frames() -> None:
-    last = output("c\nd")
-    frames = frame(0x81, b"{}") + frame(0x81, output("b" * 200)) + frame(0x01, last[:5]) + frame(0x89, b"ping")
-    assert read_line(io.BytesIO(frames + frame(0x80, last[5:])), "") == "b" * 200 + "c"
-
-
-@pytest.mark.parametrize(
-    ("frames", "message"), [(frame(0x88, b"\x03\xf3no such task"), "no such task"), (b"\x81\x09{", "was closed")]
-)
-def test_a_command_that_does_not_run_is_an_error(frames: bytes, message: str) -> None:
-    with pytest.raises(AgentApiError, match=message):
-        read_line(io.BytesIO(frames), "")
 
 
 @pytest.mark.parametrize(

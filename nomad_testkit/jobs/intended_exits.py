@@ -75,6 +75,11 @@ def _runs_before_restarts(events: list[Json], policy: Json) -> Iterator[float | 
             seconds = None
 
 
+def is_intended(exit: Json, policy: Json, seconds: float, *, finite: bool) -> bool:
+    """Return whether a task was meant to exit after so many seconds; that of a `finite` job, a batch job, always is."""
+    return _is_success(exit) and (finite or _goes_on_for_ever(policy, seconds))
+
+
 def _is_success(event: Json) -> bool:
     details = event.get("Details") or {}
     return details.get("exit_code") == "0" and details.get("signal", "0") == "0"

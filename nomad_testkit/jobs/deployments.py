@@ -13,29 +13,33 @@ _NOT_REVERTED = "not rolling back"
 
 @dataclass(frozen=True, slots=True)
 class Deployment:
-    """One deployment of a job, as Nomad lists it."""
+    """One deployment of a job, at the time when it was read."""
 
     id: str
     status: str
+    """Such as running, paused, successful, failed or cancelled."""
     description: str
+    """Nomad's explanation of the status."""
     version: int = 0
     """The job's version that it deploys."""
     canaries: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """The state of each group whose canaries have not been promoted yet."""
+    is_promoted: bool = False
+    """Whether it has canaries, and all were promoted."""
 
     @classmethod
     def parse(cls, deployment: Mapping[str, Any]) -> Deployment:
         """Read one entry of GET /v1/job/:id/deployments."""
+        groups = sorted((deployment.get("TaskGroups") or {}).items())
+        with_canaries = {group: state for group, state in groups if state.get("DesiredCanaries")}
+        waiting = {group: state for group, state in with_canaries.items() if not state.get("Promoted")}
         return cls(
             id=str(deployment["ID"]),
             version=int(deployment["JobVersion"]),
             status=str(deployment["Status"]),
             description=str(deployment.get("StatusDescription") or ""),
-            canaries={
-                group: state
-                for group, state in sorted((deployment.get("TaskGroups") or {}).items())
-                if state.get("DesiredCanaries") and not state.get("Promoted")
-            },
+            canaries=waiting,
+            is_promoted=bool(with_canaries) and not waiting,
         )
 
     def __str__(self) -> str:
@@ -51,6 +55,14 @@ class Deployment:
         """The version that Nomad reverted to when it failed."""
         match = None if _NOT_REVERTED in self.description else _REVERTED.search(self.description)
         return int(match[1]) if self.status == "failed" and match else None
+
+    def unhealthy_canaries(self) -> str:
+        """Describe the groups whose canaries are not all healthy yet; empty if there are none."""
+        return "; ".join(
+            f"{state.get('HealthyAllocs', 0)} of {state['DesiredCanaries']} canaries of group {group!r} are healthy"
+            for group, state in self.canaries.items()
+            if state.get("HealthyAllocs", 0) < state["DesiredCanaries"]
+        )
 
     def awaits_promotion(self, running: Sequence[str]) -> str | None:
         """Describe the canaries that a person has to promote, once all canaries are running."""
@@ -70,6 +82,18 @@ class Deployment:
         )
 
 
+def deployment_of(deployments: Sequence[Deployment], version: int, asked: int | None = None) -> Deployment | None:
+    """Return the deployment of a job's current version, or the one that Nomad has reverted; see `why_failed`."""
+    reverted = [one for one in deployments if _has_reverted(one, version, asked)]
+    return next(iter([*reverted, *(one for one in deployments if one.version == version)]), None)
+
+
+def _has_reverted(deployment: Deployment, version: int, asked: int | None) -> bool:
+    # A job that was read just before its revert still has the version that failed.
+    submitted = deployment.version == version or (deployment.version == version - 1 and asked != version)
+    return submitted and deployment.reverted_to is not None
+
+
 def why_failed(deployments: Sequence[Deployment], version: int, asked: int | None = None) -> str | None:
     """Explain why the submitted version of a job is not deployed; None if no deployment failed.
 
@@ -77,9 +101,7 @@ def why_failed(deployments: Sequence[Deployment], version: int, asked: int | Non
     who `asked` for the copy.
     """
     for deployment in deployments:
-        # A job that was read just before its revert still has the version that failed.
-        submitted = deployment.version == version or (deployment.version == version - 1 and asked != version)
-        if submitted and deployment.reverted_to is not None:
+        if _has_reverted(deployment, version, asked):
             return (
                 f"deployment failed, reverted to version {deployment.reverted_to}: "
                 f"{deployment} says {deployment.description!r}"

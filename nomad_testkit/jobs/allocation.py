@@ -1,0 +1,259 @@
+"""An allocation as a test uses it: its host, its files and its output, and commands in its tasks."""
+
+from __future__ import annotations
+
+import http.client
+import posixpath
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, closing
+from typing import TYPE_CHECKING, Any, Literal
+
+from nomad_testkit.errors import AgentApiError, CommandFailed, JobError, UsageError, near_miss
+from nomad_testkit.jobs.base import BaseJob
+from nomad_testkit.jobs.failures import NOT_FOUND, explaining, job_error, last_outputs
+from nomad_testkit.jobs.ports import Port, ports_of
+from nomad_testkit.redaction import hide_known
+from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.host import Host
+
+Json = dict[str, Any]
+HostFinder = Callable[[Mapping[str, Any]], "Host | None"]
+"""Returns the host of a node."""
+Stream = Literal["stdout", "stderr"]
+
+GONE = "gone"
+
+
+class Allocation(dict[str, Any]):
+    """One allocation of a job. As a dictionary it is Nomad's entry in the job's list, at the time of that list.
+
+    `task` may be omitted if the group has one main task, or a leader. The methods raise JobError, with the cause and
+    the task's last output.
+
+    >>> [allocation] = job.running()  # doctest: +SKIP
+    >>> allocation.run("cat local/app.conf").stdout  # doctest: +SKIP
+    'port = 8080'
+    """
+
+    def __init__(self, job: BaseJob, listed: Mapping[str, Any], host_of: HostFinder) -> None:
+        super().__init__(listed)
+        self._job, self._host_of = job, host_of
+        self._group: Json | None = None
+
+    def __repr__(self) -> str:
+        return f"<Allocation {self}: {self['ClientStatus']}>"
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.id[:8]})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)  # a copy or a pickle cannot take the job's connections along
+
+    @property
+    def id(self) -> str:
+        """Its id in Nomad."""
+        return str(self["ID"])
+
+    @property
+    def name(self) -> str:
+        """Its name, such as ``web-3f9a1c.page[0]``."""
+        return str(self["Name"])
+
+    @property
+    def group(self) -> str:
+        """The name of its task group."""
+        return str(self["TaskGroup"])
+
+    @property
+    def version(self) -> int:
+        """The version of the job that it ran when it was listed."""
+        return int(self["JobVersion"])
+
+    @property
+    def host(self) -> Host:
+        """The client that it is placed on."""
+        with self._explaining("find the host of"):
+            node = self._job.nomad.node(self["NodeID"])
+        if (host := self._host_of(node)) is None:
+            why = f"its node {self['NodeName']} is on none of the hosts that the job's cluster has now"
+            raise JobError(f"cannot find the host of {self}: {why}")
+        return host
+
+    @property
+    def status(self) -> str:
+        """Its status now: pending, running, complete, failed, lost or unknown; ``gone`` once Nomad has forgotten it."""
+        with self._explaining("read"):
+            try:
+                return str(self._read()["ClientStatus"])
+            except AgentApiError as error:
+                if error.status != NOT_FOUND:
+                    raise
+                return GONE
+
+    @property
+    def restarts(self) -> int:
+        """How often Nomad has restarted its tasks until now."""
+        return sum(int(state["Restarts"]) for state in self._task_states().values())
+
+    def events(self, task: str | None = None) -> list[str]:
+        """List a task's last ten events, the oldest first, such as ``Terminated: Exit Code: 3``."""
+        state = self._task_states().get(self._task(task)) or {}
+        return [f"{event['Type']}: {event['DisplayMessage']}" for event in state.get("Events") or ()]
+
+    def run(
+        self,
+        command: str | Sequence[str],
+        *,
+        task: str | None = None,
+        timeout: float = COMMAND_TIMEOUT,
+        check: bool = True,
+    ) -> CommandResult:
+        """Run a command in a task, as `nomad alloc exec` does, and return its status, stdout and stderr.
+
+        A string is run by /bin/sh; a list needs no shell in the task. `timeout` is in seconds. Raises CommandFailed if
+        the status is not 0 and `check` is true.
+        """
+        __tracebackhide__ = True
+        arguments = ["/bin/sh", "-c", command] if isinstance(command, str) else list(command)
+        if not arguments:
+            raise UsageError(f"{self}: run({command!r}): expected a command line, or a list with a program")
+        shown, task = hide_known(command if isinstance(command, str) else shlex.join(command)), self._task(task)
+        what = f"run `{shown}` in task {task} of"
+        try:
+            with self._explaining(what, task):
+                result = CommandResult(*self._job.nomad.execute(self.id, task, arguments, timeout=timeout))
+        except TimeoutError as late:
+            raise job_error(self._job, f"{what} {self}", str(late), allocation=self.id, task=task) from None
+        if check and result.status != 0:
+            stdout, stderr = hide_known(result.stdout), hide_known(result.stderr)
+            error = CommandFailed(f"task {task} of {self}", shown, result.status, stdout, stderr)
+            for output in last_outputs(self._job, [], self, task):
+                error.add_note(str(output))
+            raise error
+        return result
+
+    def read(self, path: str, *, task: str | None = None) -> str:
+        """Read a text file, such as ``local/app.conf`` of a task or the shared ``alloc/data/ready``.
+
+        The path may also begin with the name of a task, as for `nomad alloc fs`. Nomad refuses to read ``secrets/``;
+        `run` can.
+        """
+        __tracebackhide__ = True
+        whole = posixpath.normpath(path).lstrip("/")
+        first, is_directory, _ = whole.partition("/")
+        if is_directory and task is None and first in self._task_names():
+            task = first
+        elif first != "alloc":
+            task = self._task(task)
+            whole = f"{task}/{whole}"
+        with self._explaining(f"read {whole} of", task or ""):
+            return self._job.nomad.read_file(self.id, whole)
+
+    def logs(self, *, task: str | None = None, stream: Stream = "stdout") -> str:
+        """Return the output of one task so far, or of all tasks joined. A task that has not started has none."""
+        __tracebackhide__ = True
+        if stream not in ("stdout", "stderr"):
+            raise UsageError(f"{self}: stream={stream!r}: {near_miss(stream, ('stdout', 'stderr'))}")
+        names = self._task_names() if task is None else [self._task(task)]
+        started = started_tasks(self._task_states())
+        with self._explaining(f"read the {stream} of"):
+            return "".join(self._job.nomad.logs(self.id, name, stream=stream) for name in names if name in started)
+
+    def port(self, label: str | None = None) -> int:
+        """Return the number of a port on its host; `label` may be omitted if it has only one."""
+        return self._port(label).number
+
+    def fetch(self, path: str = "/", *, port: str | None = None, timeout: float = COMMAND_TIMEOUT) -> str:
+        """Send an HTTP GET request to one of its ports, and return the body. A status of 400 or more is an error.
+
+        The request comes from its own host, by SSH, since security groups may close the ports of jobs to others.
+        """
+        __tracebackhide__ = True
+        chosen, host = self._port(port), self.host
+        try:
+            with closing(http.client.HTTPConnection(chosen.address, chosen.number)) as connection:
+                connection.sock = host.ssh.dial(chosen.address, chosen.number)
+                connection.sock.settimeout(timeout)
+                connection.request("GET", f"/{path.removeprefix('/')}")
+                response = connection.getresponse()
+                body = response.read().decode(errors="replace")
+            if response.status < 400:
+                return body
+            why = f"it answered {response.status}: {body[:200]}"
+        except (OSError, http.client.HTTPException) as cause:
+            why = str(cause) or type(cause).__name__
+        error = job_error(self._job, f"fetch {path} from port {chosen.label} of {self}", why, allocation=self.id)
+        error.is_transient = True
+        raise error
+
+    def signal(self, name: str, *, task: str | None = None) -> None:
+        """Send a signal, such as ``SIGHUP``, to a task."""
+        __tracebackhide__ = True
+        task = self._task(task)
+        with self._explaining(f"send {name} to task {task} of", task):
+            self._job.nomad.put(f"/v1/client/allocation/{self.id}/signal", {"Task": task, "Signal": name})
+
+    def restart(self, *, task: str | None = None) -> None:
+        """Restart one task in place, or all that run. It does not wait for them."""
+        __tracebackhide__ = True
+        task = "" if task is None else self._task(task)
+        with self._explaining("restart", task):
+            self._job.nomad.put(f"/v1/client/allocation/{self.id}/restart", {"TaskName": task})
+
+    def stop(self) -> None:
+        """Stop it, so that Nomad places another one. It waits for neither."""
+        __tracebackhide__ = True
+        with self._explaining("stop"):
+            self._job.nomad.put(f"/v1/allocation/{self.id}/stop", None)
+
+    def _explaining(self, verb: str, task: str = "") -> AbstractContextManager[None]:
+        return explaining(self._job, f"{verb} {self}", allocation=self.id, task=task)
+
+    def _read(self) -> Json:
+        return dict(self._job.nomad.get(f"/v1/allocation/{self.id}"))
+
+    def _task_states(self) -> Json:
+        with self._explaining("read"):
+            return dict(self._read()["TaskStates"])
+
+    def _tasks(self) -> list[Json]:
+        """List the tasks of the version that it runs, with those that Nomad has added, such as a Connect sidecar."""
+        if self._group is None:
+            with self._explaining("read"):
+                groups = self._read()["Job"]["TaskGroups"]
+            self._group = next(group for group in groups if group["Name"] == self.group)
+        return list(self._group["Tasks"])
+
+    def _task_names(self) -> list[str]:
+        return [task["Name"] for task in self._tasks()]
+
+    def _task(self, name: str | None) -> str:
+        names = self._task_names()
+        if name is not None:
+            if name not in names:
+                raise UsageError(f"{self} has no task {name!r}: {near_miss(name, names)}")
+            return name
+        main = [task for task in self._tasks() if not (task.get("Lifecycle") or {}).get("Hook")]
+        chosen = [task for task in main if task.get("Leader")] or main
+        if len(chosen) != 1:
+            raise UsageError(f"{self} has the tasks {', '.join(names)}; choose one with task=")
+        return str(chosen[0]["Name"])
+
+    def _port(self, label: str | None) -> Port:
+        with self._explaining("read"):
+            ports = {port.label: port for port in ports_of(self._read())}
+        if label is None and len(ports) == 1:
+            (label,) = ports
+        if label is None:
+            raise UsageError(f"{self}: expected one port, or the label of one; found {', '.join(ports) or 'no port'}")
+        if label not in ports:
+            raise UsageError(f"{self} has no port {label!r}: {near_miss(label, ports)}")
+        return ports[label]
+
+
+def started_tasks(states: Mapping[str, Mapping[str, Any]]) -> set[str]:
+    """Return the tasks that have run, and so have a log. Nomad reports the year 1 as the start of the others."""
+    return {name for name, state in states.items() if not str(state.get("StartedAt") or "0001").startswith("0001")}

@@ -1,0 +1,126 @@
+"""The changes to a running job that Nomad accepts only at the right moment of its deployment, or that start a child."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+from nomad_testkit.agents.clients.session import in_path
+from nomad_testkit.errors import AgentApiError, BrokenError, UsageError, WaitTimeout
+from nomad_testkit.jobs.base import BaseJob
+from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
+from nomad_testkit.jobs.failures import explaining, job_error
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+
+T = TypeVar("T")
+
+WITHIN = 120.0
+_BLOCKED = "blocked due to active deployment"
+
+
+def current_deployment(job: BaseJob, within: float | Deadline) -> Deployment:
+    """Return the deployment of a job's current version, once the scheduler has created it."""
+    return _when_ready(job, f"find a deployment of {job.id}", lambda: _deployment(job), within)
+
+
+def promote(job: BaseJob, within: float | Deadline) -> None:
+    """Promote a job's canaries once they are healthy."""
+
+    def attempt() -> Ok[None] | Pending | Broken:
+        found = _deployment(job)
+        if not isinstance(found, Ok):
+            return found
+        deployment = found.value
+        if deployment.status in ("failed", "cancelled", "paused"):
+            return Broken(f"{deployment} is {deployment.status}: {deployment.description}")
+        if deployment.is_promoted:
+            return Ok(None)
+        if not deployment.canaries:
+            return Broken(f"{deployment} has no canaries; Nomad places them only for an update that replaces tasks")
+        if unhealthy := deployment.unhealthy_canaries():
+            return Pending(unhealthy)
+        job.nomad.put(f"/v1/deployment/promote/{deployment.id}", {"DeploymentID": deployment.id, "All": True})
+        return Ok(None)
+
+    _when_ready(job, f"promote {job.id}", attempt, within)
+
+
+def scale(job: BaseJob, group: str, count: int, within: float | Deadline) -> None:
+    """Set the count of a group once no deployment is in progress; Nomad refuses it before."""
+
+    def attempt() -> Ok[None] | Pending | Broken:
+        try:
+            job.nomad.put(f"/v1/job/{in_path(job.id)}/scale", {"Count": count, "Target": {"Group": group}})
+        except AgentApiError as error:
+            if _BLOCKED not in error.message:
+                raise
+            return _why_blocked(job)
+        return Ok(None)
+
+    _when_ready(job, f"scale group {group} of {job.id} to {count}", attempt, within)
+
+
+def _why_blocked(job: BaseJob) -> Pending | Broken:
+    found = _deployment(job)
+    if not isinstance(found, Ok):
+        return Pending(f"it is {_BLOCKED}")
+    deployment = found.value
+    running = [one["ID"] for one in job.nomad.job_allocations(job.id) if one["ClientStatus"] == "running"]
+    if waits := why_it_waits([deployment], deployment.version, running):
+        return Broken(waits)
+    return Pending(f"{deployment} is still {deployment.status}")
+
+
+def start_child(job: BaseJob, meta: Mapping[str, str], payload: str | bytes) -> dict[str, Any]:
+    """Dispatch a parameterized job, or force a launch of a periodic one; return the child as Nomad has it."""
+    if not job.launches:
+        raise UsageError(f"cannot dispatch {job.id}: expected a parameterized or periodic job, found neither")
+    is_parameterized = bool(job.spec.get("ParameterizedJob")) and not job.spec.get("Dispatched")
+    if (meta or payload) and not is_parameterized:
+        raise UsageError(f"cannot dispatch {job.id} with meta or a payload: it is periodic, not parameterized")
+    if wrong := [f"{name}={value!r}" for name, value in meta.items() if not isinstance(value, str)]:
+        raise UsageError(f"cannot dispatch {job.id}: expected strings in meta, found {', '.join(wrong)}")
+    path = f"/v1/job/{in_path(job.id)}"
+    with explaining(job, f"dispatch {job.id}"):
+        if is_parameterized:
+            data = payload.encode() if isinstance(payload, str) else payload
+            body = {"Meta": dict(meta), "Payload": base64.b64encode(data).decode()}
+            child_id = job.nomad.send("PUT", f"{path}/dispatch", body).json()["DispatchedJobID"]
+        else:
+            evaluation = job.nomad.send("PUT", f"{path}/periodic/force").json()["EvalID"]
+            child_id = job.nomad.get(f"/v1/evaluation/{evaluation}")["JobID"]
+        return job.nomad.job(child_id)
+
+
+def _deployment(job: BaseJob) -> Ok[Deployment] | Pending | Broken:
+    # Before the deployments: the scheduler may create one, and finish, between the two requests.
+    is_scheduled = all(one["Status"] != "pending" or one.get("WaitUntil") for one in job.evaluations())
+    stored = job.nomad.job(job.id)
+    deployments = [Deployment.parse(row) for row in job.nomad.job_deployments(job.id)]
+    if found := deployment_of(deployments, stored["Version"], job.version):
+        return Ok(found)
+    if not is_scheduled:
+        return Pending("the scheduler has not looked at it yet")
+    return Broken(f"Nomad has created no deployment for version {stored['Version']} of this {stored['Type']} job")
+
+
+def _when_ready(
+    job: BaseJob, what: str, attempt: Callable[[], Ok[T] | Pending | Broken], within: float | Deadline
+) -> T:
+    """Repeat an idempotent attempt while the job or Nomad is not ready for it. Raises JobError."""
+    __tracebackhide__ = True
+
+    def probe() -> Ok[T] | Pending | Broken:
+        try:
+            return attempt()
+        except AgentApiError as error:
+            if not error.is_transient:
+                raise
+            return Pending(str(error))
+
+    with explaining(job, what):
+        try:
+            return wait_until(f"a moment to {what}", probe, within=within)
+        except (BrokenError, WaitTimeout) as error:
+            raise job_error(job, what, error.seen) from None

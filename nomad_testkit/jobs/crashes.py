@@ -1,0 +1,297 @@
+"""Watch the tasks of a job until they have outlived their `min_healthy_time`.
+
+A task that is about to crash runs for a moment too, so one look at a job proves nothing. Nomad's deployments do not
+help: system jobs have none before 1.11, and neither has an allocation that replaces a lost one.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from nomad_testkit.errors import AgentApiError, BrokenError, Cause, CheckFailed, WaitTimeout, stable
+from nomad_testkit.jobs.base import BaseJob
+from nomad_testkit.jobs.intended_exits import is_intended
+from nomad_testkit.jobs.task_events import out_of_memory
+from nomad_testkit.jobs.task_output import read_output
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+
+Json = Mapping[str, Any]
+
+MIN_HEALTHY_TIME = 10.0
+"""Nomad's default, in seconds. A check watches no longer, since a test may want to act during a long deployment."""
+_REMEDY = "If the test expects crashes, submit the job with may_crash=True."
+_PATIENCE = 60.0
+"""Seconds for which Nomad may fail to respond, as during an election."""
+_SECOND = 1e9
+_ENDS = ("Terminated", "Killing", "Restart Signaled", "Sibling Task Failed")
+_SIGNALS_OF_OPERATORS = (1, 2, 9, 15)
+
+
+@dataclass(frozen=True, slots=True)
+class _Run:
+    """One run of a task, from its start to the event that ended it."""
+
+    started: int
+    """In nanoseconds since the epoch, by the clock of its host."""
+    end: Json | None = None
+    got_signal: bool = False
+    """Whether Nomad has sent it one."""
+
+    @property
+    def seconds(self) -> float:
+        """How long it has lasted; infinite while it runs."""
+        return (self.end["Time"] - self.started) / _SECOND if self.end else math.inf
+
+    @property
+    def was_killed(self) -> bool:
+        """Whether a signal from outside may have ended it. A shell reports one as 128 plus its number."""
+        details = (self.end or {}).get("Details") or {}
+        if details.get("oom_killed") == "true":
+            return False
+        number = int(details.get("signal") or 0) or int(details.get("exit_code") or 0) - 128
+        return self.got_signal or number in _SIGNALS_OF_OPERATORS
+
+
+def _runs(state: Json) -> list[_Run]:
+    """List the runs among a task's events; Nomad keeps the last ten."""
+    runs: list[_Run] = []
+    for event in state.get("Events") or ():
+        kind = event.get("Type")
+        if kind == "Started":
+            runs.append(_Run(event["Time"]))
+        elif runs and not runs[-1].end and kind in _ENDS:
+            runs[-1] = replace(runs[-1], end=event)
+        elif runs and not runs[-1].end and kind == "Signaling":
+            runs[-1] = replace(runs[-1], got_signal=True)
+    return runs
+
+
+@dataclass(frozen=True, slots=True)
+class _Task:
+    """A main task or a sidecar in one allocation."""
+
+    allocation: Json
+    spec: Json
+    runs: list[_Run]
+    min_healthy_time: float
+    is_finite: bool
+    """Whether it belongs to a batch job."""
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.allocation["ID"], self.spec["Name"]
+
+    @property
+    def is_wanted(self) -> bool:
+        return self.allocation["DesiredStatus"] == "run" and self.allocation["ClientStatus"] in ("pending", "running")
+
+    def has_crashed(self, run: _Run) -> bool:
+        """Return whether a run has ended within `min_healthy_time`, although nobody asked it to."""
+        if not run.end or run.seconds >= self.min_healthy_time:
+            return False
+        if run.end["Type"] == "Terminated":
+            return not is_intended(run.end, self.spec.get("RestartPolicy") or {}, run.seconds, finite=self.is_finite)
+        is_unhealthy = str(run.end.get("DisplayMessage")).startswith("healthcheck:")
+        return is_unhealthy or bool(run.end.get("FailsTask")) or run.end["Type"] == "Sibling Task Failed"
+
+
+def _tasks(spec: Json, allocations: Iterable[Json]) -> Iterator[_Task]:
+    """List the tasks of a job's current version, without hooks: those may fail until what they wait for is there."""
+    groups = {group["Name"]: group for group in spec["TaskGroups"]}
+    is_finite = spec["Type"] in ("batch", "sysbatch")
+    for allocation in allocations:
+        if allocation["JobVersion"] != spec["Version"] or allocation["CreateIndex"] < spec["CreateIndex"]:
+            continue
+        group = groups[allocation["TaskGroup"]]
+        nanoseconds = (group.get("Update") or {}).get("MinHealthyTime")
+        seconds = MIN_HEALTHY_TIME if nanoseconds is None else nanoseconds / _SECOND
+        for task in group["Tasks"]:
+            lifecycle = task.get("Lifecycle") or {}
+            if not lifecycle.get("Hook") or lifecycle.get("Sidecar"):
+                state = (allocation.get("TaskStates") or {}).get(task["Name"]) or {}
+                yield _Task(allocation, task, _runs(state), seconds, is_finite)
+
+
+@dataclass(frozen=True, slots=True)
+class _Young:
+    """A run that a test has relied on before it had outlived its `min_healthy_time`."""
+
+    started: int
+    born: float
+    """Its start on this machine's monotonic clock."""
+    min_healthy_time: float
+
+    def ripe_at(self, longest: float) -> float:
+        """Return when it has been watched for long enough. A client reports a crash a little late."""
+        seconds = min(self.min_healthy_time, longest)
+        return self.born + seconds + min(1.0, seconds / 10)
+
+
+class CrashWatch:
+    """The runs of one job that a test has relied on, and that still have to prove themselves.
+
+    A crash counts if it happens during a wait. One that has happened while the test was in control counts unless the
+    test may have caused it, with a fault or a signal.
+    """
+
+    def __init__(self, job: BaseJob, *, is_off: bool) -> None:
+        self._job = job
+        self.is_off = is_off
+        """Whether the test expects crashes."""
+        self.is_disturbed: Callable[[], bool] = bool
+        """Returns whether a fault or an operation has touched the cluster since the job was submitted."""
+        self._created: float | None = None
+        """When the test submitted the job; then the end of its `with` block waits for all that is left."""
+        self._is_new = False
+        """Whether the crashes of the current version have not been looked for yet."""
+        self._is_relied_on = False
+        self._young: dict[tuple[str, str], _Young] = {}
+        self._spec: Json | None = None
+        """The job as Nomad has it, during a wait."""
+
+    def note_submission(self) -> None:
+        """Note that the test is about to submit the job, for the duration of a `with` block."""
+        self._created, self._is_new = time.monotonic(), True
+
+    def note_dispatch(self, parent: CrashWatch) -> None:
+        """Note that the test has started the job as a child of another, whose `with` block then covers it."""
+        self._created, self._is_new = parent._created, True
+
+    def note_update(self) -> None:
+        """Note that the test has submitted another version."""
+        self.forget()
+        self._is_new = True
+
+    def rely(self) -> None:
+        """Note that the test has seen the job run, so that the next wait watches its tasks."""
+        self._is_relied_on = True
+
+    def forget(self) -> None:
+        """Watch nothing more: the test has been told that the job fails."""
+        self._is_relied_on = False
+        self._young.clear()
+
+    def seconds_left(self, longest: float) -> float:
+        """Return how long the youngest run still has to be watched."""
+        return max((young.ripe_at(longest) - time.monotonic() for young in self._young.values()), default=0.0)
+
+    def end_wait(self) -> None:
+        """Note that the test is in control again."""
+        self._spec = None
+
+    def look(self, longest: float) -> Ok[None] | Pending | Broken:
+        """Look once whether each run has outlived its `min_healthy_time`, or else `longest` seconds."""
+        if self.is_off or not (self._is_relied_on or self._young):
+            return Ok(None)
+        is_first, asked_at = self._spec is None, time.monotonic()
+        can_wait_until_end = self._created is not None and longest != math.inf
+        try:
+            spec = self._spec or self._job.nomad.find_job(self._job.id)
+            tasks = list(_tasks(spec, self._job.nomad.job_allocations(self._job.id))) if spec else []
+        except AgentApiError as error:
+            if is_first and can_wait_until_end:  # a service can be healthy while a fault silences Nomad
+                return Ok(None)
+            return Pending(f"it is unknown whether {self._job.id} keeps running: {error}")
+        self._spec = spec
+        if crashes := self._crashes(tasks, is_first=is_first):
+            self.forget()
+            self._is_new = False
+            return self._broken(*min(crashes, key=lambda crash: (crash[1].end or {})["Time"]))
+        self._note_young(tasks, asked_at)
+        if can_wait_until_end and any(task.is_finite for task in tasks):  # the test may need it before it completes
+            return Ok(None)
+        if any(young.ripe_at(longest) > asked_at for young in self._young.values()):
+            return Pending(f"the tasks of {self._job.id} have not outlived their min_healthy_time yet")
+        return Ok(None)
+
+    def _crashes(self, tasks: Iterable[_Task], *, is_first: bool) -> list[tuple[_Task, _Run]]:
+        crashes = [(task, run) for task in tasks for run in self._watched(task) if task.has_crashed(run)]
+        if not is_first:
+            return crashes
+        if self.is_disturbed():
+            return []
+        return [(task, run) for task, run in crashes if not run.was_killed]
+
+    def _watched(self, task: _Task) -> list[_Run]:
+        if self._is_new and self._is_relied_on and self._spec:
+            # An update in place keeps the events of the version before.
+            return [run for run in task.runs if run.started >= self._spec.get("SubmitTime", 0)]
+        if young := self._young.get(task.key):
+            # Its own events may be gone by now, after many restarts.
+            return [run for run in task.runs if run.started >= young.started][:1]
+        return []
+
+    def _note_young(self, tasks: Iterable[_Task], asked_at: float) -> None:
+        """Keep the runs that go on and are still young; if the test has relied on the job anew, add all such runs."""
+        still_young = {}
+        for task in tasks:
+            if not task.is_wanted or not task.runs or task.runs[-1].end:
+                continue
+            young = self._young.get(task.key)
+            if young is None or young.started != task.runs[-1].started:
+                young = self._as_young(task) if self._is_relied_on else None
+            if young and young.ripe_at(math.inf) > asked_at:
+                still_young[task.key] = young
+        self._young = still_young
+        self._is_new = self._is_new and not self._is_relied_on
+        self._is_relied_on = False
+
+    def _as_young(self, task: _Task) -> _Young:
+        started = task.runs[-1].started
+        born = time.monotonic() - max(0.0, time.time() - started / _SECOND)
+        if self._created is not None:  # the host's clock may be behind
+            born = max(born, self._created)
+        return _Young(started, born, task.min_healthy_time)
+
+    def _broken(self, task: _Task, run: _Run) -> Broken:
+        allocation, name, end = task.allocation, task.spec["Name"], run.end or {}
+        event = " ".join(str(end.get("DisplayMessage") or end["Type"]).split()) + out_of_memory(end, task.spec)
+        reason = (
+            f"{self._job.id} crashed: task {name} of {allocation['Name']} on {allocation['NodeName']} ran for "
+            f"{run.seconds:.1f} s, less than its min_healthy_time of {task.min_healthy_time:g} s: {event}"
+        )
+        if output := read_output(self._job.nomad, allocation, name):
+            reason += f"; {output.summary}"
+        subject = stable(f"{self._job.original_id}: task {name}: {event}")
+        return Broken(f"{reason}\n{_REMEDY}", Cause("job-crashed", subject, remedy=_REMEDY))
+
+
+def watch(
+    watches: Iterable[CrashWatch], longest: float, on_pending: Callable[[str], None] | None = None
+) -> dict[CrashWatch, Pending | Broken]:
+    """Watch some jobs at the same time, each run up to the age of `longest` seconds, and return those that fail."""
+    waiting: dict[CrashWatch, Pending | Broken] = dict.fromkeys(watches, Pending(""))
+    everyone = list(waiting)
+
+    def probe() -> Ok[None] | Pending | Broken:
+        for one in list(waiting):
+            seen = one.look(longest)
+            if isinstance(seen, Ok):
+                del waiting[one]
+            else:
+                waiting[one] = seen
+        if broken := [seen for seen in waiting.values() if isinstance(seen, Broken)]:
+            return broken[0]
+        return next(iter(waiting.values()), Ok(None))
+
+    try:
+        if isinstance(probe(), Pending):
+            seconds = max(one.seconds_left(longest) for one in waiting) + _PATIENCE
+            wait_until("jobs to keep running", probe, deadline=Deadline.after(seconds), on_pending=on_pending)
+    except (BrokenError, WaitTimeout):
+        pass  # `waiting` has the reasons
+    finally:
+        for one in everyone:
+            one.end_wait()
+    return {one: seen for one, seen in waiting.items() if isinstance(seen, Broken)} or waiting
+
+
+def require_no_crash(watches: Iterable[CrashWatch], longest: float = math.inf) -> None:
+    """Wait for what is left to watch. Raises CheckFailed."""
+    __tracebackhide__ = True
+    for seen in watch(watches, longest).values():
+        raise CheckFailed(seen.reason if isinstance(seen, Broken) else seen.seen).with_causes(seen.causes)

@@ -1,0 +1,93 @@
+"""What a test has submitted: a job's file with its options and variables. An update changes some of them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.errors import UsageError
+from nomad_testkit.jobs.files import declared_variables, read_source
+from nomad_testkit.jobs.parsing import parse
+
+if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.nomad import NomadClient
+
+Json = dict[str, Any]
+Source = str | Path | Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class JobInputs:
+    """A job's source, options and variables, as `Cluster.submitted` takes them. Raises UsageError."""
+
+    source: str | Path
+    count: int | None = None
+    datacenters: Sequence[str] | None = None
+    var_files: Sequence[str | Path] = ()
+    variables: Mapping[str, Any] = field(default_factory=dict)
+    scaled: Mapping[str, int] = field(default_factory=dict)
+    """The counts that `Job.scale` has set since, by group."""
+
+    def __post_init__(self) -> None:
+        for option, given in (("datacenters", self.datacenters), ("var_files", self.var_files)):
+            if isinstance(given, str | Path):
+                raise UsageError(f"{option}={given!r}: expected a list, such as [{str(given)!r}]")
+        if self.count is not None:
+            check_count(self.count)
+
+    def parsed(self, nomad: NomadClient) -> Json:
+        """Let Nomad convert the job to JSON, with its own id. Raises UsageError and AgentApiError."""
+        spec = parse(nomad, self.source, var_files=self.var_files, **self.variables)
+        if self.datacenters:
+            spec["Datacenters"] = list(self.datacenters)
+        for group in spec["TaskGroups"]:
+            if (count := self.scaled.get(group["Name"], self.count)) is not None:
+                group["Count"] = count
+        return spec
+
+    def located(self) -> JobInputs:
+        """Replace a relative path by the file that it means here: an update may come from another directory."""
+        if isinstance(self.source, str) and ("{" in self.source or "\n" in self.source):
+            return self
+        return replace(self, source=Path(read_source(self.source).label).absolute())
+
+    def with_source(self, source: Source) -> JobInputs:
+        """Return the inputs for another file, with the variables that it declares too, and without a changed count."""
+        text_or_path = as_source(source)
+        declared = declared_variables(read_source(text_or_path))
+        variables = {name: value for name, value in self.variables.items() if name in declared}
+        if isinstance(source, Mapping):  # it has everything, and is usually a changed copy of `Job.spec`
+            return JobInputs(text_or_path)
+        var_files = self.var_files if declared else ()
+        return replace(self, source=text_or_path, variables=variables, var_files=var_files, scaled={})
+
+    def changed(
+        self,
+        count: int | None,
+        datacenters: Sequence[str] | None,
+        var_files: Sequence[str | Path] | None,
+        variables: Mapping[str, Any],
+    ) -> JobInputs:
+        """Return the inputs with some options and variables replaced; None keeps an option."""
+        return replace(
+            self,
+            count=self.count if count is None else count,
+            scaled=self.scaled if count is None else {},
+            datacenters=self.datacenters if datacenters is None else datacenters,
+            var_files=self.var_files if var_files is None else var_files,
+            variables={**self.variables, **variables},
+        )
+
+
+def as_source(source: Source) -> str | Path:
+    """Return a job that is given as a dictionary as its JSON text."""
+    return json.dumps(dict(source)) if isinstance(source, Mapping) else source
+
+
+def check_count(count: object) -> None:
+    """Raise UsageError for anything but a number of allocations."""
+    if type(count) is not int or count < 0:
+        raise UsageError(f"count={count!r}: expected an integer of 0 or more")

@@ -1,0 +1,110 @@
+"""No test is green for a job that crashes within its `min_healthy_time`, and none is red for a sound one.
+
+Each case mostly waits, so the cases of a test run at the same time.
+"""
+
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from eventually import SECONDS
+from own_jobs import hcl
+
+from nomad_testkit import Cluster, Job, wait_until
+from nomad_testkit.checks import AllocationsRunning, ServiceHealthy, ServiceResolves, Spread
+from nomad_testkit.errors import CheckFailed, headline
+
+SERVICE = 'service {\nname = "${JOB}"\n}'
+RESTARTS = 'restart {\nattempts = 100\ninterval = "1h"\ndelay = "1s"\nmode = "delay"\n}'
+PATIENT = 'update {\nmin_healthy_time = "1h"\nhealthy_deadline = "2h"\nprogress_deadline = "3h"\n}'
+"""With this, a crash counts however slow the machine is."""
+CRASHES_ON_REQUEST = "until [ -e local/crash ]; do sleep 0.2; done; rm local/crash; echo 'error: gave up' >&2; exit 3"
+
+
+def shell(script: str, **blocks: str) -> str:
+    return hcl(f'command = "/bin/sh"\nargs = ["-c", "{script}"]', **blocks)
+
+
+def outcomes(cluster: Cluster, cases: Mapping[str, tuple[str, Callable[[Job], Any]]], **options: Any) -> dict[str, str]:
+    """Run each case as the body of a test, and return the first line of its failure, or ``passed``."""
+
+    def outcome(name: str) -> str:
+        source, body = cases[name]
+        try:
+            with cluster.submitted(source, name=name, **options) as job:
+                body(job)
+        except CheckFailed as error:
+            return headline(error)
+        return "passed"
+
+    with ThreadPoolExecutor(len(cases)) as pool:
+        return dict(zip(cases, pool.map(outcome, cases), strict=True))
+
+
+def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluster) -> None:
+    crashes = "sleep 7; echo 'error: gave up' >&2; exit 3"
+    service = shell(crashes, group=f"{SERVICE}\n{RESTARTS}")
+
+    def requires(make: Callable[[Job], Any]) -> Callable[[Job], None]:
+        return lambda job: nomad_cluster.require(make(job), within=SECONDS)
+
+    def crashes_after_the_check(job: Job) -> None:
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+        assert job.deployment().status == "running", "the check has waited for a long deployment"
+        job.running()[0].run("touch local/crash")
+
+    def only_lists(job: Job) -> None:
+        wait_until("an allocation", job.running, within=SECONDS)
+
+    found = outcomes(
+        nomad_cluster,
+        {
+            "running": (shell(crashes), requires(AllocationsRunning)),
+            "system": (shell(crashes, job='type = "system"'), requires(lambda job: Spread(job, clients=2))),
+            "batch": (shell(crashes, job='type = "batch"'), requires(AllocationsRunning)),
+            "healthy": (service, requires(lambda job: ServiceHealthy(job.name, 1))),
+            "resolves": (service, requires(lambda job: ServiceResolves(job.name))),
+            "listed": (service, only_lists),
+            "late": (shell(CRASHES_ON_REQUEST, group=PATIENT), crashes_after_the_check),
+        },
+    )
+    for name, said in found.items():
+        assert f"crashed: task main of {name}-" in said, found
+        assert "Exit Code: 3; its task main wrote: error: gave up" in said
+        assert said.count("wrote") == 1
+
+
+def test_a_sound_job_passes_also_in_a_hurry_and_after_it_was_killed(nomad_cluster: Cluster) -> None:
+    sleeps = shell("echo $$ > local/pid; exec sleep 1000", group=RESTARTS)
+
+    def in_a_hurry(job: Job) -> None:
+        wait_until("its start", lambda: any(one.status == "running" for one in job.allocations()), within=SECONDS)
+        wait_until("every server", lambda: AllocationsRunning(job).verdict(nomad_cluster), within=SECONDS)
+        nomad_cluster.require(AllocationsRunning(job), within=0)
+
+    def is_killed(job: Job) -> None:
+        [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+        allocation.host.run(f"kill -9 {wait_until('its pid', lambda: allocation.read('local/pid'))}", sudo=True)
+        wait_until("its restart", lambda: allocation.restarts, within=SECONDS)
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+
+    def is_restarted(job: Job) -> None:
+        [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+        allocation.restart()
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+
+    cases = {
+        "hurry": (sleeps, in_a_hurry),
+        "killed": (sleeps, is_killed),
+        "restarted": (sleeps, is_restarted),
+        "worker": (shell("sleep 6", group=RESTARTS), lambda job: wait_until("a run", job.running, within=SECONDS)),
+    }
+    assert outcomes(nomad_cluster, cases) == dict.fromkeys(cases, "passed")
+
+
+def test_an_author_can_expect_crashes(nomad_cluster: Cluster) -> None:
+    with nomad_cluster.submitted(shell(CRASHES_ON_REQUEST, group=f"{PATIENT}\n{RESTARTS}"), may_crash=True) as job:
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+        [allocation] = job.running()
+        allocation.run("touch local/crash")
+        wait_until("its crash", lambda: "Terminated: Exit Code: 3" in allocation.events(), within=SECONDS)

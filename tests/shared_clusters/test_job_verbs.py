@@ -1,0 +1,207 @@
+"""A job's whole life through `Job` and `Allocation`, also with ACLs and TLS, and outside the default namespace."""
+
+import copy
+import json
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from eventually import SECONDS
+from own_jobs import NO_SECOND_TRY, hcl
+
+from nomad_testkit import Allocation, Cluster, Job, wait_until
+from nomad_testkit.checks import AllocationsRunning, BatchCompleted, DeploymentSucceeds
+from nomad_testkit.errors import CheckFailed, CommandFailed, JobError, UsageError, WaitTimeout, full_message
+from nomad_testkit.jobs.probes import MESSAGE, probe_job
+
+pytestmark = pytest.mark.nomad_topology("colocated", "separate", "encrypted")
+
+SERVICE = """
+variable "space" {}
+variable "word" { default = "one" }
+variable "canary" { default = 0 }
+variable "last" { default = "exec sleep 1000" }
+
+job "service" {
+  namespace = var.space
+  group "g" {
+    update {
+      canary           = var.canary
+      auto_revert      = true
+      min_healthy_time = "1s"
+      healthy_deadline = "5m"
+    }
+    restart {
+      attempts = 0
+      mode     = "fail"
+    }
+    task "prepare" {
+      driver = "raw_exec"
+      lifecycle { hook = "prestart" }
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "echo ${var.word} > $NOMAD_ALLOC_DIR/data/word"]
+      }
+      resources {
+        cpu    = 20
+        memory = 16
+      }
+    }
+    task "main" {
+      driver = "raw_exec"
+      template {
+        data        = "grüße = ${var.word}"
+        destination = "local/a b&c.conf"
+      }
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "echo started ✓; ${var.last}"]
+      }
+      resources {
+        cpu    = 20
+        memory = 16
+      }
+    }
+  }
+}
+"""
+
+
+@pytest.fixture
+def space(nomad_cluster: Cluster) -> Iterator[str]:
+    name = f"team-{secrets.token_hex(3)}"
+    nomad_cluster.nomad.put(f"/v1/namespace/{name}", {"Name": name})
+    yield name
+    nomad_cluster.nomad.delete(f"/v1/namespace/{name}")
+
+
+def words(job: Job) -> list[str]:
+    return sorted(allocation.read("alloc/data/word").strip() for allocation in job.running())
+
+
+def use_commands(allocation: Allocation, cluster: Cluster) -> None:
+    assert allocation.run("true").stdout == ""
+    result = allocation.run("echo a; echo b; echo c >&2; exit 3", check=False)
+    assert (result.status, result.stdout, result.stderr) == (3, "a\nb\n", "c\n")
+    assert allocation.run(["/bin/echo", "$HOME; ä"]).stdout == "$HOME; ä\n"
+    assert allocation.run("seq 100000").stdout.split() == [str(number) for number in range(1, 100001)]
+    with pytest.raises(CommandFailed, match=rf"task main of \S+ \({allocation.id[:8]}\).* status 3: no luck") as failed:
+        allocation.run("echo no luck >&2; exit 3")
+    assert "| started ✓" in full_message(failed.value)
+    with pytest.raises(JobError, match=r"did not end within 0.5 s; its task main wrote: started ✓"):
+        allocation.run("sleep 1000", timeout=0.5)
+    with pytest.raises(UsageError, match="has no task 'mian': did you mean main"):
+        allocation.run("true", task="mian")
+
+    nomad = cluster.nomad.in_namespace(allocation["Namespace"])
+    assert nomad.exec_output(allocation.id, "main", ["/bin/sh", "-c", "true"]) == ""
+    assert nomad.exec_output(allocation.id, "main", ["/bin/sh", "-c", "echo one; exec sleep 1000"]) == "one"
+    with pytest.raises(CommandFailed, match="status 3: bad"):
+        nomad.exec_output(allocation.id, "main", ["/bin/sh", "-c", "echo bad >&2; exit 3"])
+
+
+def test_an_allocation_is_an_object_and_a_dictionary(nomad_cluster: Cluster, space: str) -> None:
+    with nomad_cluster.submitted(SERVICE, space=space) as job:
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+        [allocation] = job.running()
+        assert (allocation.group, allocation.status, allocation.version, allocation.restarts) == ("g", "running", 0, 0)
+        assert json.loads(json.dumps(allocation)) == copy.deepcopy(allocation) == allocation
+        assert allocation.host.run(
+            f"grep -lz NOMAD_ALLOC_ID={allocation.id} /proc/*/environ", sudo=True, check=False
+        ).stdout
+        assert allocation.read("local/a b&c.conf") == allocation.read("main/local/a b&c.conf") == "grüße = one"
+        with pytest.raises(JobError, match=rf"read main/local/absent of {job.id}.*no such file.*wrote: started ✓"):
+            allocation.read("local/absent")
+        assert (allocation.logs(), allocation.logs(stream="stderr")) == ("started ✓\n", "")
+        use_commands(allocation, nomad_cluster)
+
+        allocation.restart()
+        wait_until("a second start", lambda: allocation.logs().count("started") == 2, within=SECONDS)
+        assert allocation.restarts == 1
+        assert any(event.startswith("Restart Signaled: ") for event in allocation.events())
+        allocation.stop()
+        wait_until("its end", lambda: allocation.status == "complete", within=SECONDS)
+        with pytest.raises(JobError, match=r"cannot run `true` in task main of .* is complete"):
+            allocation.run("true")
+    with pytest.raises(JobError, match="Nomad no longer has it"):
+        job.update(word="two")
+
+
+def test_checks_follow_each_change(nomad_cluster: Cluster, space: str, tmp_path: Path) -> None:
+    def require(*expected: str) -> None:
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+        assert words(job) == list(expected)
+
+    with nomad_cluster.submitted(SERVICE, space=space) as job:
+        require("one")
+        job.nomad.register(job.spec | {"TaskGroups": [job.spec["TaskGroups"][0] | {"Count": 2}]})
+        require("one", "one")
+        job.update(count=1, word="two")
+        require("two")
+        job.scale(2)  # while the deployment may still run
+        require("two", "two")
+        job.revert(0)
+        require("one")
+        job.scale(2)
+        (tmp_path / "next.nomad.hcl").write_text(SERVICE.replace('default = "one"', 'default = "next"'))
+        job.update(tmp_path / "next.nomad.hcl")
+        require("next")
+        assert nomad_cluster.job(job.id, namespace=space).version == job.version == 6
+
+
+def test_a_canary_is_promoted_and_a_bad_one_is_reverted(nomad_cluster: Cluster, space: str) -> None:
+    with nomad_cluster.submitted(SERVICE, space=space, canary=1) as job:
+        with pytest.raises(JobError, match=f"cannot promote {job.id}: .* has no canaries"):
+            job.promote()
+        nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)
+        job.update(word="two")
+        assert job.deployment().version == 1
+        with pytest.raises(JobError, match=f"cannot scale group g of {job.id} to 2: .* awaits promotion"):
+            job.scale(2, within=SECONDS)
+        wait_until("a canary", lambda: words(job) == ["one", "two"], within=SECONDS)
+        job.promote(within=SECONDS)
+        nomad_cluster.require(DeploymentSucceeds(job), AllocationsRunning(job), within=SECONDS)
+        assert words(job) == ["two"]
+
+        job.update(word="three", last="echo 'error: no such word' >&2; exit 3")
+        wait_until("its failure", lambda: any(one.status == "failed" for one in job.allocations()), within=SECONDS)
+        with pytest.raises(JobError, match=r"0 of 1 canaries .*Exit Code: 3; its task main wrote: error: no such word"):
+            job.promote(within=1)
+        job.nomad.put(f"/v1/deployment/fail/{job.deployment().id}", {"DeploymentID": job.deployment().id})
+        assert (job.deployment().status, job.deployment().reverted_to) == ("failed", 1)
+        with pytest.raises(CheckFailed, match="reverted to version 1"):
+            nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+        assert words(job) == ["two"]
+
+
+def test_children_are_dispatched_and_launched(nomad_cluster: Cluster, space: str) -> None:
+    prints = 'command = "/bin/sh"\nargs = ["-c", "echo $NOMAD_META_day; cat local/payload || true"]'
+    batch = f'namespace = "{space}"\ntype = "batch"\n'
+    parameterized = hcl(
+        prints, job=batch + 'parameterized { meta_required = ["day"] }', task='dispatch_payload { file = "payload" }'
+    )
+    periodic = hcl(prints, job=batch + 'periodic { cron = "@yearly" }', group=NO_SECOND_TRY)
+    with nomad_cluster.submitted(parameterized) as job, nomad_cluster.submitted(periodic) as yearly:
+        child, launch = job.dispatch(meta={"day": "monday"}, payload="hello"), yearly.dispatch()
+        wait_until("its output", lambda: list(child.logs().values()) == ["monday\nhello"], within=SECONDS)
+        nomad_cluster.require(BatchCompleted(child), BatchCompleted(launch), within=SECONDS)
+        assert child.allocations()[0].host in nomad_cluster.nomad_clients
+        with pytest.raises(JobError, match=f"cannot dispatch {job.id}: .*required meta keys.*day"):
+            job.dispatch()
+        with pytest.raises(JobError, match="no deployment for version 0 of this batch job"):
+            child.deployment()
+    assert nomad_cluster.nomad.get("/v1/jobs", namespace=space) == []
+
+
+def test_a_page_is_fetched_and_a_time_out_lists_the_allocations(nomad_cluster: Cluster) -> None:
+    def run() -> None:
+        with probe_job(nomad_cluster, "http", provider="nomad") as job:
+            [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+            assert MESSAGE in wait_until("its page", allocation.fetch, within=SECONDS)
+            assert allocation.port() == allocation.port("http") > 1024
+            wait_until("a file", lambda: allocation.read("local/never"), within=0.5)
+
+    with pytest.raises(WaitTimeout, match=r"waited for a file; last seen: cannot read probe/local/never") as late:
+        run()
+    assert " is running" in full_message(late.value).partition("the allocations of probe-http-")[2]
