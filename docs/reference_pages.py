@@ -31,7 +31,10 @@ from nomad_testkit.ec2.api.refusals import Refusal
 from nomad_testkit.ec2.aws_services import REFUSED, SERVICES
 from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.examples.variables import RESERVED, TYPES
-from nomad_testkit.settings import table
+from nomad_testkit.plugin.options import FOR_USERS, SessionOption
+from nomad_testkit.settings import Setting, table
+from nomad_testkit.settings.ini_files import KEYS, WAIVERS
+from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
 FOLDER = Path(__file__).parent / "reference"
 TABLES = FOLDER / "tables"
@@ -173,16 +176,17 @@ def _fixtures() -> str:
 def _settings() -> str:
     rows = []
     for setting in table():
-        value = f" {setting.metavar}" if setting.metavar else ""
-        names = f"`{setting.option}{value}`<br>`{setting.key}`<br>`{setting.variable}`"
+        names = f"{_with_value(setting)}<br>`{setting.key}`<br>`{setting.variable}`"
         default = _default(setting.default, repeatable=setting.repeatable)
         rows.append([names, default, _cell(setting.help)])
+    templates = [[f"{_with_value(one)}<br>`{one.key}`", _cell(one.help)] for one in TEMPLATE_SETTINGS]
+    only_options = [[_with_value(one), _cell(one.help)] for one in FOR_USERS]
     others = [[f"`{name}`", _cell(what)] for name, what in other_variables().items()]
     return _page(
         "Settings",
         "Each setting is a pytest option, an ini key and an environment variable. An option overrides the "
         "environment variable, which overrides the ini key. `nomad-testkit config show` prints the effective values "
-        "and their sources.",
+        "and their sources. `pytest --help` lists only the common options.",
         "Write the values of a repeatable setting on separate lines of the ini file, or separated by `;` in the "
         "environment variable. Relative paths in the ini file are relative to its directory. The "
         "`nomad-testkit` commands that deploy take the same options without the prefix, such as `--clients`, and read "
@@ -191,17 +195,27 @@ def _settings() -> str:
         "`--target aws`.",
         "A duration is a number of seconds, or has units: `500ms`, `90s`, `10m`, `1h30m`, `2d`.",
         "`nomad_example` and `nomad_from_example` are older names of `nomad_infrastructure` and "
-        "`nomad_from_infrastructure`. They work too, as do their options and environment variables.",
+        "`nomad_from_infrastructure`, and `nomad_source_images` is another name of `nomad_sources`. They work too, "
+        "as do their options and environment variables.",
         "An empty value counts as none. But an empty option that says what is tested, such as `--nomad-ami`, is a "
         "usage error, and such an environment variable gets a warning. So does a key in a section or file that pytest "
         "does not read, and an ini value with a comment or quotes, which stay part of it.",
         _table(["option, ini key, environment variable", "default", "description"], rows),
-        "The [settings for templates](command-line.md#nomad-testkit-nightly), such as `nomad_template`, are ini keys "
-        "and options, without an environment variable. "
-        "[`nomad_audit_waivers`](../how-to/red-night.md#waive-a-finding) is only an ini key.",
+        "[`nomad_audit_waivers`](../how-to/red-night.md#waive-a-finding) is only an ini key: "
+        f"{_cell(KEYS[WAIVERS].help)}.",
+        "## Settings for templates",
+        "These have no environment variable.",
+        _table(["option, ini key", "description"], templates),
+        "## Other options of pytest",
+        "These have no ini key and no environment variable.",
+        _table(["option", "description"], only_options),
         "## Other environment variables",
         _table(["variable", "description"], others),
     )
+
+
+def _with_value(one: Setting | SessionOption) -> str:
+    return f"`{one.option} {one.metavar}`" if one.metavar else f"`{one.option}`"
 
 
 def _checks() -> str:

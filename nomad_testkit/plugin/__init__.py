@@ -5,17 +5,16 @@ Heavy modules are imported when a fixture is used: every pytest run on the machi
 
 from __future__ import annotations
 
-import argparse
 import os
 import sys
 from collections.abc import Generator, Sequence
 from contextlib import suppress
-from typing import Any, Literal
+from typing import Any
 
 import pytest
 
 from nomad_testkit.errors import PreflightError, SettingsError, TestkitError, UsageError, full_message
-from nomad_testkit.plugin import overrides, topologies
+from nomad_testkit.plugin import options, overrides, topologies
 from nomad_testkit.plugin.session import (
     ASKED_FOR,
     CLUSTER_FIXTURES,
@@ -27,9 +26,7 @@ from nomad_testkit.plugin.session import (
     load_settings,
     usable_settings,
 )
-from nomad_testkit.settings import Settings, empty_variables, every_spelling, mistyped_variables
-from nomad_testkit.settings.ini_files import INI_ONLY, KEYS
-from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
+from nomad_testkit.settings import Settings, empty_variables, mistyped_variables
 
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
@@ -77,26 +74,11 @@ _MARKERS = {
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    """Load the other parts of the plugin, and add an option and an ini key for every setting."""
+    """Load the other parts of the plugin, and add the options and ini keys."""
     for name in PARTS:
         pluginmanager.import_plugin(name)
-    group = parser.getgroup("nomad_testkit", "nomad_testkit: Nomad and Consul clusters")
-    for setting in every_spelling():
-        how: dict[str, Any] = {"metavar": setting.metavar, "action": "append" if setting.repeatable else "store"}
-        if setting.metavar is None:
-            how = {"action": "store_const", "const": "true"}
-        help = argparse.SUPPRESS if setting.is_old_spelling else setting.description
-        group.addoption(setting.option, dest=setting.key, default=None, help=help, **how)
-    for setting in TEMPLATE_SETTINGS:
-        action = "append" if setting.repeatable else "store"
-        help = f"{setting.help} (ini {setting.key})"
-        group.addoption(setting.option, dest=setting.key, metavar=setting.metavar, action=action, help=help)
-    for key, setting in KEYS.items():
-        kind: Literal["linelist", "string"] = "linelist" if setting.repeatable else "string"
-        help = setting.help if key in INI_ONLY else setting.description
-        if setting.is_old_spelling:
-            help = f"another name of {setting.spellings[0].key}"
-        parser.addini(key, help, type=kind)
+    options.add_options(parser)
+    options.add_ini_keys(parser)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -31,12 +31,6 @@ _ACCEPTANCES: pytest.StashKey[list[Accepted]] = pytest.StashKey()
 _baseline: pytest.StashKey[Record | None] = pytest.StashKey()
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option that writes a record."""
-    help = "file to which -m compare writes how the cluster behaves, for a later --nomad-baseline"
-    parser.getgroup("nomad_testkit").addoption("--nomad-new-baseline", metavar="FILE", help=help)
-
-
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Refuse unreadable acceptances or baselines, and an unwritable new one, before anything is deployed."""
     if not any(topologies.bundled_module(item.path) for item in session.items):

@@ -34,14 +34,6 @@ _MODULES = {
 """The bundled modules of the suites that do not have just the one of their name."""
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option by which `nightly` names its suites."""
-    help = "a suite that a whole night has, for `nomad-testkit nightly`; can be repeated"
-    parser.getgroup("nomad_testkit").addoption(
-        "--nomad-planned", action="append", default=[], metavar="MARK", help=help
-    )
-
-
 def pytest_sessionstart(session: pytest.Session) -> None:
     """Collect the project's tests too. As arguments, they would change which ini file pytest reads."""
     config = session.config

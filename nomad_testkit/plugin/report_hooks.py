@@ -41,18 +41,6 @@ _log: pytest.StashKey[EventLog] = pytest.StashKey()
 _page = pytest.StashKey[Path]()
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option by which `nightly` gets the report of its session."""
-    help = "file descriptor to which the session writes its result for `nomad-testkit nightly`"
-    parser.getgroup("nomad_testkit").addoption("--nomad-night", type=int, metavar="FD", help=help)
-    help = "file descriptor to which the session writes each test as it runs, for `nomad-testkit nightly`"
-    parser.getgroup("nomad_testkit").addoption("--nomad-live", type=int, metavar="FD", help=help)
-    help = (
-        "name of the line of nomad_more_examples whose settings and acceptances apply; `nomad-testkit nightly` sets it"
-    )
-    parser.getgroup("nomad_testkit").addoption("--nomad-row", default="", metavar="NAME", help=help)
-
-
 @pytest.hookimpl(trylast=True)
 def pytest_configure(config: pytest.Config) -> None:
     """Refuse an unwritable page before the run, and register the reporter outside of workers."""

@@ -22,14 +22,6 @@ _REVIEW = pytest.StashKey[dict[str, Any]]()
 _LEFT = pytest.StashKey[set[str]]()
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option by which a review describes itself."""
-    help = "file that describes the base and the change, for `nomad-testkit review`"
-    parser.getgroup("nomad_testkit").addoption("--nomad-review", metavar="FILE", help=help)
-    help = "let only options name what a rollout starts from, for `nomad-testkit review`"
-    parser.getgroup("nomad_testkit").addoption("--nomad-own-start", action="store_true", help=help)
-
-
 def pytest_configure(config: pytest.Config) -> None:
     """Read the review."""
     if file := config.option.nomad_review:

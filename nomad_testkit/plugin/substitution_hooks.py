@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,12 +14,6 @@ from nomad_testkit.substitutions import collected, record
 _OUTPUT = "nomad_testkit_substitutions"
 """The key in a worker's output."""
 _lines = pytest.StashKey[list[str]]()
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option by which `nightly` exchanges substitutions with its session."""
-    help = "directory with the substitutions of earlier steps, to which the session adds its own"
-    parser.getgroup("nomad_testkit").addoption("--nomad-substitutions", type=Path, metavar="FOLDER", help=help)
 
 
 def pytest_configure(config: pytest.Config) -> None:

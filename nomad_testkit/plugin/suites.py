@@ -27,14 +27,6 @@ _ASKED = pytest.StashKey[dict[str, int]]()
 """The suites that were asked for and have this test, each with its number of selected tests."""
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option by which `nightly` names the suites that it has chosen itself."""
-    help = "a bundled suite that may skip all its tests without failing the run; can be repeated"
-    parser.getgroup("nomad_testkit").addoption(
-        "--nomad-may-skip", action="append", default=[], metavar="MARK", help=help
-    )
-
-
 def pytest_configure(config: pytest.Config) -> None:
     """Watch the results where all of them arrive."""
     if not hasattr(config, "workerinput"):

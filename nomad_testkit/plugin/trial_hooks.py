@@ -15,12 +15,6 @@ _TRIAL = pytest.StashKey[dict[str, Any]]()
 ``mixes``, each with its id, layer and AMI below."""
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option by which the search describes a trial."""
-    help = "file that describes a trial of the search for a culprit, for `nomad-testkit nightly`"
-    parser.getgroup("nomad_testkit").addoption("--nomad-trial", type=Path, metavar="FILE", help=help)
-
-
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
     """Read the trial, and undo the project's options that would overwrite its results, start workers or wait."""

@@ -24,12 +24,6 @@ _starting = pytest.StashKey[dict[str, "FileLock | None"]]()
 _groups = pytest.StashKey[dict[int, str]]()
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option by which `nightly` runs its rollout beside the other suites."""
-    help = "a suite with a cluster of its own, which one worker runs while another runs all other tests"
-    parser.getgroup("nomad_testkit").addoption("--nomad-apart", metavar="MARK", help=help)
-
-
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
     """Use `--dist loadgroup`, which keeps the tests of a topology together, unless the user chose another."""

@@ -48,6 +48,8 @@ class Setting:
     """Whether the embedded EC2 starts with it; `CloudConfig` then needs a field of the same name."""
     whole: bool = False
     """Whether a `listed` setting takes its values from one source only, that of the highest precedence."""
+    common: bool = False
+    """Whether `pytest --help` lists its option; the reference has them all."""
     is_old_spelling: bool = False
     """Whether `key`, `option` and `variable` are those from before the setting was renamed."""
 
@@ -85,11 +87,8 @@ class Setting:
 
     @property
     def description(self) -> str:
-        """The help text, with the default and the other ways to set it."""
-        default, several = "none" if self.repeatable else format_value(self.default), ("", "")
-        if self.repeatable:
-            several = (f" separated by '{SEPARATOR}'", " one per line")
-        return f"{self.help} (default: {default}; environment {self.variable}{several[0]}, ini {self.key}{several[1]})"
+        """The help text, with the default if it has one."""
+        return f"{self.help} (default: {format_value(self.default)})" if self.default else self.help
 
     def texts(self, given: str | Sequence[str] | None) -> list[str]:
         """Split the given text into single values; empty ones are dropped."""
@@ -132,18 +131,24 @@ class Settings:
         read.matching("|".join(TARGETS), f"one of {', '.join(TARGETS)}"),
         "NAME",
         f"where to deploy: {' or '.join(TARGETS)}",
+        common=True,
     )
     region: str = setting_field(
-        "us-east-1", read.REGION, "REGION", "AWS region; the aws target defaults to boto3's configured region"
+        "us-east-1",
+        read.REGION,
+        "REGION",
+        "AWS region; the aws target defaults to boto3's configured region",
+        common=True,
     )
     example: str | None = setting_field(
         None,
         read.folder_or_name,
         "FOLDER",
         "what to deploy: a directory with *.tf files or an example.toml, or a bundled example's name",
+        common=True,
     )
     ami: str | None = setting_field(
-        None, read.AMI, "AMI", "AMI for all hosts; overrides the infrastructure's and the target's default"
+        None, read.AMI, "AMI", "AMI for all hosts; overrides the infrastructure's and the target's default", common=True
     )
     users: tuple[int, ...] | None = setting_field(
         None,
@@ -156,7 +161,7 @@ class Settings:
         None, read.ports, "PORT,...", "TCP and UDP ports on this machine that embedded hosts may connect to", ec2=True
     )
     egress: bool = setting_field(
-        False, read.switch, None, "give embedded hosts the same internet access as this machine", ec2=True
+        False, read.switch, None, "give embedded hosts the same internet access as this machine", ec2=True, common=True
     )
     cached_releases: bool = setting_field(
         False,
@@ -169,16 +174,20 @@ class Settings:
         False, read.switch, None, "do not limit embedded hosts to the memory and CPUs of their instance types", ec2=True
     )
     servers: int | None = setting_field(
-        None, read.number_from(1), "N", "number of Nomad servers; overrides the infrastructure"
+        None, read.number_from(1), "N", "number of Nomad servers; overrides the infrastructure", common=True
     )
     clients: int | None = setting_field(
-        None, read.number_from(0), "N", "number of Nomad clients; overrides the infrastructure"
+        None, read.number_from(0), "N", "number of Nomad clients; overrides the infrastructure", common=True
     )
     var: Mapping[str, str] = setting_field(
-        {}, read.VARIABLE, "KEY=VALUE", "set a variable of the infrastructure; repeatable", repeatable=True
+        {}, read.VARIABLE, "KEY=VALUE", "set a variable of the infrastructure; repeatable", repeatable=True, common=True
     )
     timeout: float = setting_field(
-        300.0, read.seconds, "DURATION", "timeout for a cluster to become ready; with Terraform, the default is 15m"
+        300.0,
+        read.seconds,
+        "DURATION",
+        "timeout for a cluster to become ready; with Terraform, the default is 15m",
+        common=True,
     )
     election_timeout: float = setting_field(
         30.0, read.seconds, "DURATION", "timeout for a leader election in fault tests"
@@ -191,35 +200,41 @@ class Settings:
         read.number_from(0, digits=18),
         "N",
         "seed for the fault sequence; without it, a random seed is chosen and printed",
+        common=True,
     )
     fault_time: float = setting_field(30.0, read.seconds, "DURATION", "duration of the fault sequence")
     keep: bool = setting_field(
-        False, read.switch, None, "leave clusters running, and print how to access and destroy them"
+        False, read.switch, None, "leave clusters running, and print how to access and destroy them", common=True
     )
     pause: bool = setting_field(
-        False, read.switch, None, "pause when a test fails, and print how to access its cluster"
+        False, read.switch, None, "pause when a test fails, and print how to access its cluster", common=True
     )
     attach: str | None = setting_field(
-        None, str.strip, "NAME", "test a cluster from `nomad-testkit up` or `connect`, by name or id; it stays up"
+        None,
+        str.strip,
+        "NAME",
+        "test a cluster from `nomad-testkit up` or `connect`, by name or id; it stays up",
+        common=True,
     )
     artifacts: Path = setting_field(
         Path("nomad-artifacts"),
         read.folder,
         "FOLDER",
         "directory for failure evidence and recorded histories, created on demand",
+        common=True,
     )
-    report: Path | None = setting_field(None, read.page, "FILE.html", "write an HTML report of the run")
+    report: Path | None = setting_field(None, read.page, "FILE.html", "write an HTML report of the run", common=True)
     consul_version: str = setting_field(
-        "1.16.3", read.VERSION, "VERSION", "Consul version of the default image, or latest"
+        "1.16.3", read.VERSION, "VERSION", "Consul version of the default image, or latest", common=True
     )
     nomad_version: str = setting_field(
-        "1.11.3", read.VERSION, "VERSION", "Nomad version of the default image, or latest"
+        "1.11.3", read.VERSION, "VERSION", "Nomad version of the default image, or latest", common=True
     )
     consul_binary: Path | None = setting_field(
-        None, read.program, "FILE", "Consul binary to use instead of downloading or building one"
+        None, read.program, "FILE", "Consul binary to use instead of downloading or building one", common=True
     )
     nomad_binary: Path | None = setting_field(
-        None, read.program, "FILE", "Nomad binary to use instead of downloading or building one"
+        None, read.program, "FILE", "Nomad binary to use instead of downloading or building one", common=True
     )
     terraform: Path | None = setting_field(
         None, read.terraform_program, "FILE", "Terraform or OpenTofu binary to use instead of the one in PATH"
@@ -286,7 +301,12 @@ class Settings:
         None, read.groups, "GROUP,...", "groups in a Terraform configuration whose hosts are not part of the cluster"
     )
     var_file: tuple[Path, ...] = setting_field(
-        (), read.file, "FILE", "tfvars file for a Terraform configuration; repeatable, later files win", repeatable=True
+        (),
+        read.file,
+        "FILE",
+        "tfvars file for a Terraform configuration; repeatable, later files win",
+        repeatable=True,
+        common=True,
     )
     provider_version: Mapping[str, str] = setting_field(
         {},
@@ -302,7 +322,7 @@ class Settings:
         "what Terraform and Packer may do outside the run, by the names in their refusal, such as vault,local-exec",
     )
     audit_strict: bool = setting_field(False, read.switch, None, "treat audit warnings as errors")
-    from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that rollout tests start from")
+    from_ami: str | None = setting_field(None, read.AMI, "AMI", "AMI that rollout tests start from", common=True)
     _: KW_ONLY  # fields that are newer than 0.4 come below
     jobs: tuple[Path, ...] = setting_field(
         (),
@@ -311,9 +331,15 @@ class Settings:
         "job file, directory or glob with the jobs that the cluster, reboot and rollout suites run; repeatable",
         repeatable=True,
         whole=True,
+        common=True,
     )
     job_var_file: tuple[Path, ...] = setting_field(
-        (), read.file, "FILE", "variables file for these jobs; repeatable, later files win", repeatable=True
+        (),
+        read.file,
+        "FILE",
+        "variables file for these jobs; repeatable, later files win",
+        repeatable=True,
+        common=True,
     )
     job_settle_time: float = setting_field(
         30.0, read.seconds, "DURATION", "how long a service has to stay healthy without a restart"

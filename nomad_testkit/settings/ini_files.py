@@ -33,7 +33,9 @@ _WAIVER = "RULE [on HOST,GROUP,...] [until YYYY-MM-DD]: REASON"
 INI_ONLY = {
     setting.key: setting
     for setting in (
-        Setting("template", None, str, "PATH", "Packer template of the project's AMI: a file or directory"),
+        Setting(
+            "template", None, str, "PATH", "Packer template of the project's AMI: a file or directory", common=True
+        ),
         Setting("template_only", None, str, "GLOB", "glob that selects the build, if the template has several"),
         Setting("template_var_file", None, str, "FILE", "variable file for the template; repeatable", repeatable=True),
         Setting(

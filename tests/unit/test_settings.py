@@ -114,16 +114,10 @@ def test_an_option_of_the_command_line_is_a_number_too(wrong: str) -> None:
     assert (refused.exit_code, "Invalid value for" in refused.output) == (2, True), refused.output
 
 
-def test_help_names_the_default_and_the_other_ways() -> None:
+def test_help_names_the_default_if_there_is_one() -> None:
     rows = {setting.name: setting for setting in table()}
-    assert rows["consul_version"].description.endswith(
-        "(default: 1.16.3; environment NOMAD_TESTKIT_CONSUL_VERSION, ini nomad_consul_version)"
-    )
-    assert "(default: off;" in rows["keep"].description
-    assert "(default: none;" in rows["ami"].description
-    assert rows["var"].description.endswith(
-        "(default: none; environment NOMAD_TESTKIT_VAR separated by ';', ini nomad_var one per line)"
-    )
+    assert rows["consul_version"].description.endswith("or latest (default: 1.16.3)")
+    assert [name for name in ("keep", "ami", "var", "jobs") if rows[name].description != rows[name].help] == []
 
 
 def test_each_variable_has_the_source_that_is_first_to_give_it() -> None:
