@@ -14,6 +14,8 @@ from functools import cache
 from itertools import chain, pairwise
 from typing import Any
 
+from reference_plumbing import plumbing
+
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 LINE_LENGTH = 100
 _PROPERTIES = {"property", "cached_property"}
@@ -84,6 +86,15 @@ def _class(kind: type, with_constructor: bool) -> list[str]:
     elif with_constructor:
         parts.append(_constructor(kind, node))
     parts.append(markdown(ast.get_docstring(node) or ""))
+    attributes, methods = members(kind, with_constructor=with_constructor)
+    for name in plumbing(kind):
+        attributes.pop(name, None)
+        methods.pop(name, None)
+    return [*parts, "\n".join(attributes.values()), *chain.from_iterable(methods.values())]
+
+
+def members(kind: type, *, with_constructor: bool) -> tuple[dict[str, str], dict[str, list[str]]]:
+    """Return the line of each attribute and the paragraphs of each method, by name; plumbing is included."""
     classes = _with_bases(kind) if not with_constructor else [kind]
     attributes: dict[str, str] = {}
     methods: dict[str, list[str]] = {}
@@ -96,7 +107,7 @@ def _class(kind: type, with_constructor: bool) -> list[str]:
             if not _is_property(member) and (text := ast.get_docstring(member)):
                 signature = _signature(member.name, member, one.__module__)
                 methods.setdefault(member.name, [f"### {kind.__name__}.{member.name}", signature, markdown(text)])
-    return [*parts, "\n".join(attributes.values()), *chain.from_iterable(methods.values())]
+    return attributes, methods
 
 
 def _with_bases(kind: type) -> list[type]:

@@ -373,8 +373,8 @@ def _index(made: Mapping[str, str]) -> str:
     return _page(
         "Reference",
         "## Generated from the code",
-        "These pages show the whole public API, which `nomad_testkit/public_api.toml` lists. Any other name may "
-        "change in any release.",
+        "These pages show the public API, which `nomad_testkit/public_api.toml` lists. Any other name may change in "
+        "any release. They omit the members of public classes that only nomad_testkit itself uses; those keep working.",
         links(made),
         "## Tables of rules, refusals and precedence",
         links(tables),

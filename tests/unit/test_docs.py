@@ -15,6 +15,8 @@ import click
 import pytest
 import reference_pages
 from documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, links, pages, tokens
+from reference_api import members
+from reference_plumbing import listed_plumbing
 from suites import SUITES
 
 import nomad_testkit
@@ -31,6 +33,8 @@ EVERY_PAGE = [*pages(), *sorted(reference_pages.FOLDER.glob("*.md")), *sorted({*
 ALL = [block for page in pages() for block in blocks(page)]
 VALUES = {"$ami": "ami-0123456789abcdef0"}
 """What a variable of a page's shell holds."""
+MEMBER = re.compile(r"^(?:- `|### \w+\.)(\w+)", re.MULTILINE)
+"""An attribute or a method in the reference."""
 
 
 def of(language: str) -> list[Block]:
@@ -239,6 +243,33 @@ def test_every_command_option_and_public_name_is_in_the_reference() -> None:
         assert [option for option in options if f"`{option}" not in section] == [], name
     headings = set(re.findall(r"^## (\w+)$", "".join(made.values()), re.MULTILINE))
     assert {name for names in reference_pages.PUBLIC.values() for name in names} - headings == set()
+
+
+def test_the_reference_omits_plumbing() -> None:
+    text = "".join(reference_pages.pages().values())
+    for kind, names in listed_plumbing().items():
+        attributes, methods = members(kind, with_constructor=False)
+        assert names - {*attributes, *methods} == set(), f"{kind.__name__} has no such members"
+        sections = re.findall(rf"^## {kind.__name__}\n(.*?)(?=^## |\Z)", text, re.MULTILINE | re.DOTALL)
+        assert sections, kind
+        assert names & set(MEMBER.findall("".join(sections))) == set(), kind
+    assert re.findall(r"^### (\w+)\.(?:observe|judge)", text, re.MULTILINE) == ["Check", "Check"]
+
+
+def test_no_page_or_example_uses_plumbing() -> None:
+    """Only names are compared, so one that another class shows, or that a dictionary has, is not found."""
+    shown = {*MEMBER.findall("".join(reference_pages.pages().values())), *dir(dict)}
+    omitted = set().union(*listed_plumbing().values()) - shown
+    assert "fresh_evidence" in omitted
+    spans = [
+        child.content
+        for page in pages()
+        for token in tokens(page)
+        for child in token.children or ()
+        if child.type == "code_inline" and not child.content.endswith(".com")  # a host name has dots too
+    ]
+    programs = [*(block.text for block in of("python")), *map(Path.read_text, ROOT.glob("examples/**/*.py"))]
+    assert set(re.findall(r"\.(\w+)", "\n".join([*spans, *programs]))) & omitted == set()
 
 
 def test_the_reference_of_a_review_has_only_what_differs_from_a_night() -> None:
