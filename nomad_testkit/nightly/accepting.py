@@ -10,7 +10,7 @@ from typing import Any
 
 from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.results.acceptances import Accepted
-from nomad_testkit.results.result import FAILED, Result
+from nomad_testkit.results.result import FAILED, Result, merged
 
 
 def chosen_failures(verdict: Path, ids: Sequence[str], reason: str, until: date | None) -> list[Accepted]:
@@ -27,7 +27,12 @@ def chosen_failures(verdict: Path, ids: Sequence[str], reason: str, until: date 
     for _, one in chosen:
         if one.is_fatal:
             raise UsageError(f"{one.id} cannot be accepted, since it keeps the night from judging: {one.cause}")
-    return [Accepted(one.id, one.values, reason, until, one.subject, example) for example, one in chosen]
+    # An id is in the file once for each of its causes.
+    return [
+        Accepted(one.id, one.values, reason, until, one.subject, example)
+        for example in dict.fromkeys(example for example, _ in chosen)
+        for one in merged(one for name, one in chosen if name == example)
+    ]
 
 
 def _read_failures(file: Path) -> list[tuple[str, Result]]:

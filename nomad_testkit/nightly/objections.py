@@ -20,11 +20,14 @@ def objections(example: Night, report: RunReport) -> list[Objection]:
     changes = news.changes(example.verdict) if example.verdict else []
     proven = example.investigation.proven if example.investigation else ()
     found = []
-    for cause in grouped(report):
+    every = list(grouped(report))
+    for cause in every:
         ids = {one.id for one in cause.results}
+        is_shared = any(one.id in ids for other in every if other is not cause for one in other.results)
         culprits = [one for one in proven if ids.intersection(one.failures)]
         new = dict.fromkeys(one.key for one in successors(cause.results, changes))
-        found.append(Objection(_with_test(cause), topic_of(cause), _remedy(cause), culprits, list(new)))
+        objection = Objection(_with_test(cause), topic_of(cause), _remedy(cause), culprits, list(new))
+        found.append(replace(objection, shares_an_id=is_shared))
     return found
 
 

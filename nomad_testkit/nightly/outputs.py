@@ -137,9 +137,8 @@ def _tell_github(night: Night, progress: Progress) -> None:
 def _annotation(failure: Objection) -> str:
     file, line = next(((one.file, one.line) for one in failure.culprits if one.file), ("", 0))
     lines = [failure.cause.sentence, *(f"culprit: {one.title}" for one in failure.culprits)]
-    lines += [
-        f"{name}: {text}" for name, text in (("remedy", failure.remedy), ("to accept it", failure.accept)) if text
-    ]
+    advice = {"remedy": failure.remedy, f"to accept {failure.what_is_accepted}": failure.accept}
+    lines += [f"{name}: {text}" for name, text in advice.items() if text]
     text = "\n".join(lines)
     return github.annotation(github.Failure(f"{failure.label}: {failure.topic}", file, line, text))
 

@@ -19,6 +19,7 @@ from nomad_testkit.report.closing import Remark
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import counted
 from nomad_testkit.results.accepted_file import NAME
+from nomad_testkit.results.reasons import by_cause
 from nomad_testkit.results.result import CHECK, FINDING, WARNED
 from nomad_testkit.substitutions import stand_in_warnings
 
@@ -28,13 +29,14 @@ _LONGEST_TOPIC = 30
 
 def accepted(example: Night, report: RunReport) -> Iterator[Remark]:
     """Yield each accepted cause once, with the reasons."""
-    pairs = example.verdict.accepted if example.verdict else ()
+    pairs = example.verdict.covered if example.verdict else ()
     if example.review:  # these have their own lines
         added = example.review.added_acceptances
         pairs = [pair for pair in pairs if any(one.reason != INHERITED and one not in added for one in pair[1])]
-    reasons = {result.id: [one.reason for one in acceptances] for result, acceptances in pairs}
-    for cause in grouped(replace(report, clusters=(), failures=tuple(result for result, _ in pairs))):
-        why = "; ".join(dict.fromkeys(reason for one in cause.results for reason in reasons[one.id]))
+    for cause in grouped(replace(report, clusters=(), failures=tuple(by_cause(result for result, _ in pairs)))):
+        values = {(one.id, value) for one in cause.results for value in one.values}
+        own = [some for result, some in pairs if all((result.id, value) in values for value in result.values)]
+        why = "; ".join(dict.fromkeys(one.reason for some in own for one in some))
         label = "accepted loss" if all(one.is_loss for one in cause.results) else "accepted failure"
         yield Remark(label, f"{cause.sentence} ({why})", topic_of(cause))
 

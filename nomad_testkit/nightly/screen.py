@@ -16,6 +16,7 @@ from nomad_testkit.report.closing import of_example
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
+from nomad_testkit.results.reasons import Reason, reason_of
 from nomad_testkit.results.result import Result
 from nomad_testkit.results.verdict import judge
 
@@ -41,7 +42,7 @@ class Screen:
         self._terminal, self._verbose = terminal, verbose
         self._began = time.monotonic()
         self._log: Path | None = None
-        self._failed: set[tuple[str, str]] = set()
+        self._failed: set[tuple[str, str, Reason]] = set()
 
     def begin_log(self, file: Path) -> None:
         """Write all further lines to a file too. If that fails, the terminal gets all."""
@@ -63,8 +64,9 @@ class Screen:
 
     def failures(self, example: str, failures: Sequence[Result]) -> None:
         """Show those of an example's failures that were not shown yet."""
-        causes = list(dict.fromkeys(one.cause for one in failures if (example, one.id) not in self._failed))
-        self._failed.update((example, one.id) for one in failures)
+        new = [one for one in failures if (example, one.id, reason_of(one)) not in self._failed]
+        self._failed.update((example, one.id, reason_of(one)) for one in new)
+        causes = list(dict.fromkeys(one.cause for one in new))
         if len(causes) > _MOST_AT_ONCE:
             causes[_MOST_AT_ONCE:] = [f"{len(causes) - _MOST_AT_ONCE} more, which the verdict has"]
         for cause in causes:
@@ -116,7 +118,7 @@ class LiveTests:
             self.screen.step(*_SUITES[test.bundled_module])
         if test.reporter not in ("", test.nodeid):  # it only lacks another test's cluster
             return
-        failures = judge((), results_of([test]), (), self.acceptances, utc_today()).failures
+        failures = judge((), results_of([test]), (), self.acceptances, utc_today()).causes
         if test.bundled_module == "test_rollout" and (test.finished or failures):
             self.awaits_plan = False
         if self.awaits_plan:

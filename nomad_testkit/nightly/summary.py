@@ -74,7 +74,7 @@ def _with_verdict(report: RunReport, verdict: Verdict, command: str) -> RunRepor
         tests = tuple(replace(test, outcome="xfailed") if test.bad else test for test in report.tests)
         return replace(report, failures=(), tests=tests)
     nodeid, own = f"{OF_A_STEP}verdict", _without_a_failed_test(verdict, report)
-    failures = tuple(replace(one, tests=(nodeid,)) if one in own else one for one in verdict.failures)
+    failures = tuple(replace(one, tests=(nodeid,)) if one in own else one for one in verdict.causes)
     if not own:
         return replace(report, failures=failures)
     message = "\n".join(line for one in own for line in (one.cause, accept_command([one])) if line)
@@ -85,7 +85,7 @@ def _with_verdict(report: RunReport, verdict: Verdict, command: str) -> RunRepor
 
 def _without_a_failed_test(verdict: Verdict, report: RunReport) -> list[Result]:
     failed = {test.nodeid for test in report.tests if test.bad}
-    return [one for one in verdict.failures if failed.isdisjoint(one.tests)]
+    return [one for one in verdict.causes if failed.isdisjoint(one.tests)]
 
 
 def as_test(step: Step, night: Night) -> TestRecord:

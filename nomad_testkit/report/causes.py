@@ -13,7 +13,8 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.report.words import evidence_line, short
-from nomad_testkit.results.result import FAILED, STEP, TEST, Result, merged
+from nomad_testkit.results.reasons import Reason, by_cause, jobs_in, shared_reason
+from nomad_testkit.results.result import FAILED, STEP, TEST, Result
 from nomad_testkit.results.values import value_of
 
 _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
@@ -54,7 +55,7 @@ class Failure:
 def causes(report: RunReport) -> tuple[Failure, ...]:
     """Return the causes of a run's failures: first failed deployments, then tests, then problems outside of tests."""
     by_key: dict[str, Failure] = {}
-    keys: dict[str, str] = {}
+    keys: dict[str | Reason, str] = {}
     tests = {test.nodeid: test for test in report.tests}
     outcomes = {test.nodeid: test.bad for test in report.tests}
     for cluster in report.clusters:
@@ -64,18 +65,54 @@ def causes(report: RunReport) -> tuple[Failure, ...]:
             alike = stable(sentence)  # a night deploys its example twice
             by_key.setdefault(alike, Failure(sentence, _more(cluster.error, sentence), cluster))
             keys[cluster.failed_in] = alike
+    deployments = {test.nodeid: keys.get(test.nodeid) or keys.get(test.reporter, "") for test in report.tests}
     for result in failed_results(report):
         met = [tests[nodeid] for nodeid in result.tests if nodeid in tests]
-        deployments = [keys[name] for test in met for name in (test.nodeid, test.reporter) if name in keys]
-        key = deployments[0] if deployments else _MEASURED.sub("", f"{result.cause}\n{result.details}")
+        text = _MEASURED.sub("", f"{result.cause}\n{result.details}")
+        reason = shared_reason(result) or text
+        key = next((deployments[test.nodeid] for test in met if deployments[test.nodeid]), "")
+        if not key:
+            key = keys[text] = keys[reason] = keys.get(text) or keys.get(reason, text)
         key = keys[result.id] = keys.get(result.predicted_by, key)
-        cause = by_key.get(key) or Failure(result.cause, result.details)
-        if result.kind == STEP and cause.cluster and not cause.results:  # it says what the deployment was for
-            cause = replace(cause, sentence=result.cause)
-        bad = [test for test in met if test.bad and test not in cause.tests]
-        details = "" if any(map(_has_verdict, bad)) else cause.details
-        by_key[key] = replace(cause, details=details, tests=(*cause.tests, *bad), results=(*cause.results, result))
-    return tuple(map(_completed, by_key.values()))
+        # Two deployments that fail in different ways may still have a defect in common.
+        own: dict[str, list[TestRecord]] = {key: []}
+        for test in met:
+            own.setdefault(deployments[test.nodeid] or key, []).append(test)
+        for key, some in own.items():
+            by_key[key] = _with_result(by_key.get(key) or Failure(result.cause, result.details), result, some)
+    return tuple(_joined([_completed(one) for one in by_key.values()]))
+
+
+def _with_result(cause: Failure, result: Result, tests: Sequence[TestRecord]) -> Failure:
+    if result.kind == STEP and cause.cluster and not cause.results:  # it says what the deployment was for
+        cause = replace(cause, sentence=result.cause)
+    bad = [test for test in tests if test.bad and test not in cause.tests]
+    details = "" if any(map(_has_verdict, bad)) else cause.details
+    return replace(cause, details=details, tests=(*cause.tests, *bad), results=(*cause.results, result))
+
+
+def _joined(failures: Sequence[Failure]) -> list[Failure]:
+    """Join the checks that have only ever failed together, as they do for a dead host."""
+    found: list[Failure] = []
+    for failure in failures:
+        if not (found and _fail_together(found[-1], failure)):
+            found.append(failure)
+            continue
+        first = found[-1]
+        parts = (*(first.parts or [first.sentence]), failure.sentence)
+        details = "\n".join(filter(None, [first.details, failure.details]))
+        results = (*first.results, *failure.results)
+        found[-1] = replace(first, sentence="; ".join(parts), parts=parts, details=details, results=results)
+    return found
+
+
+def _fail_together(first: Failure, second: Failure) -> bool:
+    results = (*first.results, *second.results)
+    if first.cluster or second.cluster or not all(one.is_one_of_several for one in results):
+        return False
+    is_same_check = not {one.id for one in first.results}.isdisjoint(one.id for one in second.results)
+    jobs = {jobs_in(one) for one in results} - {frozenset()}
+    return not is_same_check and len(jobs) <= 1 and len({one.tests for one in results}) == 1
 
 
 def _completed(failure: Failure) -> Failure:
@@ -107,11 +144,11 @@ def whole_parts(sentence: str, details: str) -> list[str]:
 
 
 def failed_results(report: RunReport) -> Sequence[Result]:
-    """Return the failures of a night's verdict, or else those of the session."""
+    """Return the failures of a night's verdict, or else those of the session; an id may have several causes."""
     if report.failures is not None:
         return report.failures
     results = results_of([test for test in report.tests if test.bad])
-    return [*merged(one for one in results if one.outcome == FAILED and one.kind != TEST), *of_problems(report)]
+    return [*by_cause(one for one in results if one.outcome == FAILED and one.kind != TEST), *of_problems(report)]
 
 
 def of_problems(report: RunReport) -> list[Result]:

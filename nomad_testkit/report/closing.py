@@ -46,6 +46,8 @@ class Objection:
     """The name of a further example."""
     is_the_reason: bool = False
     """Whether it is the error that has ended the night, which the verdict states."""
+    shares_an_id: bool = False
+    """Whether the command that accepts it accepts another cause too."""
 
     @property
     def is_loss(self) -> bool:
@@ -61,6 +63,11 @@ class Objection:
     def accept(self) -> str:
         """The command that accepts it; empty if none does."""
         return accept_command(self.cause.results)
+
+    @property
+    def what_is_accepted(self) -> str:
+        """What that command accepts, in words."""
+        return "it and the other failures with its id" if self.shares_an_id else "it"
 
 
 @dataclass(frozen=True)

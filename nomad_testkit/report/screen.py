@@ -70,7 +70,7 @@ def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator
         if one.remedy:
             yield shortened(f"   remedy: {one.remedy}")
         if one.accept and not ids:
-            yield f"   to accept it: {one.accept}"
+            yield f"   to accept {one.what_is_accepted}: {one.accept}"
 
 
 def _few_ids(failure: Objection) -> str:

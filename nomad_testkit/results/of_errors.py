@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from nomad_testkit.errors import Cause, TestkitError, causes_of, full_message, headline, wrapped_errors
 from nomad_testkit.results.result import CHECK, DEFECT, ERROR, FAILED, FINDING, Result, id_of
+from nomad_testkit.results.several_checks import with_own_causes
 from nomad_testkit.results.values import value_of
 
 E = TypeVar("E", bound=BaseException)
@@ -43,7 +44,13 @@ def from_cause(cause: Cause, seen: str) -> Result:
     if cause.kind in _OF_CHECKS:
         kind, subject = CHECK, value_of(cause.subject)
     finding = id_of(FINDING, _RULES[cause.kind]) if cause.kind in _RULES else ""
-    return Result(kind, subject, FAILED, remedy=cause.remedy, values=values, hosts=hosts, predicted_by=finding)
+    result = Result(kind, subject, FAILED, remedy=cause.remedy, values=values, hosts=hosts, predicted_by=finding)
+    return replace(result, seen=value_of(line))
+
+
+def is_unspecific(result: Result) -> bool:
+    """Return whether a defect's subject says where something failed, and not how."""
+    return result.kind == DEFECT and result.subject.partition(": ")[0] in _UNSPECIFIC
 
 
 def failures_of(error: BaseException, place: str) -> list[Result]:
@@ -58,6 +65,8 @@ def failures_of(error: BaseException, place: str) -> list[Result]:
         value = value_of(f"{type(error).__name__}: {text}", with_numbers=True)
         results = [Result(ERROR, place, FAILED, values=(value,))]
     details = message.removeprefix(cause).strip()
+    if own := with_own_causes(results, cause, details):
+        return own
     return [one if one.cause else replace(one, cause=cause, details=details) for one in results]
 
 

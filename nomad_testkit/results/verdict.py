@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import date
 
 from nomad_testkit.results.acceptances import Accepted, accepting
+from nomad_testkit.results.reasons import by_cause
 from nomad_testkit.results.result import (
     CHECK,
     FAILED,
@@ -47,6 +48,10 @@ class Verdict:
     expired: Sequence[Accepted]
     remembered: Sequence[Result]
     """What a later night has to judge again, if this one becomes the last good one."""
+    causes: Sequence[Result] = ()
+    """`failures` as the outputs show them: an id is there once for each of its causes."""
+    covered: Sequence[tuple[Result, Sequence[Accepted]]] = ()
+    """`accepted` before it is merged."""
 
     @property
     def passed(self) -> bool:
@@ -81,20 +86,24 @@ def judge(
     objections = _without_consequences(objections)
 
     # Before they are merged: a job may fail in one test, and not be judged in another.
-    failures = merged(_as_failure(one) for one in objections if not accepting(one, acceptances, today))
-    covered = merged(_as_failure(one) for one in objections if accepting(one, acceptances, today))
+    judged = [(_as_failure(one), accepting(one, acceptances, today)) for one in objections]
+    failures = [one for one, covering in judged if not covering]
+    covered = [(one, covering) for one, covering in judged if covering]
+    accepted = merged(one for one, _ in covered)
     excused = [one for one in unjudged if one.excuse]
     expired = [one for one in acceptances if one.is_expired(today)]
     unused = [one for one in acceptances if one.id and one not in expired and not _is_used(one, objections, today)]
     return Verdict(
         results=list(results.values()),
-        failures=failures,
-        accepted=[(one, _used_for(one.id, objections, acceptances, today)) for one in covered],
+        failures=merged(failures),
+        accepted=[(one, _used_for(one.id, objections, acceptances, today)) for one in accepted],
         missing=missing,
         excused=excused,
         spent=unused if has_seen_all else [],
         expired=expired,
         remembered=[*remembered(tonight), *(before[one.id] for one in excused)],
+        causes=by_cause(failures),
+        covered=covered,
     )
 
 

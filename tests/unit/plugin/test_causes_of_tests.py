@@ -9,9 +9,9 @@ import pytest
 from fake_clusters import FAKES, deployments_alone
 
 from nomad_testkit.errors import Cause
-from nomad_testkit.report.causes import excerpt
+from nomad_testkit.report.causes import excerpt, last_lines
 from nomad_testkit.report.collector import Collector, PhaseFacts
-from nomad_testkit.report.model import TestRecord
+from nomad_testkit.report.model import RunReport, TestRecord
 
 TESTS = """
 import pytest
@@ -115,3 +115,34 @@ def test_the_reporter_gets_the_cause_from_the_worker_that_deployed() -> None:
     collector.add_phase(PhaseFacts("a", "setup", "failed", causes=[{"kind": "vague"}], reporter="a", repeated=True))
     collector.add_phase(PhaseFacts("b", "setup", "skipped", causes=[{"kind": "exact"}], reporter="a"))
     assert [test.causes for test in collector.report(outcome="failed").tests] == [(Cause("exact"),)] * 2
+
+
+TWO_JOBS = """
+from nomad_testkit.checks import NodesReady
+from nomad_testkit.wait import Broken
+
+class Works(NodesReady):
+    def observe(self, cluster):
+        return None
+
+    def judge(self, observed):
+        return Broken({1: "it timed out", 2: "its port is invalid"}[self.count])
+
+def test_both(nomad_cluster):
+    nomad_cluster.require(Works(1), Works(2), within=0)
+
+def test_second(nomad_cluster):
+    nomad_cluster.require(Works(2), within=0)
+"""
+
+
+def test_the_controller_tells_two_causes_of_one_check_apart(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    report = RunReport("failed", 0, 1, tuple(records(pytester, monkeypatch, TWO_JOBS, "-n", "1")))
+    assert [line.partition(", after")[0] for line in last_lines(report)] == [
+        "1. Works(1): it timed out",
+        "   in test_both",
+        "2. Works(2): its port is invalid",
+        "   in test_both and 1 more",
+    ]
