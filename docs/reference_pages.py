@@ -61,7 +61,8 @@ TOPICS = {
 }
 """The page of each public module that is not on objects.md."""
 GIVEN = {
-    *(f"nomad_testkit.{name}" for name in ("Example", "Cluster", "Host", "Agent", "Job", "Settings", "targets.Target")),
+    *(f"nomad_testkit.{name}" for name in ("Example", "Cluster", "Host", "Agent", "Settings", "targets.Target")),
+    *(f"nomad_testkit.{name}" for name in ("Job", "Allocation", "Deployment")),
     *(f"nomad_testkit.cluster.clients.{name}" for name in ("ConsulClient", "NomadClient")),
     *(f"nomad_testkit.audit.{name}" for name in ("HostFacts", "AgentFacts", "ClusterFacts", "Report", "Finding")),
     "nomad_testkit.faults.Fault",

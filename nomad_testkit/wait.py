@@ -200,7 +200,8 @@ def wait_until(
             raise late
         if elapsed - reminded >= REMINDER_SECONDS:
             reminded = elapsed
-            logger.info("waiting for %s%s, at most %.0f s more: %s", what, place, deadline.remaining(), last)
+            limit = f", at most {deadline.remaining():.0f} s more" if deadline.at != math.inf else ""
+            logger.info("waiting for %s%s%s: %s", what, place, limit, last)
         sleep(min(interval, deadline.remaining()))
         interval = max(interval, min(interval * 1.5, longest))
 

@@ -8,24 +8,27 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-from nomad_testkit.errors import AgentApiError, BrokenError, Cause, CheckFailed, WaitTimeout, stable
+from nomad_testkit.errors import AgentApiError, Cause, CheckFailed, WaitTimeout, stable
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.intended_exits import is_intended
-from nomad_testkit.jobs.task_events import out_of_memory
+from nomad_testkit.jobs.task_events import last_event, out_of_memory
 from nomad_testkit.jobs.task_output import read_output
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 Json = Mapping[str, Any]
+_Key = tuple[str, str]
+"""The id of an allocation, and the name of a task."""
 
 MIN_HEALTHY_TIME = 10.0
 """Nomad's default, in seconds. A check watches no longer, since a test may want to act during a long deployment."""
 _REMEDY = "If the test expects crashes, submit the job with may_crash=True."
-_PATIENCE = 60.0
-"""Seconds for which Nomad may fail to respond, as during an election."""
+PATIENCE = 60.0
+"""Seconds for which Nomad may fail to respond, as during an election, or a task to start."""
 _SECOND = 1e9
 _ENDS = ("Terminated", "Killing", "Restart Signaled", "Sibling Task Failed")
 _SIGNALS_OF_OPERATORS = (1, 2, 9, 15)
@@ -76,18 +79,38 @@ class _Task:
 
     allocation: Json
     spec: Json
+    state: Json
     runs: list[_Run]
     min_healthy_time: float
     is_finite: bool
     """Whether it belongs to a batch job."""
 
     @property
-    def key(self) -> tuple[str, str]:
+    def key(self) -> _Key:
         return self.allocation["ID"], self.spec["Name"]
 
     @property
     def is_wanted(self) -> bool:
         return self.allocation["DesiredStatus"] == "run" and self.allocation["ClientStatus"] in ("pending", "running")
+
+    @property
+    def is_running(self) -> bool:
+        return bool(self.runs) and not self.runs[-1].end
+
+    @property
+    def is_due(self) -> bool:
+        """Whether it has not started yet, or waits for a restart after a crash."""
+        is_pending = self.state.get("State", "pending") == "pending"
+        return is_pending and (not self.runs or self.has_crashed(self.runs[-1]))
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether Nomad has given it up."""
+        return bool(self.state.get("Failed")) or self.allocation["ClientStatus"] == "failed"
+
+    def describe_end(self, run: _Run) -> str:
+        end = run.end or {}
+        return " ".join(str(end.get("DisplayMessage") or end["Type"]).split()) + out_of_memory(end, self.spec)
 
     def has_crashed(self, run: _Run) -> bool:
         """Return whether a run has ended within `min_healthy_time`, although nobody asked it to."""
@@ -99,10 +122,13 @@ class _Task:
         return is_unhealthy or bool(run.end.get("FailsTask")) or run.end["Type"] == "Sibling Task Failed"
 
 
+def _is_finite(spec: Json) -> bool:
+    return spec["Type"] in ("batch", "sysbatch")
+
+
 def _tasks(spec: Json, allocations: Iterable[Json]) -> Iterator[_Task]:
     """List the tasks of a job's current version, without hooks: those may fail until what they wait for is there."""
     groups = {group["Name"]: group for group in spec["TaskGroups"]}
-    is_finite = spec["Type"] in ("batch", "sysbatch")
     for allocation in allocations:
         if allocation["JobVersion"] != spec["Version"] or allocation["CreateIndex"] < spec["CreateIndex"]:
             continue
@@ -113,7 +139,7 @@ def _tasks(spec: Json, allocations: Iterable[Json]) -> Iterator[_Task]:
             lifecycle = task.get("Lifecycle") or {}
             if not lifecycle.get("Hook") or lifecycle.get("Sidecar"):
                 state = (allocation.get("TaskStates") or {}).get(task["Name"]) or {}
-                yield _Task(allocation, task, _runs(state), seconds, is_finite)
+                yield _Task(allocation, task, state, _runs(state), seconds, _is_finite(spec))
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,9 +173,13 @@ class CrashWatch:
         self._created: float | None = None
         """When the test submitted the job; then the end of its `with` block waits for all that is left."""
         self._is_new = False
-        """Whether the crashes of the current version have not been looked for yet."""
-        self._is_relied_on = False
-        self._young: dict[tuple[str, str], _Young] = {}
+        """Whether all earlier runs of the current version count too, since no wait has looked at them yet."""
+        self._relied_at: float | None = None
+        """When the test saw the job run; None once each task's run is known."""
+        self._young: dict[_Key, _Young] = {}
+        self._unstarted: set[_Key] = set()
+        self._last_starts: dict[_Key, int] | None = None
+        """While some tasks have not started: when each task last started. Every later run counts."""
         self._spec: Json | None = None
         """The job as Nomad has it, during a wait."""
 
@@ -168,77 +198,100 @@ class CrashWatch:
 
     def rely(self) -> None:
         """Note that the test has seen the job run, so that the next wait watches its tasks."""
-        self._is_relied_on = True
+        self._relied_at = time.monotonic()
 
     def forget(self) -> None:
         """Watch nothing more: the test has been told that the job fails."""
-        self._is_relied_on = False
-        self._young.clear()
-
-    def seconds_left(self, longest: float) -> float:
-        """Return how long the youngest run still has to be watched."""
-        return max((young.ripe_at(longest) - time.monotonic() for young in self._young.values()), default=0.0)
+        self._relied_at = self._last_starts = None
+        self._young, self._unstarted = {}, set()
 
     def end_wait(self) -> None:
         """Note that the test is in control again."""
         self._spec = None
 
     def look(self, longest: float) -> Ok[None] | Pending | Broken:
-        """Look once whether each run has outlived its `min_healthy_time`, or else `longest` seconds."""
-        if self.is_off or not (self._is_relied_on or self._young):
+        """Look once whether each run has outlived its `min_healthy_time`, or else `longest` seconds.
+
+        Raises AgentApiError.
+        """
+        if self.is_off or (self._relied_at is None and not self._young):
             return Ok(None)
         is_first, asked_at = self._spec is None, time.monotonic()
         can_wait_until_end = self._created is not None and longest != math.inf
         try:
             spec = self._spec or self._job.nomad.find_job(self._job.id)
-            tasks = list(_tasks(spec, self._job.nomad.job_allocations(self._job.id))) if spec else []
-        except AgentApiError as error:
+            allocations = self._job.nomad.job_allocations(self._job.id)
+        except AgentApiError:
             if is_first and can_wait_until_end:  # a service can be healthy while a fault silences Nomad
                 return Ok(None)
-            return Pending(f"it is unknown whether {self._job.id} keeps running: {error}")
+            raise
+        if not spec or spec["Stop"]:
+            self.forget()
+            return Ok(None)
         self._spec = spec
-        if crashes := self._crashes(tasks, is_first=is_first):
+        tasks = list(_tasks(spec, allocations))
+        if failure := self._failure(tasks, is_first=is_first):
             self.forget()
             self._is_new = False
-            return self._broken(*min(crashes, key=lambda crash: (crash[1].end or {})["Time"]))
-        self._note_young(tasks, asked_at)
-        if can_wait_until_end and any(task.is_finite for task in tasks):  # the test may need it before it completes
+            return failure
+        self._note_runs(tasks, asked_at)
+        if can_wait_until_end and _is_finite(spec):  # the test may need it before it completes
             return Ok(None)
+        if self._relied_at is not None and asked_at - self._relied_at < min(longest, PATIENCE):
+            return Pending(f"the tasks of {self._job.id} have not all started yet")
         if any(young.ripe_at(longest) > asked_at for young in self._young.values()):
             return Pending(f"the tasks of {self._job.id} have not outlived their min_healthy_time yet")
         return Ok(None)
 
-    def _crashes(self, tasks: Iterable[_Task], *, is_first: bool) -> list[tuple[_Task, _Run]]:
-        crashes = [(task, run) for task in tasks for run in self._watched(task) if task.has_crashed(run)]
-        if not is_first:
-            return crashes
-        if self.is_disturbed():
-            return []
-        return [(task, run) for task, run in crashes if not run.was_killed]
+    def _failure(self, tasks: Sequence[_Task], *, is_first: bool) -> Broken | None:
+        if is_first and self.is_disturbed():
+            return None
+        crashes = [
+            (run, task)
+            for task in tasks
+            for run in self._watched(task)
+            if task.has_crashed(run) and not (is_first and run.was_killed)
+        ]
+        if crashes:
+            run, task = min(crashes, key=lambda crash: crash[0].started + crash[0].seconds * _SECOND)
+            how = f"ran for {run.seconds:.1f} s, less than its min_healthy_time of {task.min_healthy_time:g} s"
+            return self._broken(task, how, task.describe_end(run))
+        for task in tasks:
+            if task.key in self._unstarted and task.has_failed and not task.runs:
+                return self._broken(task, "could not start", last_event(task.allocation, {}))
+        return None
 
     def _watched(self, task: _Task) -> list[_Run]:
-        if self._is_new and self._is_relied_on and self._spec:
+        if self._is_new and self._relied_at is not None and self._spec:
             # An update in place keeps the events of the version before.
-            return [run for run in task.runs if run.started >= self._spec.get("SubmitTime", 0)]
+            return [run for run in task.runs if run.started >= self._spec["SubmitTime"]]
         if young := self._young.get(task.key):
             # Its own events may be gone by now, after many restarts.
             return [run for run in task.runs if run.started >= young.started][:1]
+        if self._last_starts is not None:
+            return [run for run in task.runs if run.started > self._last_starts.get(task.key, 0)][:1]
         return []
 
-    def _note_young(self, tasks: Iterable[_Task], asked_at: float) -> None:
+    def _note_runs(self, tasks: Sequence[_Task], asked_at: float) -> None:
         """Keep the runs that go on and are still young; if the test has relied on the job anew, add all such runs."""
+        wanted = [task for task in tasks if task.is_wanted]
         still_young = {}
-        for task in tasks:
-            if not task.is_wanted or not task.runs or task.runs[-1].end:
-                continue
+        for task in (task for task in wanted if task.is_running):
             young = self._young.get(task.key)
             if young is None or young.started != task.runs[-1].started:
-                young = self._as_young(task) if self._is_relied_on else None
+                young = None if self._relied_at is None else self._as_young(task)
             if young and young.ripe_at(math.inf) > asked_at:
                 still_young[task.key] = young
         self._young = still_young
-        self._is_new = self._is_new and not self._is_relied_on
-        self._is_relied_on = False
+        if self._relied_at is None:
+            return
+        # A group's service is registered before its tasks start, and that of an earlier version stays for a while.
+        self._unstarted = {task.key for task in wanted if task.is_due}
+        self._is_new = False
+        if self._unstarted or (not tasks and self._job.count > 0 and not self._job.launches):
+            self._last_starts = {task.key: task.runs[-1].started for task in tasks if task.runs}
+        else:
+            self._relied_at = self._last_starts = None
 
     def _as_young(self, task: _Task) -> _Young:
         started = task.runs[-1].started
@@ -247,13 +300,10 @@ class CrashWatch:
             born = max(born, self._created)
         return _Young(started, born, task.min_healthy_time)
 
-    def _broken(self, task: _Task, run: _Run) -> Broken:
-        allocation, name, end = task.allocation, task.spec["Name"], run.end or {}
-        event = " ".join(str(end.get("DisplayMessage") or end["Type"]).split()) + out_of_memory(end, task.spec)
-        reason = (
-            f"{self._job.id} crashed: task {name} of {allocation['Name']} on {allocation['NodeName']} ran for "
-            f"{run.seconds:.1f} s, less than its min_healthy_time of {task.min_healthy_time:g} s: {event}"
-        )
+    def _broken(self, task: _Task, how: str, event: str) -> Broken:
+        allocation, name = task.allocation, task.spec["Name"]
+        place = f"{allocation['Name']} on {allocation['NodeName']}"
+        reason = f"{self._job.id} crashed: task {name} of {place} {how}: {event}"
         if output := read_output(self._job.nomad, allocation, name):
             reason += f"; {output.summary}"
         subject = stable(f"{self._job.original_id}: task {name}: {event}")
@@ -265,25 +315,30 @@ def watch(
 ) -> dict[CrashWatch, Pending | Broken]:
     """Watch some jobs at the same time, each run up to the age of `longest` seconds, and return those that fail."""
     waiting: dict[CrashWatch, Pending | Broken] = dict.fromkeys(watches, Pending(""))
-    everyone = list(waiting)
+    everyone, answered = list(waiting), Deadline.after(PATIENCE)
 
-    def probe() -> Ok[None] | Pending | Broken:
+    def probe() -> Ok[None] | Pending:
+        nonlocal answered
+        is_silent = False
         for one in list(waiting):
-            seen = one.look(longest)
+            try:
+                seen = one.look(longest)
+            except AgentApiError as error:
+                seen, is_silent = Pending(f"it is unknown whether its tasks keep running: {error}"), True
             if isinstance(seen, Ok):
                 del waiting[one]
             else:
                 waiting[one] = seen
-        if broken := [seen for seen in waiting.values() if isinstance(seen, Broken)]:
-            return broken[0]
-        return next(iter(waiting.values()), Ok(None))
+        if not is_silent:
+            answered = Deadline.after(PATIENCE)
+        pending = [seen for seen in waiting.values() if isinstance(seen, Pending)]
+        is_over = not waiting or len(pending) < len(waiting) or answered.passed
+        return Ok(None) if is_over else pending[0]
 
     try:
-        if isinstance(probe(), Pending):
-            seconds = max(one.seconds_left(longest) for one in waiting) + _PATIENCE
-            wait_until("jobs to keep running", probe, deadline=Deadline.after(seconds), on_pending=on_pending)
-    except (BrokenError, WaitTimeout):
-        pass  # `waiting` has the reasons
+        # No deadline: each run has its own end.
+        with suppress(WaitTimeout):  # a search for a culprit shortens every wait
+            wait_until("jobs to keep running", probe, within=math.inf, longest=0.5, on_pending=on_pending)
     finally:
         for one in everyone:
             one.end_wait()

@@ -15,6 +15,7 @@ from nomad_testkit.redaction import redact
 Json = Mapping[str, Any]
 
 NOT_FOUND = 404
+_NO_FILE = "no such file or directory"
 _MOST_ALLOCATIONS = 10
 
 
@@ -57,7 +58,7 @@ def explaining(job: BaseJob, what: str, *, allocation: str = "", task: str = "")
             error = JobError(f"cannot {what}: {cause}")
         else:
             error = job_error(job, what, cause.message, allocation=allocation, task=task)
-        error.is_transient = cause.is_transient or cause.status == NOT_FOUND
+        error.is_transient = cause.is_transient or cause.status == NOT_FOUND or _NO_FILE in cause.message
         raise error from cause
 
 

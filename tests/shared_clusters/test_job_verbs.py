@@ -113,6 +113,11 @@ def test_an_allocation_is_an_object_and_a_dictionary(nomad_cluster: Cluster, spa
         assert allocation.read("local/a b&c.conf") == allocation.read("main/local/a b&c.conf") == "grüße = one"
         with pytest.raises(JobError, match=rf"read main/local/absent of {job.id}.*no such file.*wrote: started ✓"):
             allocation.read("local/absent")
+        for path, why in (("local", "is a directory"), ("secrets/api.sock", "prohibited"), ("../../x", "escapes")):
+            with pytest.raises(JobError, match=why):
+                allocation.read(path)
+        allocation.run("seq 100000 > local/long")
+        assert allocation.read("local/long").split() == [str(number) for number in range(1, 100001)]
         assert (allocation.logs(), allocation.logs(stream="stderr")) == ("started ✓\n", "")
         use_commands(allocation, nomad_cluster)
 

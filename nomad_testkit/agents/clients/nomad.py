@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import Any, Protocol
 from urllib.parse import quote
 
+from nomad_testkit.agents.clients.frames import data_of_frames
 from nomad_testkit.agents.clients.references import meant_attributes
 from nomad_testkit.agents.clients.remote_exec import Output, run_in_task
 from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, in_path
@@ -253,11 +254,15 @@ class NomadClient(AgentClient, OldNomadClient):
         """
         params = {"task": task, "type": stream, "plain": "true", "follow": "false"}
         params |= {} if last is None else {"origin": "end", "offset": str(last)}
-        return self._text(f"/v1/client/fs/logs/{in_path(alloc_id)}", params)
+        response = self._session.fetch("GET", f"/v1/client/fs/logs/{in_path(alloc_id)}", params=params)
+        return response.content.decode(errors="replace")  # Nomad names no charset, so `text` would be Latin-1
 
     def read_file(self, alloc_id: str, path: str) -> str:
-        """Read a text file below an allocation's directory (GET /v1/client/fs/cat/:id)."""
-        return self._text(f"/v1/client/fs/cat/{in_path(alloc_id)}", {"path": path})
+        """Read a text file below an allocation's directory (GET /v1/client/fs/stream/:id)."""
+        # Not by /v1/client/fs/cat: Nomad 1.11.3 answers its errors with status 200, as if they were the file.
+        params = {"path": path, "follow": "false"}
+        response = self._session.fetch("GET", f"/v1/client/fs/stream/{in_path(alloc_id)}", params=params)
+        return data_of_frames(response.text, response.url).decode(errors="replace")
 
     def execute(self, alloc_id: str, task: str, command: Sequence[str], *, timeout: float) -> tuple[int, str, str]:
         """Run a command in a task, and return its status, stdout and stderr. Raises TimeoutError."""
@@ -285,10 +290,6 @@ class NomadClient(AgentClient, OldNomadClient):
 
     def _exec(self, alloc_id: str, task: str, command: Sequence[str], seconds: float) -> Generator[Output, None, None]:
         return run_in_task(self._session, f"/v1/client/allocation/{in_path(alloc_id)}/exec", task, command, seconds)
-
-    def _text(self, path: str, params: Mapping[str, str]) -> str:
-        # Nomad names no charset, for which requests would assume Latin-1.
-        return self._session.fetch("GET", path, params=params).content.decode(errors="replace")
 
     def _send(self, method: str, path: str, **request: Any) -> Json:
         # Nomad needs a minute to read a job of some megabytes.
