@@ -387,12 +387,17 @@ class _Rounds:
         chosen = self._broken() or self._failing
         causes = [cause for check, verdict in chosen.items() for cause in _causes(check, verdict)]
         report = _report(chosen, len(self._checks), self._deadline.clock() - self._started, self._tries)
-        headline, _, rest = with_names(report + explained(self._cluster), self._names).partition("\n")
-        results = [
-            from_cause(cause, seen_in(verdict))
-            for check, verdict in chosen.items()
-            for cause in named(_causes(check, verdict), self._names)
-        ]
+        blocked = explained(self._cluster)
+        headline, _, rest = with_names(report + blocked, self._names).partition("\n")
+        results = []
+        for number, (check, verdict) in enumerate(chosen.items()):
+            own = [from_cause(cause, seen_in(verdict)) for cause in named(_causes(check, verdict), self._names)]
+            if len(chosen) > 1:
+                # The first one gets the error's first line, to which callers may still add.
+                line = with_names(f"{check}: {brief(seen_in(verdict))}", self._names) if number else ""
+                details = with_names(_section(check, verdict) + blocked, self._names)
+                own = [dataclasses.replace(one, cause=line, details=details, is_one_of_several=True) for one in own]
+            results += own
         error = CheckFailed(f"{names_alone(headline)}\n{rest}").with_causes(named(causes, self._names))
         return with_results(error, results)
 
@@ -529,8 +534,11 @@ def _report(chosen: Mapping[Check[Any], Pending | Broken], total: int, elapsed: 
         f"{first}: {brief(seen_in(chosen[first]))}, after {elapsed:.0f} s{more}",
         f"{len(chosen)} of {total} checks failed {after}:",
     ]
-    for check, verdict in chosen.items():
-        lines += [f"- {check}", f"    wanted: {check.wanted}", f"    seen:   {seen_in(verdict)}"]
-        if isinstance(verdict, Broken):
-            lines.append("    Waiting longer cannot help.")
+    return "\n".join([*lines, *(_section(check, verdict) for check, verdict in chosen.items())])
+
+
+def _section(check: Check[Any], verdict: Pending | Broken) -> str:
+    lines = [f"- {check}", f"    wanted: {check.wanted}", f"    seen:   {seen_in(verdict)}"]
+    if isinstance(verdict, Broken):
+        lines.append("    Waiting longer cannot help.")
     return "\n".join(lines)

@@ -9,7 +9,6 @@ from typing import TypeVar
 
 from nomad_testkit.errors import Cause, TestkitError, causes_of, full_message, headline, wrapped_errors
 from nomad_testkit.results.result import CHECK, DEFECT, ERROR, FAILED, FINDING, Result, id_of
-from nomad_testkit.results.several_checks import with_own_causes
 from nomad_testkit.results.values import value_of
 
 E = TypeVar("E", bound=BaseException)
@@ -19,6 +18,7 @@ FOUND = "found"
 _RESULTS = "_nomad_testkit_results"
 _INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
 _WAITED = re.compile(r",? after [\d.]+ s( and \d+ tr(y|ies))?")
+_AND_MORE = re.compile(r" \(and \d+ more\)")
 _OF_CHECKS = ("check-failed", "action-failed")
 _UNSPECIFIC = (*_OF_CHECKS, "broken", "fixture-failed", "pre-script", "test-failed", "timeout")
 """The kinds of causes that say where something failed, and not how."""
@@ -44,8 +44,7 @@ def from_cause(cause: Cause, seen: str) -> Result:
     if cause.kind in _OF_CHECKS:
         kind, subject = CHECK, value_of(cause.subject)
     finding = id_of(FINDING, _RULES[cause.kind]) if cause.kind in _RULES else ""
-    result = Result(kind, subject, FAILED, remedy=cause.remedy, values=values, hosts=hosts, predicted_by=finding)
-    return replace(result, seen=value_of(line))
+    return Result(kind, subject, FAILED, remedy=cause.remedy, values=values, hosts=hosts, predicted_by=finding)
 
 
 def is_unspecific(result: Result) -> bool:
@@ -65,9 +64,16 @@ def failures_of(error: BaseException, place: str) -> list[Result]:
         value = value_of(f"{type(error).__name__}: {text}", with_numbers=True)
         results = [Result(ERROR, place, FAILED, values=(value,))]
     details = message.removeprefix(cause).strip()
-    if own := with_own_causes(results, cause, details):
-        return own
-    return [one if one.cause else replace(one, cause=cause, details=details) for one in results]
+    return [_completed(one, cause, details, is_wrapped=_RESULTS not in vars(error)) for one in results]
+
+
+def _completed(result: Result, cause: str, details: str, *, is_wrapped: bool) -> Result:
+    """Give a result the text of its error, unless it has its own part of that."""
+    if not result.is_one_of_several:
+        return result if result.cause else replace(result, cause=cause, details=details)
+    if is_wrapped:  # the outer error says what the checks were for
+        return replace(result, cause=cause, details=details, is_one_of_several=False)
+    return replace(result, cause=result.cause or _AND_MORE.sub("", cause))
 
 
 def _attached(error: BaseException) -> list[Result]:

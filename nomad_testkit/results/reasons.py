@@ -51,7 +51,7 @@ def reason_of(failure: Result) -> Reason:
     if failure.kind == CHECK:
         # Counts differ between topologies, and while a cluster heals.
         return _agent_down(failure) or Reason(map(_without_counts, _clauses(failure.cause))) | jobs_in(failure)
-    if failure.kind == STEP or is_unspecific(failure):
+    if failure.kind == STEP or is_unspecific(failure) or failure.subject.startswith("job-crashed: "):
         return _clauses(failure.cause) | jobs_in(failure)
     return Reason()
 

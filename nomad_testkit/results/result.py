@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any, Final, Literal, TypeVar, get_args
 
@@ -62,8 +62,6 @@ class Result:
     """Whether it hides so much else that it cannot be accepted."""
     differences: tuple[Mapping[str, Any], ...] = ()
     """The fields of each difference from the baseline that it stands for."""
-    seen: str = field(default="", compare=False)
-    """What a check has observed, in the form of a value."""
     is_one_of_several: bool = False
     """Whether other checks have failed with it in one `require`."""
 

@@ -45,12 +45,30 @@ def test_a_copy_stays_out_of_the_live_service(nomad_cluster):
         assert nomad_cluster.consul.services()[job.services[0]] == []
         assert (job.namespace, job.nomad.job(job.id)["Priority"]) == ("dev", 10)
 
+def test_an_update_stays_as_harmless(nomad_cluster):
+    with nomad_cluster.submitted("shop.nomad.hcl") as job:
+        services = job.services
+        job.update(count=2)
+        nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(services[0], 2), within=180)
+        assert len(nomad_cluster.consul.health("shop")) == 1
+        assert (job.namespace, job.nomad.job(job.id)["Priority"]) == ("dev", 10)
+        assert job.running()[0].run("echo $NOMAD_NAMESPACE").stdout == "dev\\n"
+        with pytest.raises(WriteRefused):
+            job.update("agent.nomad.hcl")
+
 @pytest.mark.parametrize("harm", [
     lambda cluster: cluster.submitted("agent.nomad.hcl").__enter__(),
     lambda cluster: cluster.nomad.deregister("web", purge=True),
     lambda cluster: cluster.nomad.put_variable("app/settings", {"owner": "a test"}),
     lambda cluster: cluster.nomad.put("/v1/var/of/prod", {"Namespace": "prod", "Items": {"owner": "a test"}}),
     lambda cluster: cluster.nomad.get(f"/v1/client/allocation/{cluster.nomad.job_allocations('web')[0]['ID']}/restart"),
+    lambda cluster: cluster.job("web").update(count=0),
+    lambda cluster: cluster.job("web").scale(0),
+    lambda cluster: cluster.job("web").revert(0),
+    lambda cluster: cluster.job("web").allocations()[0].run("true"),
+    lambda cluster: cluster.job("web").allocations()[0].signal("SIGKILL"),
+    lambda cluster: cluster.job("web").allocations()[0].restart(),
+    lambda cluster: cluster.job("web").allocations()[0].stop(),
     lambda cluster: cluster.consul.delete_key("", recurse=True),
     lambda cluster: cluster.consul.force_leave("database"),
 ])
@@ -161,7 +179,7 @@ def test_a_test_harms_nobody_even_with_a_management_token(production: Production
     Path("shop.nomad.hcl").write_text(job_file("shop", "prod", SHOP))
     Path("agent.nomad.hcl").write_text(job_file("agent", kind="system"))
     Path("test_harmful.py").write_text(HARMFUL)
-    assert " 8 passed" in user.pytest("test_harmful.py")
+    assert " 16 passed" in user.pytest("test_harmful.py")
     assert production.writes() == {"POST /v1/jobs?namespace=dev", "DELETE /v1/job/nomad-testkit-shop?namespace=dev"}
 
 

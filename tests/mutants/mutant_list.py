@@ -72,6 +72,20 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("jobs/job.py", "kept_ids"): [
         ("_register_new", "only_new=True", "only_new=False"),
     ],
+    ("jobs/crashes.py", "crashes"): [
+        ("CrashWatch._failure", "if is_first and self.is_disturbed():", "if self.is_disturbed():"),
+        ("CrashWatch._failure", "(is_first and run.was_killed)", "run.was_killed"),
+        ("CrashWatch._as_young", "born = max(born, self._created)", "pass"),
+        ("CrashWatch._watched", "if self._last_starts is not None:", "if False:"),
+        ("CrashWatch.look", "if is_first and can_wait_until_end:", "if is_first:"),
+        ("_Task.has_crashed", "run.seconds >= self.min_healthy_time", "run.seconds >= 5"),
+    ],
+    ("jobs/job.py", "updates"): [
+        ("Job._as_new_version", "if suffix:", "if False:"),
+        ("Job._stored", "submission_of(stored) != submission_of(self.spec)", "False"),
+    ],
+    ("jobs/copies.py", "updates"): [("_isolate_services", "name in own or ", "")],
+    ("checks/scheduling.py", "checks_scheduling"): [("_faults", "sorted(state.counts.items()) or groups", "groups")],
     ("jobs/stopping.py", "kept_ids"): [("Stop._is_own", "and submission_of(current) == submission", "")],
     # The frame of the checks, and their arguments
     ("cluster/check.py", "checks_frame checks_require checks_unseen"): [
@@ -309,6 +323,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     # Waiting, xdist workers, jobs, writes, history
     ("wait.py", "wait"): [
         ("Deadline.child", "min(self.at, self.clock() + seconds)", "self.clock() + seconds"),
+        ("_ask", "if not error.is_transient:", "if False:"),
         ("wait_until", "if isinstance(answer, Broken):", "if isinstance(answer, Broken) and final:"),
     ],
     ("targets/aws/errors.py", "deploy_sweep::test_an_api_that_never_answers_does_not_keep_a_sweep_for_ever"): [

@@ -4,7 +4,9 @@ from typing import Any
 import pytest
 from fake_clock import Clock
 
-from nomad_testkit.errors import BrokenError, Cause, DeployError, WaitTimeout
+from nomad_testkit.checks import Leader
+from nomad_testkit.errors import BrokenError, Cause, DeployError, JobError, UsageError, WaitTimeout
+from nomad_testkit.ssh import CommandResult
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 
@@ -95,3 +97,56 @@ def test_the_cause_reaches_an_error_that_wraps_the_wait(
     wrapping, unrelated = DeployError("wraps it"), DeployError("a teardown that fails too")
     wrapping.__cause__ = unrelated.__context__ = waited.value
     assert (waited.value.causes, wrapping.causes, unrelated.causes) == ((cause,), (cause,), ())
+
+
+def test_a_plain_condition_ends_the_wait_with_its_first_true_value(wait: Callable[..., Any]) -> None:
+    assert wait("a list", iter([None, False, 0, [], ["a"], ["b"]]).__next__) == ["a"]
+    assert wait_until("the truth", lambda: True) is True
+
+
+def test_a_time_out_shows_the_last_value() -> None:
+    with pytest.raises(WaitTimeout, match=r"waited for a full moon; last seen: \[\] "):
+        wait_until("a full moon", list, within=0)
+
+
+@pytest.mark.parametrize(("is_transient", "kind"), [(True, WaitTimeout), (False, JobError)])
+def test_only_a_transient_error_of_a_job_is_waited_out(
+    wait: Callable[..., Any], is_transient: bool, kind: type[Exception]
+) -> None:
+    def read() -> None:
+        error = JobError("no such file")
+        error.is_transient = is_transient
+        raise error
+
+    with pytest.raises(kind, match="no such file"):
+        wait("a file", read)
+
+
+@pytest.mark.parametrize(
+    ("value", "remedy"),
+    [
+        ("text".upper, "call it"),
+        ((False for _ in "a"), "use all"),
+        (filter(None, []), "return a list"),
+        (CommandResult(1, "", ""), "compare its status"),
+        (Leader(), "give it to require"),
+    ],
+    ids=["method", "generator", "iterator", "result", "check"],
+)
+def test_a_value_that_is_always_true_is_refused(value: object, remedy: str) -> None:
+    with pytest.raises(UsageError, match=f"which is always true; .*{remedy}"):
+        wait_until("anything", lambda: value)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"probe": True}, "then a function such as a lambda"),
+        ({"within": "30s"}, "within='30s'.: expected seconds"),
+        ({"within": -1}, "expected seconds, 0 or more"),
+        ({"within": 1, "deadline": Deadline(0)}, "found both"),
+    ],
+)
+def test_wrong_arguments_are_refused(arguments: dict[str, Any], message: str) -> None:
+    with pytest.raises(UsageError, match=message):
+        wait_until("anything", **{"probe": lambda: True, **arguments})

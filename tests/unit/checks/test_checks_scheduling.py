@@ -117,6 +117,16 @@ def test_a_fresh_replacement_is_as_suspect_as_a_fresh_restart_and_told_once_it_i
     assert verdict.value.endswith(f"{last.name} on {last.node} is running, replaced 2 times after a failure")
 
 
+@pytest.mark.parametrize(
+    ("counts", "seen"),
+    [({"web": 7}, "6 of 7 allocations"), ({"web": 6, "new": 1}, "0 of 1 allocations of group 'new'")],
+)
+def test_the_counts_are_those_of_the_current_version(counts: dict[str, int], seen: str) -> None:
+    check, view, state = view_of("web-running")
+    assert state.counts == {"web": 6}
+    assert check.judge(replace(view, answers=everyone(view.answers, counts=counts))) == pending(seen)
+
+
 def test_a_count_that_somebody_changed_is_the_one_that_counts() -> None:
     cluster = recorded("web-running")
     spec = cluster.job.spec
