@@ -196,6 +196,10 @@ class CrashWatch:
         self.forget()
         self._is_new = True
 
+    def note_scaling(self) -> None:
+        """Note that the test has changed a count. The tasks that stay are watched as before."""
+        self._is_new = True
+
     def rely(self) -> None:
         """Note that the test has seen the job run, so that the next wait watches its tasks."""
         self._relied_at = time.monotonic()
@@ -262,15 +266,17 @@ class CrashWatch:
         return None
 
     def _watched(self, task: _Task) -> list[_Run]:
+        """List the runs of a task whose crash would count."""
+        runs = []
         if self._is_new and self._relied_at is not None and self._spec:
             # An update in place keeps the events of the version before.
-            return [run for run in task.runs if run.started >= self._spec["SubmitTime"]]
+            runs += [run for run in task.runs if run.started >= self._spec["SubmitTime"]]
         if young := self._young.get(task.key):
             # Its own events may be gone by now, after many restarts.
-            return [run for run in task.runs if run.started >= young.started][:1]
-        if self._last_starts is not None:
-            return [run for run in task.runs if run.started > self._last_starts.get(task.key, 0)][:1]
-        return []
+            runs += [run for run in task.runs if run.started >= young.started][:1]
+        elif self._last_starts is not None:
+            runs += [run for run in task.runs if run.started > self._last_starts.get(task.key, 0)][:1]
+        return runs
 
     def _note_runs(self, tasks: Sequence[_Task], asked_at: float) -> None:
         """Keep the runs that go on and are still young; if the test has relied on the job anew, add all such runs."""

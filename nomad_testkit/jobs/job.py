@@ -155,6 +155,7 @@ class Job(BaseJob):
             inputs = self._inputs.get(self.version)
             scaled = inputs and replace(inputs, scaled={**inputs.scaled, name: count})
             self._note_version(stored, stored["Version"], scaled)
+            self._crashes.note_scaling()
 
     def promote(self, *, within: float | Deadline = WITHIN) -> None:
         """Wait until its canaries are healthy, and promote them; `within` is in seconds."""

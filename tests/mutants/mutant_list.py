@@ -76,7 +76,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("CrashWatch._failure", "if is_first and self.is_disturbed():", "if self.is_disturbed():"),
         ("CrashWatch._failure", "(is_first and run.was_killed)", "run.was_killed"),
         ("CrashWatch._as_young", "born = max(born, self._created)", "pass"),
-        ("CrashWatch._watched", "if self._last_starts is not None:", "if False:"),
+        ("CrashWatch._watched", "self._last_starts is not None", "False"),
         ("CrashWatch.look", "if is_first and can_wait_until_end:", "if is_first:"),
         ("_Task.has_crashed", "run.seconds >= self.min_healthy_time", "run.seconds >= 5"),
     ],

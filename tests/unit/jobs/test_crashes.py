@@ -235,6 +235,17 @@ def test_an_update_is_watched_although_the_old_version_has_passed_the_check(cloc
     assert scene.look() == broken()
 
 
+def test_an_allocation_that_scaling_adds_counts_from_its_first_run(clock: Clock) -> None:
+    scene = started(clock)
+    clock.now += 60
+    assert scene.passes_a_check() == Ok(None)
+    scene.watch.note_scaling()
+    scene.allocation |= {"ID": "b", "ClientStatus": "failed"}
+    scene.event("Started", after=1)
+    scene.exits(3, after=1)
+    assert scene.passes_a_check() == broken()
+
+
 def test_a_silent_nomad_postpones_the_watch_but_passes_nothing(clock: Clock) -> None:
     scene = started(clock)
     scene.is_silent = True
