@@ -174,6 +174,8 @@ def _parameters(function: Function, module: str) -> list[str]:
     positional = [*arguments.posonlyargs, *arguments.args]
     defaults = [*[None] * (len(positional) - len(arguments.defaults)), *arguments.defaults]
     shown = [parameter(*pair) for pair in zip(positional, defaults, strict=True) if pair[0].arg not in ("self", "cls")]
+    if any(one.arg not in ("self", "cls") for one in arguments.posonlyargs):
+        shown.insert(len(shown) - len(arguments.args), "/")
     if arguments.vararg:
         shown.append(f"*{parameter(arguments.vararg)}")
     elif arguments.kwonlyargs:

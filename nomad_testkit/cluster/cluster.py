@@ -410,7 +410,7 @@ class Cluster(OldCluster):
             gone=self._gone,
             leaderless=self._lost_quorum.persists,
         )
-        job._join(lambda node: host_of(self, node), disturbed)
+        job._join(lambda node: host_of(self, node), self.names, disturbed)
 
     def _jobs_with_service(self, service: str) -> list[Job]:
         """List the jobs of open `submitted` blocks that register a service. Consul ignores the case of names."""

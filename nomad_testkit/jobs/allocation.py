@@ -13,7 +13,7 @@ from nomad_testkit.errors import AgentApiError, CommandFailed, JobError, UsageEr
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.failures import NOT_FOUND, explaining, job_error, last_outputs
 from nomad_testkit.jobs.ports import Port, ports_of
-from nomad_testkit.redaction import hide_known
+from nomad_testkit.redaction import redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult
 
 if TYPE_CHECKING:
@@ -120,7 +120,7 @@ class Allocation(dict[str, Any]):
         arguments = ["/bin/sh", "-c", command] if isinstance(command, str) else list(command)
         if not arguments:
             raise UsageError(f"{self}: run({command!r}): expected a command line, or a list with a program")
-        shown, task = hide_known(command if isinstance(command, str) else shlex.join(command)), self._task(task)
+        shown, task = redact(command if isinstance(command, str) else shlex.join(command)), self._task(task)
         what = f"run `{shown}` in task {task} of"
         try:
             with self._explaining(what, task):
@@ -128,7 +128,7 @@ class Allocation(dict[str, Any]):
         except TimeoutError as late:
             raise job_error(self._job, f"{what} {self}", str(late), allocation=self.id, task=task) from None
         if check and result.status != 0:
-            stdout, stderr = hide_known(result.stdout), hide_known(result.stderr)
+            stdout, stderr = redact(result.stdout), redact(result.stderr)
             error = CommandFailed(f"task {task} of {self}", shown, result.status, stdout, stderr)
             for output in last_outputs(self._job, [], self, task):
                 error.add_note(str(output))

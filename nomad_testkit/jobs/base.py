@@ -31,6 +31,8 @@ class BaseJob(OldJob):
         """The id in its file, before `submitted` renamed it."""
         self._placements: list[tuple[str, Mapping[str, str]]] = []
         self._version = int(spec["Version"]) if spec.get("JobModifyIndex") else None
+        self._host_names: Mapping[str, str] = {}
+        """The names of the cluster's hosts, such as ``clients-0``, by instance id."""
         self.nomad = nomad
 
     @property
@@ -120,6 +122,11 @@ class BaseJob(OldJob):
         nodes = {node: self.nomad.node(node) for node in {alloc["NodeID"] for alloc in live}}
         region = str(self.nomad.job(self.id).get("Region")) if live else ""
         return [(alloc["TaskGroup"], allocation_variables(alloc, nodes[alloc["NodeID"]], region)) for alloc in live]
+
+    def _host_name(self, allocation: Mapping[str, Any]) -> str:
+        """Name an allocation's client for a message; most nodes are named after their instance."""
+        node = str(allocation["NodeName"])
+        return self._host_names.get(node, node)
 
     def evaluations(self) -> list[Json]:
         """List its evaluations. Raises AgentApiError."""

@@ -262,7 +262,8 @@ class CrashWatch:
             return self._broken(task, how, task.describe_end(run))
         for task in tasks:
             if task.key in self._unstarted and task.has_failed and not task.runs:
-                return self._broken(task, "could not start", last_event(task.allocation, {}))
+                event = last_event(task.allocation, {}).removeprefix(f"task {task.spec['Name']}: ")
+                return self._broken(task, "could not start", event)
         return None
 
     def _watched(self, task: _Task) -> list[_Run]:
@@ -308,12 +309,12 @@ class CrashWatch:
 
     def _broken(self, task: _Task, how: str, event: str) -> Broken:
         allocation, name = task.allocation, task.spec["Name"]
-        place = f"{allocation['Name']} on {allocation['NodeName']}"
+        place = f"{allocation['Name']} on {self._job._host_name(allocation)}"
         reason = f"{self._job.id} crashed: task {name} of {place} {how}: {event}"
         if output := read_output(self._job.nomad, allocation, name):
             reason += f"; {output.summary}"
         subject = stable(f"{self._job.original_id}: task {name}: {event}")
-        return Broken(f"{reason}\n{_REMEDY}", Cause("job-crashed", subject, remedy=_REMEDY))
+        return Broken(f"{reason}\n    {_REMEDY}", Cause("job-crashed", subject, remedy=_REMEDY))
 
 
 def watch(

@@ -29,7 +29,7 @@ def job_error(job: BaseJob, what: str, why: str, *, allocation: str = "", task: 
         listed = [one for one in job.nomad.job_allocations(job.id) if allocation in ("", one["ID"])]
         if newest := max(listed, key=lambda one: (one["ClientStatus"] == "failed", one["CreateIndex"]), default=None):
             if newest["ClientStatus"] != "running":
-                parts.append(state_of(newest))
+                parts.append(state_of(job, newest))
             outputs = last_outputs(job, listed if not task else [], newest, task)
     error = JobError(redact("; ".join([*parts, *(output.summary for output in outputs[:1])])))
     for output in outputs:
@@ -62,10 +62,10 @@ def explaining(job: BaseJob, what: str, *, allocation: str = "", task: str = "")
         raise error from cause
 
 
-def state_of(allocation: Json) -> str:
+def state_of(job: BaseJob, allocation: Json) -> str:
     """Describe an allocation in one line, with Nomad's reason unless it runs or is complete."""
     status = allocation["ClientStatus"]
-    text = f"{allocation['Name']} of version {allocation['JobVersion']} on {allocation['NodeName']} is {status}"
+    text = f"{allocation['Name']} of version {allocation['JobVersion']} on {job._host_name(allocation)} is {status}"
     if status in ("pending", "failed") and (event := last_event(allocation, {})):
         return f"{text}: {event}"
     return text
@@ -75,5 +75,5 @@ def note_allocations(error: BaseException, job: BaseJob) -> None:
     """Add the state of a job's newest allocations to an error; never raise."""
     with suppress(Exception):  # it must not hide the failure that it explains
         newest = sorted(job.nomad.job_allocations(job.id), key=lambda one: one["CreateIndex"])[-_MOST_ALLOCATIONS:]
-        lines = [f"    {redact(state_of(one))}" for one in newest] or ["    none"]
+        lines = [f"    {redact(state_of(job, one))}" for one in newest] or ["    none"]
         error.add_note("\n".join([f"the allocations of {job.id}:", *lines]))

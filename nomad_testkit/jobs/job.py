@@ -60,9 +60,9 @@ class Job(BaseJob):
         self._crashes = CrashWatch(self, is_off=_is_true("may_crash", may_crash))
         self._host_of: HostFinder = lambda node: None
 
-    def _join(self, host_of: HostFinder, disturbed: Callable[[], bool]) -> None:
-        """Take from its cluster the host of each node, and whether a fault or an operation has touched that."""
-        self._host_of, self._crashes.is_disturbed = host_of, disturbed
+    def _join(self, host_of: HostFinder, host_names: Mapping[str, str], disturbed: Callable[[], bool]) -> None:
+        """Take from its cluster the hosts, and whether a fault or an operation has touched it."""
+        self._host_of, self._host_names, self._crashes.is_disturbed = host_of, host_names, disturbed
 
     def allocations(self) -> list[Allocation]:
         """List its allocations, including those that have ended. Raises AgentApiError."""
@@ -176,7 +176,7 @@ class Job(BaseJob):
         spec = changes.start_child(self, meta or {}, payload)
         child = Job(self.nomad, spec, original_id=self.original_id, may_crash=self._crashes.is_off)
         child.follow(self._server, gone=self._gone, leaderless=self._leaderless)
-        child._join(self._host_of, self._crashes.is_disturbed)
+        child._join(self._host_of, self._host_names, self._crashes.is_disturbed)
         child._crashes.note_dispatch(self._crashes)
         self._dispatched.append(child)
         return child

@@ -2,6 +2,7 @@
 
 import copy
 import json
+import re
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
@@ -87,7 +88,8 @@ def use_commands(allocation: Allocation, cluster: Cluster) -> None:
     assert allocation.run(["/bin/echo", "$HOME; ä"]).stdout == "$HOME; ä\n"
     assert allocation.run("seq 100000").stdout.split() == [str(number) for number in range(1, 100001)]
     with pytest.raises(CommandFailed, match=rf"task main of \S+ \({allocation.id[:8]}\).* status 3: no luck") as failed:
-        allocation.run("echo no luck >&2; exit 3")
+        allocation.run("echo no luck: password=hunter22 >&2; exit 3")
+    assert "hunter22" not in full_message(failed.value)
     assert "| started ✓" in full_message(failed.value)
     with pytest.raises(JobError, match=r"did not end within 0.5 s; its task main wrote: started ✓"):
         allocation.run("sleep 1000", timeout=0.5)
@@ -209,4 +211,6 @@ def test_a_page_is_fetched_and_a_time_out_lists_the_allocations(nomad_cluster: C
 
     with pytest.raises(WaitTimeout, match=r"waited for a file; last seen: cannot read probe/local/never") as late:
         run()
-    assert " is running" in full_message(late.value).partition("the allocations of probe-http-")[2]
+    assert re.search(
+        r" on clients-\d+ is running", full_message(late.value).partition("the allocations of probe-http-")[2]
+    )

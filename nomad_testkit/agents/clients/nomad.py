@@ -15,7 +15,7 @@ from nomad_testkit.agents.clients.remote_exec import Output, run_in_task
 from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, in_path
 from nomad_testkit.errors import AgentApiError, CommandFailed
 from nomad_testkit.old_names import OldNomadClient
-from nomad_testkit.redaction import hide_known
+from nomad_testkit.redaction import redact
 
 Json = dict[str, Any]
 
@@ -281,7 +281,7 @@ class NomadClient(AgentClient, OldNomadClient):
             raise AgentApiError(self.product, self.address, 408, f"{late}, and printed no line") from None
         if output.status and not output.stdout:
             where, stderr = f"task {task} of allocation {alloc_id[:8]}", output.stderr.decode(errors="replace")
-            raise CommandFailed(where, hide_known(shlex.join(command)), output.status, "", hide_known(stderr))
+            raise CommandFailed(where, redact(shlex.join(command)), output.status, "", redact(stderr))
         return output.stdout.partition(b"\n")[0].decode(errors="replace")
 
     def allocation_checks(self, alloc_id: str) -> list[Json]:

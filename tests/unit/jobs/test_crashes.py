@@ -219,7 +219,7 @@ def test_a_task_that_cannot_start_fails(clock: Clock) -> None:
     assert scene.look(after=11) == Ok(None)
     scene.event("Driver Failure", DisplayMessage="no such file")
     scene.state["Failed"] = True
-    assert scene.ends_its_block() == broken("could not start: task t: Driver Failure: no such file")
+    assert scene.ends_its_block() == broken("could not start: Driver Failure: no such file")
 
 
 def test_an_update_is_watched_although_the_old_version_has_passed_the_check(clock: Clock) -> None:
