@@ -27,7 +27,7 @@ def test_the_output_is_read_across_messages_and_frames(result: dict[str, int], s
     frames += frame(0x80, split[5:]) + frame(0x81, printed("e", "stderr"))
     frames += frame(0x81, json.dumps({"exited": True, "result": result}).encode())
     *_, output = read_output(io.BytesIO(frames), "")
-    assert (output.stdout, output.stderr, output.status) == (b"b" * 200 + b"c\nd", b"e", status)
+    assert (bytes(output.stdout), bytes(output.stderr), output.status) == (b"b" * 200 + b"c\nd", b"e", status)
 
 
 @pytest.mark.parametrize(
