@@ -16,6 +16,7 @@ from nomad_testkit.cluster.calls import Page, callers, connect, request
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import NeedsAccess
+from nomad_testkit.jobs.ports import ports_of
 from nomad_testkit.jobs.probes import MESSAGE, Probe, job_network
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.scenarios.actions.tasks import clients_for
@@ -85,8 +86,9 @@ class _Calls:
     def look(self) -> Outcome:
         """Call from one host of each group until a call succeeds. Raises AgentApiError and HostError."""
         cluster, home = self._cluster, self._home
-        (port,) = cluster.nomad.get(f"/v1/allocation/{self._id}")["AllocatedResources"]["Shared"]["Ports"]
-        address, number = port["HostIP"], port["Value"]
+        # `Allocation.port` has no address, and a wrong one is among the defects to find.
+        (port,) = ports_of(cluster.nomad.get(f"/v1/allocation/{self._id}"))
+        address, number = port.address, port.number
         if not (others := callers(home, cluster.nomad_clients, cluster.hosts)):
             return NotLookedAt("a second host")
         try:

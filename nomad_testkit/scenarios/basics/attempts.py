@@ -12,8 +12,9 @@ from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, Cause, FaultError, HostError, WaitTimeout
+from nomad_testkit.errors import AgentApiError, Cause, FaultError, HostError, JobError, WaitTimeout
 from nomad_testkit.scenarios.actions.results import Action, Outcome, at_once
+from nomad_testkit.scenarios.api_errors import as_api_errors
 from nomad_testkit.wait import Broken, Ok, Pending
 
 T = TypeVar("T")
@@ -35,7 +36,8 @@ def until(look: Callable[[], T | Pending | Broken | NotLookedAt], within: float 
 
     def permitted() -> T | Pending | Broken | NotLookedAt:
         try:
-            return look()
+            with as_api_errors():
+                return look()
         except AgentApiError as error:
             if error.status is not None and _LASTING.search(error.message):
                 return Broken(str(error))
@@ -69,12 +71,13 @@ class Attempt:
         """Try the operation."""
         outcome: Outcome
         try:
-            outcome = Ok(self.steps())
+            with as_api_errors():
+                outcome = Ok(self.steps())
         except Stopped as stopped:
             outcome = stopped.outcome
         except AgentApiError as error:
             outcome = _refusal(error) if error.status == FORBIDDEN else Broken(str(error))
-        except (FaultError, HostError, WaitTimeout) as error:
+        except (FaultError, HostError, JobError, WaitTimeout) as error:
             outcome = Broken(str(error))
         if isinstance(outcome, Pending | Broken) and not outcome.causes:
             outcome = replace(outcome, cause=Cause("action-failed", self.action, remedy=self.remedy))

@@ -92,40 +92,38 @@ def _use_key(cluster: Cluster, host: Host) -> str:
 
 def _change(cluster: Cluster, client: Client) -> str:
     """Update a job, revert it, scale it up, and collect the allocation that the update has stopped."""
-    probe = client.probes[0]
-    with submit(cluster, service_spec([probe])) as job:
+    with submit(cluster, service_spec(client.probes[:1])) as job:
         known: list[str] = []
 
         def deploy(what: str, change: Callable[[], object]) -> None:
             try:
                 change()
-                known.append(await_allocation(cluster, client.host, job, "running", besides=known))
-                until(partial(_deployed, job, len(known) - 1))
+                known.append(await_allocation(cluster, client.host, job, "running", besides=known).id)
+                until(partial(_deployed, job))
             except Stopped as stopped:
                 if isinstance(outcome := stopped.outcome, Pending):
                     raise Stopped(replace(outcome, seen=f"after the {what}, {outcome.seen}")) from None
                 raise
 
-        updated, path = copy.deepcopy(job.spec), f"/v1/job/{job.id}"
+        updated = copy.deepcopy(job.spec)
         task_of(updated).setdefault("Env", {})["UPDATED"] = "yes"
         deploy("submission", lambda: None)
-        deploy("update", lambda: job.nomad.register(updated))
-        deploy("revert", lambda: job.nomad.put(f"{path}/revert", {"JobID": job.id, "JobVersion": 0}))
-        deploy("scaling", lambda: job.nomad.put(f"{path}/scale", {"Count": 2, "Target": {"Group": probe.name}}))
+        deploy("update", lambda: job.update(updated))
+        deploy("revert", job.revert)
+        deploy("scaling", lambda: job.scale(2))
         until(partial(_collected, client.host, known[0]), PATIENCE)
     return "each was deployed, and the client collected the first allocation"
 
 
-def _deployed(job: Job, version: int) -> Pending | Broken | None:
-    for deployment in job.nomad.job_deployments(job.id):
-        if deployment["JobVersion"] >= version and deployment["Status"] == "successful":
-            return None
-        if deployment["Status"] == "failed":
-            return Broken(f"the deployment of version {deployment['JobVersion']}: {deployment['StatusDescription']}")
-    return Pending("its deployment has not succeeded")
+def _deployed(job: Job) -> Pending | Broken | None:
+    deployment = job.deployment()
+    if deployment.status == "failed":
+        return Broken(f"the deployment of version {deployment.version}: {deployment.description}")
+    return None if deployment.status == "successful" else Pending("its deployment has not succeeded")
 
 
 def _collected(host: Host, allocation: str) -> Pending | None:
+    """Ask the client's own agent, since the directory and its garbage collection are the client's."""
     with suppress(AgentApiError):  # the client may have collected it by itself
         host.nomad.send("GET", f"/v1/client/allocation/{allocation}/gc")
     try:

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import base64
 from contextlib import suppress
 from functools import partial
 
 from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import MESSAGE, pinned_spec, submit
 from nomad_testkit.scenarios.actions.results import Trial
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
-from nomad_testkit.scenarios.basics.probing import await_allocation, read_file, task_of
+from nomad_testkit.scenarios.basics.probing import await_allocation, task_of
 from nomad_testkit.wait import Broken
 
 _GOALS = {"service": "running", "system": "running", "batch": "complete", "sysbatch": "complete"}
@@ -55,9 +53,7 @@ def _launch(cluster: Cluster, client: Client) -> str:
     spec = pinned_spec("batch", client.probes[:1])
     spec |= {"ID": "probe-periodic", "Periodic": {"Enabled": True, "SpecType": "cron", "Spec": "@yearly"}}
     with submit(cluster, spec) as job:
-        evaluation = job.nomad.send("PUT", f"/v1/job/{job.id}/periodic/force").json()["EvalID"]
-        child = until(lambda: Job(job.nomad, job.nomad.job(job.nomad.get(f"/v1/evaluation/{evaluation}")["JobID"])))
-        await_allocation(cluster, client.host, child, "complete")
+        await_allocation(cluster, client.host, job.dispatch(), "complete")
     return "a forced launch completed"
 
 
@@ -67,10 +63,7 @@ def _dispatch(cluster: Cluster, client: Client) -> str:
     spec |= {"ID": "probe-parameterized", "ParameterizedJob": {"Payload": "required"}}
     task_of(spec)["DispatchPayload"] = {"File": "payload"}
     with submit(cluster, spec) as job:
-        body = {"Payload": base64.b64encode(MESSAGE.encode()).decode()}
-        child_id = job.nomad.send("PUT", f"/v1/job/{job.id}/dispatch", body).json()["DispatchedJobID"]
-        child = until(lambda: Job(job.nomad, job.nomad.job(child_id)))
-        allocation = await_allocation(cluster, client.host, child, "running")
-        if (payload := until(lambda: read_file(child, allocation, "local/payload"))) != MESSAGE:
+        allocation = await_allocation(cluster, client.host, job.dispatch(payload=MESSAGE), "running")
+        if (payload := until(lambda: allocation.read("local/payload"))) != MESSAGE:
             raise Stopped(Broken(f"expected the payload {MESSAGE!r}, found {payload!r}"))
     return "a dispatched job got its payload"

@@ -21,7 +21,6 @@ from nomad_testkit.redaction.tokens import is_reference
 from nomad_testkit.scenarios.actions.results import Trial
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
 from nomad_testkit.scenarios.basics.probing import (
-    TASK,
     await_allocation,
     await_process,
     run_first,
@@ -88,11 +87,11 @@ def _seen_by(cluster: Cluster, client: Client, probe: Probe, files: Sequence[str
         allocation = await_allocation(cluster, client.host, job, "running")
 
         def output() -> str | Pending:
-            text = job.nomad.logs(allocation, TASK)
+            text = allocation.logs()
             return text if MESSAGE in text else Pending("the task has not printed its line")
 
         readable = _opened(until(output, PATIENCE)) if files else []
-        return _environment(client.host, await_process(client.host, job, allocation)), readable
+        return _environment(client.host, await_process(client.host, job, allocation.id)), readable
 
 
 def _readable_by_nobody(host: Host, files: Sequence[str]) -> list[str]:

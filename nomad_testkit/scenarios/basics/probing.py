@@ -1,4 +1,4 @@
-"""The probe jobs of the basic functions, their files, and their processes as the host sees them."""
+"""The probe jobs of the basic functions, and their processes as the host sees them."""
 
 from __future__ import annotations
 
@@ -6,17 +6,18 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import Allocation as ParsedAllocation
 from nomad_testkit.checks.probe_tasks import task_state, with_placement
-from nomad_testkit.cluster.check import NotLookedAt, Verdict
+from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.files.scripts import script
+from nomad_testkit.jobs.allocation import Allocation
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import Probe, pinned_spec
 from nomad_testkit.scenarios.basics.attempts import Stopped, until
-from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending
 
 Json = dict[str, Any]
 
@@ -47,30 +48,20 @@ def run_first(task: Json, script: str) -> None:
 
 def await_allocation(
     cluster: Cluster, host: Host, job: Job, goal: str, *, group: str = "", besides: Collection[str] = ()
-) -> str:
-    """Wait until an allocation is ``running`` or ``complete``, and return its id. Raises Stopped."""
+) -> Allocation:
+    """Return an allocation once it is ``running`` or ``complete``; `besides` has ids to ignore. Raises Stopped."""
 
-    def look() -> Verdict | NotLookedAt:
-        allocations = [one for one in map(Allocation.parse, job.allocations()) if one.id not in besides]
-        return task_state(cluster, host, job, [one for one in allocations if group in ("", one.group)], goal)
+    def look() -> Allocation | Pending | Broken | NotLookedAt:
+        listed = {one.id: one for one in job.allocations() if one.id not in besides and group in ("", one.group)}
+        state = task_state(cluster, host, job, [ParsedAllocation.parse(one) for one in listed.values()], goal)
+        return listed[state.value] if isinstance(state, Ok) else state
 
     try:
-        reached: Ok[str] = until(look)
+        return until(look)
     except Stopped as stopped:
         if isinstance(stopped.outcome, Pending):
             raise Stopped(with_placement(cluster, job, stopped.outcome)) from None
         raise
-    return reached.value
-
-
-def read_file(job: Job, allocation: str, path: str) -> str:
-    """Read a file of a probe's task, as `nomad alloc fs` does. Raises AgentApiError."""
-    return job.nomad.send("GET", f"/v1/client/fs/cat/{allocation}?path={TASK}/{path}").text
-
-
-def signal(host: Host, allocation: str, name: str) -> None:
-    """Send a signal to a probe through its own client. Raises AgentApiError, also if the client does not run it."""
-    host.nomad.put(f"/v1/client/allocation/{allocation}/signal", {"Task": TASK, "Signal": name})
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from nomad_testkit.checks.retries import PATIENCE
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.jobs.allocation import Allocation
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import MESSAGE, submit
 from nomad_testkit.scenarios.actions.results import Action
@@ -21,7 +22,6 @@ from nomad_testkit.scenarios.basics.probing import (
     processes_of,
     run_first,
     service_spec,
-    signal,
     task_of,
 )
 from nomad_testkit.wait import Broken, Pending
@@ -54,14 +54,15 @@ class _Task:
 
     host: Host
     job: Job
-    allocation: str
+    allocation: Allocation
     has_shell: bool
 
     def logs(self) -> str:
         return self._await_output(MESSAGE)
 
     def fs(self) -> str:
-        listed = until(lambda: self.job.nomad.get(f"/v1/client/fs/ls/{self.allocation}?path={TASK}"), PATIENCE)
+        # An allocation has no method that lists a directory.
+        listed = until(lambda: self.job.nomad.get(f"/v1/client/fs/ls/{self.allocation.id}?path={TASK}"), PATIENCE)
         if "local" not in (names := [entry["Name"] for entry in listed]):
             raise Stopped(Broken(f"expected local in the task's directory, found {', '.join(names) or 'nothing'}"))
         return "it lists the task's directory"
@@ -71,23 +72,23 @@ class _Task:
         if until(self.host.nomad.agent, PATIENCE)["config"]["Client"].get("DisableRemoteExec"):
             raise Stopped(NotLookedAt("a client without disable_remote_exec"))
         command = ["/bin/sh", "-c", 'echo "$NOMAD_ALLOC_ID"']
-        line = until(lambda: self.job.nomad.exec_output(self.allocation, TASK, command), PATIENCE)
-        if line != self.allocation:
+        # Not `run`: it words a time-out and a failed command differently, and acceptances hold these texts.
+        line = until(lambda: self.job.nomad.exec_output(self.allocation.id, TASK, command), PATIENCE)
+        if line != self.allocation.id:
             raise Stopped(Broken(f"expected a command to print the id of its allocation, found {line!r}"))
         return "a command ran in the task"
 
     def signal(self) -> str:
         self._needs_shell()
-        until(lambda: signal(self.host, self.allocation, "SIGUSR1"), PATIENCE)
+        until(lambda: self.allocation.signal("SIGUSR1"), PATIENCE)
         return self._await_output(_SIGNALLED)
 
     def restart(self) -> str:
-        before = await_process(self.host, self.job, self.allocation)
-        path = f"/v1/client/allocation/{self.allocation}/restart"
-        until(lambda: self.job.nomad.put(path, {"TaskName": TASK}), PATIENCE)
+        before = await_process(self.host, self.job, self.allocation.id)
+        until(lambda: self.allocation.restart(task=TASK), PATIENCE)
 
         def look() -> str | Pending:
-            pids = main_pids(processes_of(self.host, self.job), self.allocation)
+            pids = main_pids(processes_of(self.host, self.job), self.allocation.id)
             if before in pids:
                 return Pending("the task's old process still runs")
             return "the task has a new process" if pids else Pending("the task has not started again")
@@ -100,7 +101,7 @@ class _Task:
 
     def _await_output(self, text: str) -> str:
         def look() -> str | Pending:
-            output = self.job.nomad.logs(self.allocation, TASK)
+            output = self.allocation.logs()
             if text in output:
                 return f"the task printed {text!r}"
             return Pending(f"expected {text!r} in the task's log, found {output[-100:]!r}")

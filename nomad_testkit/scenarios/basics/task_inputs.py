@@ -16,11 +16,12 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.allocation import Allocation
+from nomad_testkit.jobs.ports import ports_of
 from nomad_testkit.jobs.probes import MESSAGE, job_network, pinned_spec, submit
 from nomad_testkit.scenarios.actions.tasks import CLOSED_DIRECTORY
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
-from nomad_testkit.scenarios.basics.probing import await_allocation, read_file, run_first, service_spec, task_of
+from nomad_testkit.scenarios.basics.probing import await_allocation, run_first, service_spec, task_of
 from nomad_testkit.wait import Broken, Pending
 
 _FILE = "local/conf/value"
@@ -71,7 +72,7 @@ def _render(cluster: Cluster, client: Client, name: str, template: str) -> str:
     task_of(spec).setdefault("Templates", []).append({"DestPath": _FILE, "EmbeddedTmpl": template})
     with submit(cluster, spec, name=name, keep_id=True) as job:
         try:
-            _expect_file(job, await_allocation(cluster, client.host, job, "running"), name)
+            _expect_file(await_allocation(cluster, client.host, job, "running"), name)
         except Stopped as stopped:
             if denied := _DISABLED_FUNCTION.search(_reason(stopped)):
                 raise Stopped(NotLookedAt(f"a client that permits the function ({denied[0]})")) from None
@@ -105,21 +106,21 @@ def _download(cluster: Cluster, client: Client) -> str:
         raise Stopped(NotLookedAt("a job of your own, since the client downloads through a proxy"))
     with submit(cluster, pinned_spec("http", [probe])) as server:
         serving = await_allocation(cluster, host, server, "running")
-        allocation = until(lambda: server.nomad.get(f"/v1/allocation/{serving}"))
-        (port,) = allocation["AllocatedResources"]["Shared"]["Ports"]
+        # `Allocation.port` has no address, and that of a named host network is not the host's.
+        (port,) = ports_of(until(lambda: server.nomad.get(f"/v1/allocation/{serving.id}")))
         spec = service_spec([probe])
-        source = f"http://{with_port(port['HostIP'], port['Value'])}/page"
+        source = f"http://{with_port(port.address, port.number)}/page"
         task_of(spec)["Artifacts"] = [{"GetterSource": source, "GetterMode": "file", "RelativeDest": _FILE}]
         # The server may not listen yet.
         spec["TaskGroups"][0]["RestartPolicy"] = {"Attempts": 5, "Delay": 2 * 10**9, "Mode": "fail"}
         with submit(cluster, spec) as job:
-            _expect_file(job, await_allocation(cluster, host, job, "running"), MESSAGE)
+            _expect_file(await_allocation(cluster, host, job, "running"), MESSAGE)
     return "it was downloaded"
 
 
-def _expect_file(job: Job, allocation: str, content: str) -> None:
+def _expect_file(allocation: Allocation, content: str) -> None:
     def look() -> Pending | None:
-        found = read_file(job, allocation, _FILE).strip()
+        found = allocation.read(_FILE).strip()
         return None if found == content else Pending(f"expected {content!r} in {_FILE}, found {found[:100]!r}")
 
     until(look, PATIENCE)

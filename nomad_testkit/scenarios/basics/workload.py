@@ -11,7 +11,8 @@ from functools import partial
 from nomad_testkit.checks.probe_tasks import Client
 from nomad_testkit.checks.retries import PATIENCE
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.errors import AgentApiError, Cause, HostError
+from nomad_testkit.errors import AgentApiError, Cause, HostError, JobError
+from nomad_testkit.jobs.allocation import GONE, Allocation
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import Probe, submit
 from nomad_testkit.scenarios.actions.results import Action
@@ -19,12 +20,12 @@ from nomad_testkit.scenarios.basics import remedies
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import (
     SECOND,
+    TASK,
     await_allocation,
     await_process,
     main_pids,
     processes_of,
     service_spec,
-    signal,
 )
 from nomad_testkit.wait import Broken, Deadline, Pending
 
@@ -42,16 +43,17 @@ class Running:
     """A task that runs."""
 
     driver: str
-    allocation: str
+    allocation: Allocation
     pid: int
 
 
 def fate(task: Running, status: str, pids: Sequence[int]) -> Broken | None:
-    """Judge a task by the status of its allocation, empty if the servers have none, and by its main processes."""
+    """Judge a task by the status of its allocation, and by its main processes."""
     if task.pid in pids and len(pids) > 1:
         return _failure(ORPHANED, task, "was started a second time, and its first process is an orphan")
-    if status in ("", "lost", "unknown"):
-        return _failure(LOST, task, f"has an allocation that is {status or 'no longer known to the servers'}")
+    if status in (GONE, "lost", "unknown"):
+        state = "no longer known to the servers" if status == GONE else status
+        return _failure(LOST, task, f"has an allocation that is {state}")
     if task.pid not in pids:
         return _failure(RESTARTED, task, "was restarted, not adopted" if pids else "has lost its process")
     if status not in ("running", "pending"):
@@ -104,8 +106,8 @@ class Workload:
         allocation = await_allocation(
             self.cluster, self.host, self.job, "running", group=probe.name, besides=self._drivers
         )
-        self._drivers[allocation] = probe.driver
-        self.tasks[probe.name] = Running(probe.driver, allocation, await_process(self.host, self.job, allocation))
+        self._drivers[allocation.id] = probe.driver
+        self.tasks[probe.name] = Running(probe.driver, allocation, await_process(self.host, self.job, allocation.id))
         return "it runs"
 
     def fates(self) -> dict[str, Broken]:
@@ -120,14 +122,15 @@ class Workload:
 
     def _fate(self, task: Running, adoption: Deadline) -> list[Broken] | Pending:
         # A client can signal a task only once it has adopted the process, or has started another.
-        is_late = adoption.passed
+        # So its own agent is asked: a refusal by way of a server might be that of the server.
+        is_late, path = adoption.passed, f"/v1/client/allocation/{task.allocation.id}/signal"
         try:
-            signal(self.host, task.allocation, "SIGCONT")
+            self.host.nomad.put(path, {"Task": TASK, "Signal": "SIGCONT"})
             refusal = ""
         except AgentApiError as error:
             refusal = " ".join(error.message.split())
-        status = next((one["ClientStatus"] for one in self.job.allocations() if one["ID"] == task.allocation), "")
-        if failure := fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation)):
+        status = task.allocation.status
+        if failure := fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation.id)):
             return [failure]
         if refusal:
             unknown = _failure(ORPHANED, task, f"is an orphan that its client cannot signal ({refusal})")
@@ -139,8 +142,8 @@ class Workload:
     def forget(self, groups: Sequence[str]) -> None:
         """Give up the tasks of some groups, and let Nomad replace them."""
         for group in groups:
-            with suppress(AgentApiError):  # it has ended already
-                self.job.nomad.put(f"/v1/allocation/{self.tasks.pop(group).allocation}/stop", None)
+            with suppress(JobError):  # it has ended already
+                self.tasks.pop(group).allocation.stop()
 
     def await_end(self, event: str, within: float = PATIENCE) -> str:
         """Wait until the job has no process on the host. Raises Stopped."""

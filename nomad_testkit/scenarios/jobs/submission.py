@@ -5,19 +5,18 @@ from __future__ import annotations
 import json
 import logging
 import re
-from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
-from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
 from nomad_testkit.jobs.job import Job
+from nomad_testkit.scenarios.api_errors import as_api_errors
 from nomad_testkit.scenarios.jobs.ignored import ignored_settings
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
 from nomad_testkit.scenarios.jobs.placeholders import STAND_IN
@@ -197,26 +196,24 @@ class Submission:
             return Outcome(NOT_JUDGED, "its periodic block is disabled")
         if (wants := job.spec.get("ParameterizedJob")) is not None and not job.spec.get("Dispatched"):
             meta = dict.fromkeys(wants.get("MetaRequired") or (), STAND_IN)
-            payload = b64encode(STAND_IN.encode()).decode() if wants.get("Payload") == "required" else None
+            payload = STAND_IN if wants.get("Payload") == "required" else ""
             self.excuse = f"with {STAND_IN!r} as its required meta or payload" if meta or payload else ""
             if self.excuse and not self.cluster.has("dedicated"):
                 return Outcome(
                     NOT_JUDGED, "it needs meta keys or a payload, which are not made up on a connected cluster"
                 )
-            answer = job.nomad.send("PUT", f"{_path(job)}/dispatch", {"Meta": meta, "Payload": payload}).json()
-            job = self._run(answer["DispatchedJobID"])
+            job = self._run(job, meta, payload)
         if job.spec.get("Periodic"):
-            answer = job.nomad.send("PUT", f"{_path(job)}/periodic/force").json()
-            job = self._run(job.nomad.get(f"/v1/evaluation/{answer['EvalID']}")["JobID"])
+            job = self._run(job)
         # Servers drop the keys of a vault block that they ignore, and these explain a denied read.
         vaults = {key: task.get("Vault") for key, task in _tasks(self.job).items()}
         for key, task in _tasks(job).items():
             task["Vault"] = vaults.get(key)
         return job
 
-    def _run(self, job_id: str) -> Job:
-        assert self.job is not None
-        self._runs.append(_existing(self.cluster, self.job.namespace, job_id))
+    def _run(self, parent: Job, meta: Mapping[str, str] | None = None, payload: str = "") -> Job:
+        with as_api_errors():
+            self._runs.append(parent.dispatch(meta=meta, payload=payload))
         return self._runs[-1]
 
     def stop_runs(self) -> None:
@@ -254,11 +251,8 @@ def present_jobs(cluster: Cluster) -> list[Json]:
     return [job for job in listed if not (job["Stop"] or job["ParentID"] or _OWN.match(job["ID"]))]
 
 
-def _path(job: Job) -> str:
-    return f"/v1/job/{in_path(job.id)}"
-
-
 def _existing(cluster: Cluster, namespace: str, job_id: str) -> Job:
+    # Not `Cluster.job`: for a job that a change has lost, acceptances hold Nomad's own response.
     spec = once_started(lambda: cluster.nomad.in_namespace(namespace).job(job_id))
     job = Job(cluster.nomad, spec)
     job.follow(lambda: cluster.nomad, leaderless=cluster._lost_quorum.persists)

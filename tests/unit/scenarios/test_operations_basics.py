@@ -10,7 +10,8 @@ import pytest
 from nomad_testkit.checks import probe_tasks
 from nomad_testkit.checks.confinement import with_confinement
 from nomad_testkit.cluster.check import NotLookedAt
-from nomad_testkit.errors import AgentApiError, CheckFailed
+from nomad_testkit.errors import AgentApiError, CheckFailed, JobError
+from nomad_testkit.jobs.allocation import Allocation
 from nomad_testkit.scenarios.actions.results import Trial
 from nomad_testkit.scenarios.basics import leaks
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
@@ -30,11 +31,11 @@ TOKEN = "11111111-2222-4333-8444-555555555555"
         ("running", [9], "task-restarted"),
         ("failed", [], "task-restarted"),
         ("lost", [7], "allocation-lost"),
-        ("", [], "allocation-lost"),
+        ("gone", [], "allocation-lost"),
     ],
 )
 def test_a_task_is_adopted_only_with_its_one_process(status: str, pids: list[int], kind: str | None) -> None:
-    failure = fate(Running("exec", "a1", 7), status, pids)
+    failure = fate(Running("exec", MagicMock(), 7), status, pids)
     assert (failure and failure.causes[0].key) == (kind and (kind, "exec"))
 
 
@@ -137,6 +138,23 @@ def test_what_the_token_may_not_do_is_not_tried() -> None:
         assert isinstance(Attempt(MagicMock(), "alloc logs", steps, "").run().outcome, NotLookedAt)
 
 
+@pytest.mark.parametrize("status", [None, 400, 403, 500])
+@pytest.mark.parametrize("wait", [lambda step: step(), lambda step: until(step, 0)], ids=["once", "until"])
+def test_a_method_of_an_allocation_fails_as_its_request_does(status: int | None, wait: Callable[[Any], str]) -> None:
+    job = MagicMock(**{"nomad.put.side_effect": AgentApiError("nomad", "http://nomad", status, "no")})
+    allocation = Allocation(job, {"ID": "a1", "Name": "probe[0]"}, lambda node: None)
+
+    def outcome(step: Callable[[], object]) -> object:
+        return Attempt(MagicMock(), "alloc stop", lambda: wait(step), "").run().outcome
+
+    assert outcome(allocation.stop) == outcome(job.nomad.put)
+
+
+def test_a_method_of_a_job_that_fails_without_a_request_fails_the_attempt() -> None:
+    steps = MagicMock(side_effect=JobError("cannot scale"))
+    assert Attempt(MagicMock(), "job scale", steps, "").run().outcome == Broken("cannot scale")
+
+
 @pytest.mark.parametrize(
     ("message", "is_final"),
     [
@@ -165,7 +183,7 @@ def test_a_process_that_its_client_does_not_know_is_an_orphan(refusal: str, seco
     client.host.nomad.put.side_effect = AgentApiError("nomad", "http://nomad", 500, refusal)
     client.host.run.return_value.stdout = "7 1 a1\n"
     workload = Workload(MagicMock(), client, [])
-    workload.job = MagicMock(id="probe", **{"allocations.return_value": [{"ID": "a1", "ClientStatus": "running"}]})
-    seen = workload._fate(Running("exec", "a1", 7), Deadline.after(seconds))
+    workload.job = MagicMock(id="probe")
+    seen = workload._fate(Running("exec", MagicMock(id="a1", status="running"), 7), Deadline.after(seconds))
     assert isinstance(seen, list) == is_final
     assert "is an orphan" in str(seen)
