@@ -340,7 +340,7 @@ def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
 
     if submitted.spec["Type"] in _FINITE:  # it is complete, which is all that the proof asks
         return
-    stored = Job(cluster.nomad, submitted.nomad.job(submitted.id))  # with the servers' defaults and sidecars
+    stored = cluster.job(submitted.id, namespace=submitted.namespace)  # with the servers' defaults and sidecars
     proof = Proof(cluster, stored, settle=0)
     prove(cluster, [proof], deadline.remaining())
     outcome = proof.conclusion()

@@ -15,7 +15,6 @@ import pytest
 
 from nomad_testkit import Cluster, Example, Settings
 from nomad_testkit.checks import AllocationsRunning, DeploymentSucceeds, ServiceHealthy, node_ids
-from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations import Backup, restore, save
 from nomad_testkit.suite.own_clusters import need_agent, need_clients, own_cluster, read_values, write_value
@@ -71,8 +70,7 @@ def lost_fixture(nomad_settings: Settings, nomad_example: Example, nomad_target:
         with probe_job(old, "http", count=None) as job:
             old.require(AllocationsRunning(job), ServiceHealthy(job.name, job.count), within=HEALS)
             # A deployment that still ran would reach its progress deadline on the fresh cluster.
-            (deployment,) = old.nomad.job_deployments(job.id)
-            old.require(DeploymentSucceeds(job, deployment["ID"]), within=HEALS)
+            old.require(DeploymentSucceeds(job), within=HEALS)
             return Lost(save(old), job.id, ids_of_nodes(old))
 
 
@@ -95,10 +93,9 @@ def test_a_fresh_cluster_goes_on_with_the_state_of_a_lost_one(nomad_cluster: Clu
         assert nomad_cluster.consul.get_key("backups/key") == b"\0saved\xff"
         (registered,) = nomad_cluster.consul.health("payments")
         assert (registered["Node"]["Address"], registered["Service"]["Tags"]) == ("192.0.2.7", ["external"])
-    nomad = nomad_cluster.nomad
-    assert nomad.job(lost.job_id)["Version"] == 0
+    assert nomad_cluster.nomad.job(lost.job_id)["Version"] == 0
 
-    job = Job(nomad, nomad.job(lost.job_id))
+    job = nomad_cluster.job(lost.job_id)
     nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, job.count), within=HEALS)
-    assert {alloc["NodeID"] for alloc in job.allocations() if alloc["ClientStatus"] == "running"} <= own
+    assert {alloc["NodeID"] for alloc in job.running()} <= own
     assert ids_of_nodes(nomad_cluster) == own

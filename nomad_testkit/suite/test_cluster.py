@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import http.client
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from nomad_testkit import Cluster, Deadline, Example, Job, Settings, wait_until
+from nomad_testkit import Cluster, Example, Job, Settings, wait_until
 from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.checks import (
     AdvertisedAddresses,
@@ -118,7 +117,7 @@ def test_clients_are_registered_with_a_healthy_driver(nomad_cluster: Cluster) ->
         idle = [node for node in nomad_cluster.nomad.nodes() if node["Status"] == "ready" and not healthy_drivers(node)]
         return Pending("; ".join(f"{node['Name']} {driver_states(node)}" for node in idle)) if idle else Ok(None)
 
-    wait_until("a healthy driver on every client", look, deadline=Deadline.after(60))
+    wait_until("a healthy driver on every client", look, within=60)
     if nomad_cluster.has("dedicated"):
         nomad_cluster.require(SameDrivers(), within=STARTS)
 
@@ -200,21 +199,8 @@ def test_services_run_on_every_client(nomad_cluster: Cluster) -> None:
             )
             # DNS reads the catalog, in which every server has the service by now.
             nomad_cluster.require(ServiceResolves(job.name), within=30)
-            assert MESSAGE in _page(nomad_cluster, job)
+            assert MESSAGE in job.running()[0].fetch(timeout=STARTS)
     nomad_cluster.require(*(ServiceGone(job.name) for job in jobs))
-
-
-def _page(cluster: Cluster, job: Job) -> str:
-    """Fetch a probe's page from one of its own hosts: security groups may close the ports of jobs to others."""
-    running = next(alloc for alloc in job.allocations() if alloc["ClientStatus"] == "running")
-    (port,) = job.nomad.get(f"/v1/allocation/{running['ID']}")["AllocatedResources"]["Shared"]["Ports"]
-    address = job.nomad.node(running["NodeID"])["HTTPAddr"].rpartition(":")[0].strip("[]")
-    host = next(host for host in cluster.nomad_clients if {address, port["HostIP"]} & host.addresses)
-    with closing(http.client.HTTPConnection(port["HostIP"], port["Value"])) as connection:
-        connection.sock = host.ssh.dial(port["HostIP"], port["Value"])
-        connection.sock.settimeout(STARTS)
-        connection.request("GET", "/")
-        return connection.getresponse().read().decode()
 
 
 @ANY_CLUSTER

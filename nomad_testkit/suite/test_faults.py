@@ -135,15 +135,15 @@ def test_killed_leaders_are_replaced_and_a_deployment_in_progress_goes_on(
     clients = len(nomad_cluster.clients)
     with probe_job(nomad_cluster, "http", count=clients, min_healthy_time=30) as job:
         nomad_cluster.require(AllocationsRunning(job), within=heal)
-        (deployment,) = nomad_cluster.nomad.job_deployments(job.id)
-        assert deployment["Status"] == "running"
+        deployment = job.deployment()
+        assert deployment.status == "running"
         with ExitStack() as faults:
             killed = {agent: faults.enter_context(nomad_faults.kill(agent, old[agent])) for agent in reversed(old)}
             for agent, fault in killed.items():
                 require_reelected(fault, agent, old[agent])
             workload.await_writes(heal)
         nomad_cluster.require(
-            DeploymentSucceeds(job, deployment["ID"]),
+            DeploymentSucceeds(job, deployment.id),
             AllocationsRunning(job),
             ServiceHealthy(job.name, clients),
             SameNodes(before, tuple(old.values())),

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Cluster, Deadline, Example, Host, Settings, wait_until
+from nomad_testkit import Allocation, Cluster, Example, Host, Settings, wait_until
 from nomad_testkit.checks import AllocationsRunning, Ok, Pending, SameNodes, Spread, node_ids
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults import watching_leaders, writing
@@ -136,23 +136,26 @@ def test_a_client_drains_at_scale_in_but_not_at_a_restart(
     nodes = {host: _started_node(host) for host in before}
     with probe_job(nomad_cluster, "service", count=None) as job:
         nomad_cluster.require(AllocationsRunning(job), Spread(job, clients=job.count), within=HEALS)
-        placed = {alloc["NodeID"]: alloc["ID"] for alloc in job.allocations()}
+        placed = {alloc["NodeID"]: alloc.id for alloc in job.allocations()}
+
+        def allocation_on(host: Host) -> Allocation:
+            return next(alloc for alloc in job.allocations() if alloc.id == placed[nodes[host]])
 
         client.run(f"systemctl restart {unit}", sudo=True, timeout=HEALS)
         _started_node(client)
         assert nomad_cluster.nomad.node(nodes[client])["SchedulingEligibility"] == "eligible"
-        assert job.nomad.get(f"/v1/allocation/{placed[nodes[client]]}")["DesiredStatus"] == "run"
+        assert allocation_on(client)["DesiredStatus"] == "run"
 
         if nomad_settings.attach:
             request.addfinalizer(lambda: scale(nomad_cluster, group, len(before)))
         scale(nomad_cluster, group, len(before) - 1)
         (ended,) = set(before) - set(nomad_cluster.hosts)
 
-        def stopped() -> Ok[Any] | Pending:
-            alloc = job.nomad.get(f"/v1/allocation/{placed[nodes[ended]]}")
+        def stopped() -> Ok[Allocation] | Pending:
+            alloc = allocation_on(ended)
             return Pending("it is running") if alloc["ClientStatus"] == "running" else Ok(alloc)
 
-        alloc = wait_until(f"the allocation on {ended} to stop", stopped, deadline=Deadline.after(HEALS))
+        alloc = wait_until(f"the allocation on {ended} to stop", stopped, within=HEALS)
         assert (alloc["ClientStatus"], alloc.get("DesiredTransition", {}).get("Migrate")) == ("complete", True)
         nomad_cluster.require(AllocationsRunning(job), within=HEALS)
 
@@ -166,4 +169,4 @@ def _started_node(client: Host) -> str:
         except AgentApiError as error:
             return Pending(str(error))
 
-    return wait_until("Nomad to answer", probe, deadline=Deadline.after(HEALS), where=str(client))
+    return wait_until("Nomad to answer", probe, within=HEALS, where=str(client))

@@ -202,9 +202,7 @@ def test_a_task_that_keeps_crashing_does_not_run(nomad_cluster: Cluster) -> None
     with nomad_cluster.submitted(hcl(crashes, group=restart)) as job:
 
         def restarts() -> int:
-            count: int = sum(
-                task["Restarts"] for one in job.allocations() for task in (one["TaskStates"] or {}).values()
-            )
+            count = sum(one.restarts for one in job.allocations())
             if count:
                 verdict = AllocationsRunning(job).verdict(nomad_cluster)
                 assert isinstance(verdict, Pending), verdict
@@ -220,7 +218,7 @@ def test_a_service_that_is_restarted_gets_its_port_back(nomad_cluster: Cluster) 
     with nomad_cluster.submitted("web.nomad.hcl", count=1) as job:
         nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, 1), within=SECONDS)
         (allocation,) = job.allocations()
-        nomad_cluster.nomad.put(f"/v1/client/allocation/{allocation['ID']}/restart", {"AllTasks": True})
+        allocation.restart()
         nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, 1), within=SECONDS)
         assert [one["ID"] for one in job.allocations()] == [allocation["ID"]]
 
@@ -275,7 +273,7 @@ def test_no_child_outlives_its_job(nomad_cluster: Cluster, kind: str, purge: boo
 
         def running() -> set[str]:
             if kind == PARAMETERIZED and len(job.children()) < 2:
-                nomad.put(f"/v1/job/{job.id}/dispatch", {})
+                job.dispatch()
             allocations = [alloc for child in job.children() for alloc in nomad.job_allocations(child["ID"])]
             return processes(nomad_cluster, {one["ID"] for one in allocations if one["ClientStatus"] == "running"})
 

@@ -66,7 +66,7 @@ INSIDE = {
         "plugin.judging plugin.session scenarios.views baseline.host_news scenarios.glance plugin.review_hooks "
         "plugin.teardowns"
     ),
-    "test_backups": "jobs.job suite.own_clusters",
+    "test_backups": "suite.own_clusters",
     "test_encrypted": (
         "agents.inventory checks.per_agent cluster.secrets ec2.vpc.certificates faults.changes suite.own_clusters"
     ),
