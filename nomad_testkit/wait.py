@@ -168,7 +168,10 @@ def wait_until(
     42
     """
     __tracebackhide__ = True  # pytest then shows the test's own line
-    deadline = _deadline_of(within, deadline)
+    if within is not None and deadline is not None:
+        raise UsageError("wait_until(): expected within= or deadline=, found both")
+    if deadline is None:
+        deadline = deadline_of(DEFAULT_WITHIN if within is None else within)
     if not callable(probe):
         raise UsageError(f"wait_until({what!r}, {probe!r}): expected a description, then a function such as a lambda")
     started = deadline.clock()
@@ -211,17 +214,13 @@ def is_seconds(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool) and value >= 0
 
 
-def _deadline_of(within: float | Deadline | None, deadline: Deadline | None) -> Deadline:
-    if within is not None and deadline is not None:
-        raise UsageError("wait_until(): expected within= or deadline=, found both")
-    given = deadline if deadline is not None else within
-    if given is None:
-        return Deadline.after(DEFAULT_WITHIN)
-    if isinstance(given, Deadline):
-        return given
-    if not is_seconds(given):
-        raise UsageError(f"wait_until(within={given!r}): expected seconds, 0 or more, or a Deadline")
-    return Deadline.after(given)
+def deadline_of(within: float | Deadline) -> Deadline:
+    """Return the deadline for an argument `within`. Raises UsageError."""
+    if isinstance(within, Deadline):
+        return within
+    if not is_seconds(within):
+        raise UsageError(f"within={within!r}: expected seconds, 0 or more, or a Deadline")
+    return Deadline.after(within)
 
 
 def _ask(what: str, probe: Callable[[], object]) -> Ok[Any] | Pending | Broken:

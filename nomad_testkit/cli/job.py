@@ -335,12 +335,15 @@ def _await(submitted: Job, deadline: Deadline, run: Run, cluster: Cluster) -> No
 
 def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
     """Give a deployed service the proof of the suites, without their settling time. Raises CheckFailed."""
+    from nomad_testkit.jobs.crashes import require_no_crash
     from nomad_testkit.scenarios.jobs.outcome import FAILS
     from nomad_testkit.scenarios.jobs.proof import Proof, prove
 
     if submitted.spec["Type"] in _FINITE:  # it is complete, which is all that the proof asks
         return
     stored = cluster.job(submitted.id, namespace=submitted.namespace)  # with the servers' defaults and sidecars
+    stored._crashes.rely()  # a system job may have had no deployment to wait for
+    require_no_crash([stored._crashes])
     proof = Proof(cluster, stored, settle=0)
     prove(cluster, [proof], deadline.remaining())
     outcome = proof.conclusion()

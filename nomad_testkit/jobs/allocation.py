@@ -113,14 +113,15 @@ class Allocation(dict[str, Any]):
     ) -> CommandResult:
         """Run a command in a task, as `nomad alloc exec` does, and return its status, stdout and stderr.
 
-        A string is run by /bin/sh; a list needs no shell in the task. `timeout` is in seconds. Raises CommandFailed if
-        the status is not 0 and `check` is true.
+        A string is run by /bin/sh, in the task's working directory; a list needs no shell in the task. `timeout` is in
+        seconds. Raises CommandFailed if the status is not 0 and `check` is true.
         """
         __tracebackhide__ = True
-        arguments = ["/bin/sh", "-c", command] if isinstance(command, str) else list(command)
+        task = self._task(task)
+        arguments = self._in_shell(command, task) if isinstance(command, str) else list(command)
         if not arguments:
             raise UsageError(f"{self}: run({command!r}): expected a command line, or a list with a program")
-        shown, task = redact(command if isinstance(command, str) else shlex.join(command)), self._task(task)
+        shown = redact(command if isinstance(command, str) else shlex.join(command))
         what = f"run `{shown}` in task {task} of"
         try:
             with self._explaining(what, task):
@@ -208,6 +209,13 @@ class Allocation(dict[str, Any]):
         __tracebackhide__ = True
         with self._explaining("stop"):
             self._job.nomad.put(f"/v1/allocation/{self.id}/stop", None)
+
+    def _in_shell(self, command: str, task: str) -> list[str]:
+        spec = next(one for one in self._tasks() if one["Name"] == task)
+        # Older versions of Nomad, such as 1.7, start the command of a raw_exec task in /.
+        if spec["Driver"] == "raw_exec" and not (spec.get("Config") or {}).get("work_dir"):
+            command = f'cd "$NOMAD_TASK_DIR/.." || exit; {command}'
+        return ["/bin/sh", "-c", command]
 
     def _explaining(self, verb: str, task: str = "") -> AbstractContextManager[None]:
         return explaining(self._job, f"{verb} {self}", allocation=self.id, task=task)

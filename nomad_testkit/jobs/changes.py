@@ -11,7 +11,7 @@ from nomad_testkit.errors import AgentApiError, BrokenError, UsageError, WaitTim
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
 from nomad_testkit.jobs.failures import explaining, job_error
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, wait_until
 
 T = TypeVar("T")
 
@@ -82,15 +82,19 @@ def start_child(job: BaseJob, meta: Mapping[str, str], payload: str | bytes) -> 
     if wrong := [f"{name}={value!r}" for name, value in meta.items() if not isinstance(value, str)]:
         raise UsageError(f"cannot dispatch {job.id}: expected strings in meta, found {', '.join(wrong)}")
     path = f"/v1/job/{in_path(job.id)}"
-    with explaining(job, f"dispatch {job.id}"):
+    with explaining(job, f"dispatch {job.id}"):  # sent once: a request that timed out may have started a child
         if is_parameterized:
             data = payload.encode() if isinstance(payload, str) else payload
             body = {"Meta": dict(meta), "Payload": base64.b64encode(data).decode()}
-            child_id = job.nomad.send("PUT", f"{path}/dispatch", body).json()["DispatchedJobID"]
+            answer = job.nomad.send("PUT", f"{path}/dispatch", body).json()
         else:
-            evaluation = job.nomad.send("PUT", f"{path}/periodic/force").json()["EvalID"]
-            child_id = job.nomad.get(f"/v1/evaluation/{evaluation}")["JobID"]
-        return job.nomad.job(child_id)
+            answer = job.nomad.send("PUT", f"{path}/periodic/force").json()
+
+    def read() -> Ok[dict[str, Any]]:
+        child_id = answer.get("DispatchedJobID") or job.nomad.get(f"/v1/evaluation/{answer['EvalID']}")["JobID"]
+        return Ok(job.nomad.job(child_id))
+
+    return _when_ready(job, f"read the new child of {job.id}", read, WITHIN)
 
 
 def _deployment(job: BaseJob) -> Ok[Deployment] | Pending | Broken:
@@ -111,16 +115,18 @@ def _when_ready(
     """Repeat an idempotent attempt while the job or Nomad is not ready for it. Raises JobError."""
     __tracebackhide__ = True
 
+    deadline = deadline_of(within)
+
     def probe() -> Ok[T] | Pending | Broken:
         try:
             return attempt()
         except AgentApiError as error:
-            if not error.is_transient:
+            if deadline.passed or not error.is_transient:
                 raise
             return Pending(str(error))
 
     with explaining(job, what):
         try:
-            return wait_until(f"a moment to {what}", probe, within=within)
+            return wait_until(f"a moment to {what}", probe, deadline=deadline)
         except (BrokenError, WaitTimeout) as error:
             raise job_error(job, what, error.seen) from None

@@ -18,6 +18,7 @@ from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.intended_exits import is_intended
 from nomad_testkit.jobs.task_events import last_event, out_of_memory
 from nomad_testkit.jobs.task_output import read_output
+from nomad_testkit.results.values import value_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 Json = Mapping[str, Any]
@@ -313,7 +314,9 @@ class CrashWatch:
         reason = f"{self._job.id} crashed: task {name} of {place} {how}: {event}"
         if output := read_output(self._job.nomad, allocation, name):
             reason += f"; {output.summary}"
-        subject = stable(f"{self._job.original_id}: task {name}: {event}")
+        subject = f"{stable(self._job.original_id)}: task {name}: {value_of(event, with_numbers=True)}"
+        if self._created is None:
+            return Broken(reason, Cause("job-crashed", subject))
         return Broken(f"{reason}\n    {_REMEDY}", Cause("job-crashed", subject, remedy=_REMEDY))
 
 

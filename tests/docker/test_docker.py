@@ -87,3 +87,11 @@ def test_native_connect_services_reach_each_other(cluster: Cluster) -> None:
             lambda: "".join(job.logs(task="caller").values()),
             lambda log: "through-the-mesh" in log,
         )
+
+
+def test_a_container_runs_commands_and_serves_its_page(web: Job) -> None:
+    [allocation] = web.running()
+    result = allocation.run("echo kept > $NOMAD_TASK_DIR/note; echo a; echo b >&2; exit 3", check=False)
+    assert (result.status, result.stdout, result.stderr) == (3, "a\n", "b\n")
+    assert (allocation.run("true").stdout, allocation.read("local/note")) == ("", "kept\n")
+    assert allocation.fetch() == "served\n"

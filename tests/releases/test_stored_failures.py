@@ -28,7 +28,7 @@ RETIRED: dict[str, tuple[int, str]] = {
 """For a pinned text, how many of its copies may be gone, and why no acceptance needs them."""
 RETIRED_KINDS: dict[str, str] = {}
 """For a pinned kind, why no acceptance needs it."""
-NEW_KINDS: set[str] = set()
+NEW_KINDS: set[str] = {"Cause(job-crashed)"}
 """The kinds that no archived release has. Empty it once the release is archived."""
 
 WHAT_TO_DO = """

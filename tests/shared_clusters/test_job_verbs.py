@@ -5,6 +5,7 @@ import json
 import re
 import secrets
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from eventually import SECONDS
 from own_jobs import NO_SECOND_TRY, hcl
 
 from nomad_testkit import Allocation, Cluster, Job, wait_until
+from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, DeploymentSucceeds
 from nomad_testkit.errors import CheckFailed, CommandFailed, JobError, UsageError, WaitTimeout, full_message
 from nomad_testkit.jobs.probes import MESSAGE, probe_job
@@ -98,6 +100,9 @@ def use_commands(allocation: Allocation, cluster: Cluster) -> None:
 
     nomad = cluster.nomad.in_namespace(allocation["Namespace"])
     assert nomad.exec_output(allocation.id, "main", ["/bin/sh", "-c", "true"]) == ""
+    with closing(cluster.servers[0].connect_through_shell("nomad")) as tunnelled:  # as behind a closed security group
+        assert isinstance(tunnelled, NomadClient)
+        assert tunnelled.in_namespace(nomad.namespace).exec_output(allocation.id, "main", ["/bin/true"]) == ""
     assert nomad.exec_output(allocation.id, "main", ["/bin/sh", "-c", "echo one; exec sleep 1000"]) == "one"
     with pytest.raises(CommandFailed, match="status 3: bad"):
         nomad.exec_output(allocation.id, "main", ["/bin/sh", "-c", "echo bad >&2; exit 3"])

@@ -142,7 +142,7 @@ def test_a_value_that_is_always_true_is_refused(value: object, remedy: str) -> N
     ("arguments", "message"),
     [
         ({"probe": True}, "then a function such as a lambda"),
-        ({"within": "30s"}, "within='30s'.: expected seconds"),
+        ({"within": "30s"}, "within='30s': expected seconds"),
         ({"within": -1}, "expected seconds, 0 or more"),
         ({"within": 1, "deadline": Deadline(0)}, "found both"),
     ],

@@ -13,7 +13,7 @@ from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs import crashes
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.crashes import CrashWatch
-from nomad_testkit.wait import Ok
+from nomad_testkit.wait import Broken, Ok
 
 Json = dict[str, Any]
 
@@ -169,6 +169,14 @@ def test_an_earlier_end_counts_unless_the_test_may_have_caused_it(
     scene.event("Started", after=15)
     assert scene.passes_a_check() == (broken() if is_crash else pending())
     assert scene.look(after=12) == Ok(None)
+
+
+def test_the_cause_that_acceptances_hold_is_the_same_in_each_run(clock: Clock) -> None:
+    scene = started(clock)
+    scene.exits(3, after=1)
+    verdict = scene.passes_a_check()
+    assert isinstance(verdict, Broken)
+    assert [cause.key for cause in verdict.causes] == [("job-crashed", "web: task t: Exit Code: 3")]
 
 
 def test_a_crash_loop_fails_after_a_fault_too(clock: Clock) -> None:
