@@ -28,8 +28,8 @@ def test_canary_has_canary_tags_until_promotion(nomad_cluster, consul_api):
         assert sorted(consul_api.services()[job.name]) == ["live", "trial"]
 
         job.promote()
-        wait_until("the tag live alone", lambda: consul_api.services()[job.name] == ["live"])
         nomad_cluster.require(DeploymentSucceeds(job), ServiceHealthy(job.name, 2))
+        wait_until("the tag live alone", lambda: consul_api.services()[job.name] == ["live"])
         assert [allocation.run("echo $RELEASE").stdout.strip() for allocation in job.running()] == ["2", "2"]
 
 

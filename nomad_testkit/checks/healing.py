@@ -227,6 +227,8 @@ class RunsElsewhere(JobCheck):
         return Pending("; ".join(there)) if there and not isinstance(running, Broken) else running
 
 
+_MOST_TROUBLES = 5
+
 NodeIds = Mapping[str, Mapping[str, str]]
 """By agent and instance id: the id that the agent gave itself when it first started."""
 
@@ -308,19 +310,36 @@ class DeploymentSucceeds(JobCheck):
         return deployment_of(state.deployments, state.version, submitted)
 
     def judge(self, observed: JobView) -> Verdict:
-        waiting, found = [], ""
+        waiting, hopeless, found = [], [], ""
         for answer in observed.answers:
             state = self._find(answer.value, observed.version)
-            found = state.id if state else found
             if state is None:
                 waiting.append(f"{answer.host} does not know it")
-            elif state.status in ("failed", "cancelled"):
-                return Broken(f"it is {state.status}: {state.description}")
+                continue
+            found = state.id
+            if state.status in ("failed", "cancelled"):
+                hopeless.append(f"it is {state.status}: {state.description}")
+                if self.deployment:  # no later state can follow
+                    return Broken(hopeless[-1] + _troubles(answer.value, state))
             elif why := why_it_waits([state], state.version, [alloc.id for alloc in answer.value.running]):
-                return Broken(why)
-            elif state.status != "successful":
+                hopeless.append(why)
+            if state.status != "successful":
                 waiting.append(f"{answer.host}: {state.status}: {state.description}")
-        return Pending("; ".join(waiting)) if waiting else Ok(f"deployment {found[:8]} is successful")
+        if not waiting:
+            return Ok(f"deployment {found[:8]} is successful")
+        first = observed.answers[0].value
+        troubles = _troubles(first, self._find(first, observed.version))
+        # A server that lags may not know of a promotion or an update yet.
+        if len(hopeless) == len(observed.answers):
+            return Broken(hopeless[0] + troubles)
+        return Pending("; ".join(waiting) + troubles)
+
+
+def _troubles(state: JobState, deployment: Deployment | None) -> str:
+    """Describe the allocations that hold a deployment up, as further lines of a message."""
+    own = [alloc for alloc in state.allocations if deployment and alloc.version == deployment.version]
+    unhealthy = sorted((alloc for alloc in own if not alloc.healthy), key=lambda alloc: alloc.created)
+    return "".join(f"\n    {alloc}" for alloc in unhealthy[-_MOST_TROUBLES:])
 
 
 provide_old_names(__name__)

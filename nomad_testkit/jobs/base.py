@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +17,12 @@ Json = dict[str, Any]
 
 ENDED = ("complete", "failed", "lost", "unknown")
 """Nomad cannot stop what is on a client that it has lost; it does so if that client comes back."""
+
+
+def has_due_evaluation(evaluations: Iterable[Mapping[str, Any]]) -> bool:
+    """Return whether an evaluation is pending, other than one that Nomad has delayed to reschedule an allocation."""
+    pending = (one for one in evaluations if one["Status"] == "pending")
+    return any(str(one.get("WaitUntil") or "0001-").startswith("0001-") for one in pending)
 
 
 class BaseJob(OldJob):
@@ -133,7 +139,10 @@ class BaseJob(OldJob):
         return self.nomad.job_evaluations(self.id)
 
     def children(self) -> list[Json]:
-        """List the jobs that a periodic or parameterized job has started (GET /v1/jobs). Raises AgentApiError."""
+        """List the jobs that a periodic or parameterized job has started (GET /v1/jobs). Raises AgentApiError.
+
+        `Cluster.job` returns the `Job` for the ``ID`` of each.
+        """
         return [job for job in self._family() if job["ID"] != self.id]
 
     def _family(self) -> list[Json]:

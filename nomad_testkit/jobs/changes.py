@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, BrokenError, UsageError, WaitTimeout
-from nomad_testkit.jobs.base import BaseJob
+from nomad_testkit.jobs.base import BaseJob, has_due_evaluation
 from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
 from nomad_testkit.jobs.failures import explaining, job_error
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, wait_until
@@ -99,7 +99,7 @@ def start_child(job: BaseJob, meta: Mapping[str, str], payload: str | bytes) -> 
 
 def _deployment(job: BaseJob) -> Ok[Deployment] | Pending | Broken:
     # Before the deployments: the scheduler may create one, and finish, between the two requests.
-    is_scheduled = all(one["Status"] != "pending" or one.get("WaitUntil") for one in job.evaluations())
+    is_scheduled = not has_due_evaluation(job.evaluations())
     stored = job.nomad.job(job.id)
     deployments = [Deployment.parse(row) for row in job.nomad.job_deployments(job.id)]
     if found := deployment_of(deployments, stored["Version"], job.version):

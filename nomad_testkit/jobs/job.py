@@ -13,7 +13,7 @@ from nomad_testkit.agents.clients.nomad import SUBMITTED, NomadClient
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
 from nomad_testkit.jobs import changes
-from nomad_testkit.jobs.allocation import Allocation, HostFinder, started_tasks
+from nomad_testkit.jobs.allocation import GONE, Allocation, HostFinder, started_tasks
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.changes import WITHIN
 from nomad_testkit.jobs.copies import isolate
@@ -63,6 +63,13 @@ class Job(BaseJob):
     def _join(self, host_of: HostFinder, host_names: Mapping[str, str], disturbed: Callable[[], bool]) -> None:
         """Take from its cluster the hosts, and whether a fault or an operation has touched it."""
         self._host_of, self._host_names, self._crashes.is_disturbed = host_of, host_names, disturbed
+
+    @property
+    def status(self) -> str:
+        """Its status now: pending, running or dead; ``gone`` once it is purged. A dead batch job may have failed."""
+        with explaining(self, f"read {self.id}"):
+            stored = self.nomad.find_job(self.id)
+        return str(stored["Status"]) if stored else GONE
 
     def allocations(self) -> list[Allocation]:
         """List its allocations, including those that have ended. Raises AgentApiError."""

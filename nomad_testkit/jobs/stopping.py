@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs.base import ENDED, BaseJob
+from nomad_testkit.jobs.base import ENDED, BaseJob, has_due_evaluation
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -89,11 +89,7 @@ class Stop:
             dead = self._dead_nodes() if left else ()
             left = [allocation for allocation in left if allocation["NodeID"] not in dead]
             # A job that is purged before its last evaluation can leave a deployment, of which servers of 1.11.3 crash.
-            if not left and any(
-                evaluation["Status"] == "pending"
-                for job in jobs
-                for evaluation in self._job.nomad.job_evaluations(job["ID"])
-            ):
+            if not left and any(has_due_evaluation(self._job.nomad.job_evaluations(job["ID"])) for job in jobs):
                 return Pending("Nomad has not evaluated its end")
         except AgentApiError as error:
             if not error.is_transient:

@@ -39,6 +39,10 @@ job "service" {
       attempts = 0
       mode     = "fail"
     }
+    reschedule {
+      delay          = "1h"
+      delay_function = "constant"
+    }
     task "prepare" {
       driver = "raw_exec"
       lifecycle { hook = "prestart" }
@@ -180,6 +184,8 @@ def test_a_canary_is_promoted_and_a_bad_one_is_reverted(nomad_cluster: Cluster, 
         wait_until("its failure", lambda: any(one.status == "failed" for one in job.allocations()), within=SECONDS)
         with pytest.raises(JobError, match=r"0 of 1 canaries .*Exit Code: 3; its task main wrote: error: no such word"):
             job.promote(within=1)
+        with pytest.raises(CheckFailed, match=r"is failed: task main: Terminated: Exit Code: 3"):
+            nomad_cluster.require(DeploymentSucceeds(job), within=1)
         job.nomad.put(f"/v1/deployment/fail/{job.deployment().id}", {"DeploymentID": job.deployment().id})
         assert (job.deployment().status, job.deployment().reverted_to) == ("failed", 1)
         with pytest.raises(CheckFailed, match="reverted to version 1"):
@@ -198,12 +204,13 @@ def test_children_are_dispatched_and_launched(nomad_cluster: Cluster, space: str
         child, launch = job.dispatch(meta={"day": "monday"}, payload="hello"), yearly.dispatch()
         wait_until("its output", lambda: list(child.logs().values()) == ["monday\nhello"], within=SECONDS)
         nomad_cluster.require(BatchCompleted(child), BatchCompleted(launch), within=SECONDS)
+        wait_until("its end", lambda: child.status == "dead", within=SECONDS)
         assert child.allocations()[0].host in nomad_cluster.nomad_clients
         with pytest.raises(JobError, match=f"cannot dispatch {job.id}: .*required meta keys.*day"):
             job.dispatch()
         with pytest.raises(JobError, match="no deployment for version 0 of this batch job"):
             child.deployment()
-    assert nomad_cluster.nomad.get("/v1/jobs", namespace=space) == []
+    assert (child.status, nomad_cluster.nomad.get("/v1/jobs", namespace=space)) == ("gone", [])
 
 
 def test_a_page_is_fetched_and_a_time_out_lists_the_allocations(nomad_cluster: Cluster) -> None:

@@ -76,6 +76,9 @@ REFUSED, LEFT = Attempt(False), NodeLeft(True, ("web",), "failed")
         (SUCCEEDS, deployed("successful", "running"), Pending(f"{ON_THREE}: running: words")),
         (SUCCEEDS, deployed("", "successful"), Pending(f"{ON_TWO} does not know it")),
         (SUCCEEDS, deployed("failed", "successful"), Broken("it is failed: words")),
+        (DeploymentSucceeds(JOB), deployed("failed", "failed"), Broken("it is failed: words")),
+        (DeploymentSucceeds(JOB), deployed("failed", "running"), pending("running: words")),  # one has an old version
+        (SUCCEEDS, deployed("paused", "successful"), pending("paused: words")),  # one lags
         (SUCCEEDS, deployed("paused"), broken("is paused, which `nomad deployment resume 01234567` ends")),
         (SUCCEEDS, deployed("running", web={"DesiredCanaries": 0}), broken("awaits promotion")),
     ],

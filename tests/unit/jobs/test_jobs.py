@@ -285,3 +285,9 @@ def test_a_refusal_ends_the_wait_for_a_job_at_once(nomad: Any) -> None:
     nomad.errors["find_job"] = [refused(403)]
     with pytest.raises(AgentApiError, match="403"):
         Job(nomad, SPEC).stop()
+
+
+def test_a_stop_does_not_wait_for_a_delayed_replacement(nomad: Any) -> None:
+    nomad.job_evaluations = lambda job_id: [{"Status": "pending", "WaitUntil": "2099-01-01T00:00:00Z"}]
+    Job(nomad, SPEC).stop(within=0)
+    assert nomad.forgotten
