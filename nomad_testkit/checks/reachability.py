@@ -56,7 +56,7 @@ class ServiceReachable(Check[tuple[Call, ...]]):
     def wanted(self) -> str:
         return f"every instance of service {self.service} accepts a connection from another host"
 
-    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         return jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> tuple[Call, ...]:

@@ -136,7 +136,7 @@ class Registered(Check[ServiceView]):
             where = "at least once" if self.count is None else f"{self.count} times"
         return f"service {self.service} in Consul, passing, {where}, asked on every Consul server"
 
-    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         return () if self.count == 0 else jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> ServiceView:

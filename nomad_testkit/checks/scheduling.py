@@ -311,7 +311,7 @@ class JobCheck(Check[JobView]):
         """Ask every Nomad server (GET /v1/job/:id with evaluations, deployments and allocations)."""
         return observe_job(cluster, self.job, autoscaled=self.autoscaled)
 
-    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         return (self.job,)
 
 
@@ -416,7 +416,7 @@ class BatchCompleted(JobCheck):
         logged = f", each having written {self.output!r}" if self.output else ""
         return f"{_wanted(self.job, 'complete')}{logged}"
 
-    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         return ()  # what has completed cannot crash any more
 
     def observe(self, cluster: ClusterView) -> JobView:

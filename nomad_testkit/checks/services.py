@@ -161,7 +161,7 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
     def wanted(self) -> str:
         return f"{self.service}.service.consul resolves to the passing instances on every Consul server"
 
-    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         return jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[DnsView], ...]:

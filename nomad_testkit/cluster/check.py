@@ -150,7 +150,7 @@ class Check(ABC, Generic[ObservationT]):
         """The agents without which a cluster cannot be asked."""
         return ()
 
-    def _jobs(self, cluster: ClusterView) -> Sequence[Job]:
+    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         """List the jobs that a pass says are running, so that their tasks have to outlive `min_healthy_time`."""
         return ()
 
@@ -194,7 +194,7 @@ class Check(ABC, Generic[ObservationT]):
         if isinstance(verdict, Pending | Broken):
             return dataclasses.replace(verdict, cause=_causes(self, verdict))
         if isinstance(verdict, Ok):
-            for job in self._jobs(cluster):
+            for job in self._watched_jobs(cluster):
                 job._crashes.rely()
         return verdict
 
@@ -342,7 +342,7 @@ class _Rounds:
 
     def watch_jobs(self, on_pending: Callable[[str], None] | None) -> None:
         """Fail the checks whose jobs crash. One look also passes a task that is about to."""
-        watches = {check: [job._crashes for job in check._jobs(self._cluster)] for check in self._passing}
+        watches = {check: [job._crashes for job in check._watched_jobs(self._cluster)] for check in self._passing}
 
         def report(seen: str) -> None:
             emit(WaitEvent(run_of(self._cluster), seen, crashes.MIN_HEALTHY_TIME))
@@ -358,7 +358,7 @@ class _Rounds:
     def forget_jobs(self) -> None:
         """Stop watching the jobs of failed checks: a test that expects the failure has had it."""
         for check in self._failing:
-            for job in check._jobs(self._cluster):
+            for job in check._watched_jobs(self._cluster):
                 job._crashes.forget()
 
     def probe(self) -> Ok[None] | Pending | Broken:

@@ -76,7 +76,7 @@ class Job(BaseJob):
         return [Allocation(self, listed, self._host_of) for listed in self.nomad.job_allocations(self.id)]
 
     def running(self, group: str | None = None) -> list[Allocation]:
-        """List the allocations that run now, of any version, by name; without those that Nomad is stopping.
+        """List the allocations whose tasks run now, of any version, by name; without those that Nomad is stopping.
 
         If a task then crashes within its `min_healthy_time`, the end of the job's `with` block fails.
         """
@@ -84,10 +84,18 @@ class Job(BaseJob):
         groups = None if group is None else self._chosen_groups(group)
         with explaining(self, f"list the allocations of {self.id}"):
             listed = [one for one in self.allocations() if groups is None or one.group in groups]
-        running = [one for one in listed if (one["DesiredStatus"], one["ClientStatus"]) == ("run", "running")]
+        running = [one for one in listed if self._is_running(one)]
         if running:
             self._crashes.rely()
         return sorted(running, key=lambda one: (one.group, len(one.name), one.name, one["CreateIndex"]))
+
+    def _is_running(self, allocation: Allocation) -> bool:
+        """Nomad calls an allocation running as soon as one task does, such as a prestart hook."""
+        groups = [group for group in self.spec["TaskGroups"] if group["Name"] == allocation.group]
+        tasks = [task for group in groups for task in group["Tasks"]]
+        last = {task["Name"] for task in tasks if (task.get("Lifecycle") or {}).get("Hook") == "poststop"}
+        pending = {name for name, state in allocation["TaskStates"].items() if state["State"] == "pending"}
+        return (allocation["DesiredStatus"], allocation["ClientStatus"]) == ("run", "running") and pending <= last
 
     def logs(self, *, task: str | None = None, stream: str = "stdout") -> dict[str, str]:
         """Return the output of one task, or of all tasks joined, by allocation id. Raises AgentApiError.
@@ -121,7 +129,8 @@ class Job(BaseJob):
         """Submit a new version: with other variables or options, or from another file. Checks then follow it.
 
         The arguments are those of `Cluster.submitted`. What is not given stays as it is, also a count from `scale`.
-        Another file gets the earlier variables that it declares. The job keeps its id and its namespace.
+        Another file gets the earlier options and the variables that it declares, but no count from `scale`. The job
+        keeps its id and its namespace.
         """
         __tracebackhide__ = True
         earlier = self._inputs.get(self.version) or JobInputs(as_source(self.spec))

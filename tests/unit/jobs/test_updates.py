@@ -132,3 +132,23 @@ def test_on_a_connected_cluster_an_update_is_isolated_and_keeps_its_services(
         job.update(word="two")
         assert (json.dumps(job.spec["TaskGroups"]), job.spec["Meta"][OWNER]) == before
         assert (job.spec["Priority"], job.services[0].startswith("test-")) == (10, is_used_at_first)
+
+
+@pytest.mark.parametrize(
+    ("desired", "states", "is_listed"),
+    [
+        ("run", {"first": "dead", "main": "running", "last": "pending"}, True),
+        ("run", {"first": "running", "main": "pending", "last": "pending"}, False),
+        ("stop", {"first": "dead", "main": "running", "last": "pending"}, False),
+    ],
+)
+def test_an_allocation_runs_once_its_main_task_does(
+    nomad: Mock, desired: str, states: dict[str, str], is_listed: bool
+) -> None:
+    hooks = {"first": "prestart", "main": "", "last": "poststop"}
+    tasks = [{"Name": name, "Lifecycle": {"Hook": hook}} for name, hook in hooks.items()]
+    listed: Json = {"ID": "a", "Name": "shop.g[0]", "TaskGroup": "g", "CreateIndex": 1, "ClientStatus": "running"}
+    listed |= {"DesiredStatus": desired, "TaskStates": {name: {"State": state} for name, state in states.items()}}
+    nomad.job_allocations.return_value = [listed]
+    job = Job(nomad, {"ID": "shop", "TaskGroups": [{"Name": "g", "Tasks": tasks}]})
+    assert job.running() == ([listed] if is_listed else [])
