@@ -25,7 +25,10 @@ PLUMBING = {
     "Deployment": "parse goes_on canaries awaits_promotion unhealthy_canaries",
     "Settings": "sources sensitive ami_labels changes_examples with_line in_force described is_secret",
     "cluster.clients.ConsulClient": f"{_OF_CLIENTS} writable visible_members",
-    "cluster.clients.NomadClient": f"{_OF_CLIENTS} sharing has_pages execute read_file",
+    "cluster.clients.NomadClient": f"""
+        {_OF_CLIENTS} sharing has_pages
+        execute read_file revert_job scale_job dispatch_job launch_job
+    """,
     "targets.Target": """
         uploads_agents teardown_seconds
         check_capacity login_user interrupt_spot in_place_of_aws keep end most_hosts api_failures lost access describe

@@ -29,6 +29,7 @@ from nomad_testkit.errors import (
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.files import Text
 from nomad_testkit.jobs.job import Job, note_failed_tasks, parse
+from nomad_testkit.jobs.owner import SUBMITTED
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -446,8 +447,6 @@ def stop_command(job_id: str, name: str | None, namespace: str | None) -> str:
 
 def job_to_run(nomad: NomadClient, spec: dict[str, Any], namespace: str | None, *, force: bool) -> Job:
     """Return the job to register for a file. Raises WriteRefused if it would harm the users of a connected cluster."""
-    from nomad_testkit.agents.clients.nomad import SUBMITTED  # slow, and every command loads this module
-
     if (sharing := nomad.sharing) is None:
         return Job(nomad, spec | ({"Namespace": namespace} if namespace else {}))
     if spec.get("Multiregion") or spec.get("Region") not in (None, "", "global", sharing.region):

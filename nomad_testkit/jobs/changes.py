@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
-from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, BrokenError, UsageError, WaitTimeout
 from nomad_testkit.jobs.base import BaseJob, has_due_evaluation
 from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
@@ -51,7 +49,7 @@ def scale(job: BaseJob, group: str, count: int, within: float | Deadline) -> Non
 
     def attempt() -> Ok[None] | Pending | Broken:
         try:
-            job.nomad.put(f"/v1/job/{in_path(job.id)}/scale", {"Count": count, "Target": {"Group": group}})
+            job.nomad.scale_job(job.id, group, count)
         except AgentApiError as error:
             if _BLOCKED not in error.message:
                 raise
@@ -81,14 +79,11 @@ def start_child(job: BaseJob, meta: Mapping[str, str], payload: str | bytes) -> 
         raise UsageError(f"cannot dispatch {job.id} with meta or a payload: it is periodic, not parameterized")
     if wrong := [f"{name}={value!r}" for name, value in meta.items() if not isinstance(value, str)]:
         raise UsageError(f"cannot dispatch {job.id}: expected strings in meta, found {', '.join(wrong)}")
-    path = f"/v1/job/{in_path(job.id)}"
     with explaining(job, f"dispatch {job.id}"):  # sent once: a request that timed out may have started a child
         if is_parameterized:
-            data = payload.encode() if isinstance(payload, str) else payload
-            body = {"Meta": dict(meta), "Payload": base64.b64encode(data).decode()}
-            answer = job.nomad.send("PUT", f"{path}/dispatch", body).json()
+            answer = job.nomad.dispatch_job(job.id, meta, payload.encode() if isinstance(payload, str) else payload)
         else:
-            answer = job.nomad.send("PUT", f"{path}/periodic/force").json()
+            answer = job.nomad.launch_job(job.id)
 
     def read() -> Ok[dict[str, Any]]:
         child_id = answer.get("DispatchedJobID") or job.nomad.get(f"/v1/evaluation/{answer['EvalID']}")["JobID"]

@@ -7,10 +7,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.agents.clients.nomad import SUBMITTED, NomadClient
-from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
 from nomad_testkit.jobs import changes
 from nomad_testkit.jobs.allocation import GONE, Allocation, HostFinder, started_tasks
@@ -21,12 +19,15 @@ from nomad_testkit.jobs.crashes import CrashWatch, require_no_crash
 from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.failures import explaining, note_allocations
 from nomad_testkit.jobs.inputs import JobInputs, Source, as_source, check_count
-from nomad_testkit.jobs.owner import OWNER, Owner
+from nomad_testkit.jobs.owner import OWNER, SUBMITTED, Owner
 from nomad_testkit.jobs.parsing import parse as parse
 from nomad_testkit.jobs.services import services_of
 from nomad_testkit.jobs.stopping import SUBMISSION, Stop, submission_of
 from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, note_outputs
 from nomad_testkit.wait import Deadline
+
+if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.nomad import NomadClient
 
 Json = dict[str, Any]
 
@@ -152,7 +153,7 @@ class Job(BaseJob):
             if type(version) is not int or version < 0:
                 raise UsageError(f"cannot revert {self.id}: expected an earlier version, 0 or more; found {version!r}")
             self._before_new_version(None)
-            self.nomad.put(f"/v1/job/{in_path(self.id)}/revert", {"JobID": self.id, "JobVersion": version})
+            self.nomad.revert_job(self.id, version)
             stored = self.nomad.job(self.id)
         self._note_version(stored, stored["Version"], self._inputs.get(version))
         self._crashes.note_update()

@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 OWNER = "nomad_testkit_owner"
 """The key in a job's meta block."""
+SUBMITTED = "nomad_testkit_submitted"
+"""The key in the meta block of a job that `nomad-testkit job run` submitted to a connected cluster."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import shlex
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import closing
@@ -25,8 +26,6 @@ _EXEC_SECONDS = 60.0
 
 JOB_PREFIX = "nomad-testkit-"
 """The beginning of the ids of all jobs that tests submit to a connected cluster."""
-SUBMITTED = "nomad_testkit_submitted"
-"""The key in the meta block of a job that `nomad-testkit job run` submitted to a connected cluster."""
 
 
 class Sharing(Protocol):
@@ -199,6 +198,23 @@ class NomadClient(AgentClient, OldNomadClient):
     def deregister(self, job_id: str, *, purge: bool = False) -> Json:
         """Stop a job (DELETE /v1/job/:id); `purge` also removes it from the servers' state."""
         return self._send("DELETE", f"/v1/job/{in_path(job_id)}", params={"purge": str(purge).lower()})
+
+    def revert_job(self, job_id: str, version: int) -> None:
+        """Submit an earlier version of a job again (PUT /v1/job/:id/revert)."""
+        self.put(f"/v1/job/{in_path(job_id)}/revert", {"JobID": job_id, "JobVersion": version})
+
+    def scale_job(self, job_id: str, group: str, count: int) -> None:
+        """Set the count of a task group (PUT /v1/job/:id/scale)."""
+        self.put(f"/v1/job/{in_path(job_id)}/scale", {"Count": count, "Target": {"Group": group}})
+
+    def dispatch_job(self, job_id: str, meta: Mapping[str, str], payload: bytes) -> Json:
+        """Start a child of a parameterized job (PUT /v1/job/:id/dispatch); the answer contains the child's id."""
+        body = {"Meta": dict(meta), "Payload": base64.b64encode(payload).decode()}
+        return self._send("PUT", f"/v1/job/{in_path(job_id)}/dispatch", json=body)
+
+    def launch_job(self, job_id: str) -> Json:
+        """Start a child of a periodic job (PUT /v1/job/:id/periodic/force); the answer contains its evaluation's id."""
+        return self._send("PUT", f"/v1/job/{in_path(job_id)}/periodic/force")
 
     def job(self, job_id: str, *, stale: bool = False) -> Json:
         """Return a job in its JSON form (GET /v1/job/:id)."""

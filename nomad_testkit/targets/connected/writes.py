@@ -17,8 +17,9 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import parse_qs, quote, urlsplit
 
-from nomad_testkit.agents.clients.nomad import JOB_PREFIX, SUBMITTED
+from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.errors import AgentApiError, WriteRefused
+from nomad_testkit.jobs.owner import SUBMITTED
 from nomad_testkit.targets.connected.joining import joined_service
 from nomad_testkit.targets.connected.reads import JOB_CHANGES, api_paths, is_read
 

@@ -35,13 +35,13 @@ def nomad() -> Mock:
     def register(spec: Json, **_: object) -> None:
         made.stored = copy.deepcopy(spec) | {"Version": made.stored["Version"] + 1 if made.stored else 0}
 
-    def scale(path: str, body: Json) -> None:
+    def scale(job_id: str, name: str, count: int) -> None:
         groups = {group["Name"]: group for group in made.stored["TaskGroups"]}
-        groups[body["Target"]["Group"]]["Count"] = body["Count"]
+        groups[name]["Count"] = count
         register(made.stored)
 
     made.in_namespace.return_value = made
-    made.parse, made.register, made.put = parse, register, scale
+    made.parse, made.register, made.scale_job = parse, register, scale
     made.job = made.find_job = lambda job_id: made.stored
     return made
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from scripted_agent import ScriptedAgent, scripted_agent
 
-from nomad_testkit.agents.clients.nomad import SUBMITTED
 from nomad_testkit.cli.job import job_to_run, stop_command
 from nomad_testkit.errors import WriteRefused
+from nomad_testkit.jobs.owner import SUBMITTED
 from nomad_testkit.targets.connected.connection import Connection
 from nomad_testkit.targets.connected.source import ConnectedSource
 
