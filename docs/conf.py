@@ -36,7 +36,8 @@ def setup(app: Any) -> None:
     for readme in examples.rglob("README.md"):
         copy = HERE / EXAMPLES / readme.relative_to(examples)
         copy.parent.mkdir(parents=True, exist_ok=True)
-        copy.write_text(f"---\norphan: true\n---\n\n{readme.read_text()}")
+        text = readme.read_text().replace("../docs/", "../")  # the copy is below docs/ itself
+        copy.write_text(f"---\norphan: true\n---\n\n{text}")
     app.connect("source-read", _adapt)
 
 
