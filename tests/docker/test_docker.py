@@ -94,4 +94,4 @@ def test_a_container_runs_commands_and_serves_its_page(web: Job) -> None:
     result = allocation.run("echo kept > $NOMAD_TASK_DIR/note; echo a; echo b >&2; exit 3", check=False)
     assert (result.status, result.stdout, result.stderr) == (3, "a\n", "b\n")
     assert (allocation.run("true").stdout, allocation.read("local/note")) == ("", "kept\n")
-    assert allocation.fetch(port="dynamic") == "served\n"
+    assert allocation.fetch(allocation.id, port="dynamic") == "served\n"
