@@ -49,21 +49,6 @@ _PLANNED = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Scaled:
-    """A group's new count, and who asked for it when."""
-
-    count: int
-    text: str
-
-    @classmethod
-    def parse(cls, group: str, event: Mapping[str, Any]) -> Scaled:
-        """Read one of a group's events in GET /v1/job/:id/scale."""
-        at = datetime.fromtimestamp(int(event["Time"]) / 1e9, UTC)
-        why = f": {event['Message']}" if event.get("Message") else ""
-        return cls(int(event["Count"]), f"group {group!r} was scaled to {event['Count']} at {at:%H:%M:%S} UTC{why}")
-
-
-@dataclass(frozen=True, slots=True)
 class JobState:
     """A job's current version as one Nomad server knows it, with its evaluations, deployments and allocations."""
 
@@ -84,8 +69,8 @@ class JobState:
     """When the server was asked, in seconds since the epoch."""
     launches: str = ""
     """``periodic`` or ``parameterized`` if it only starts other jobs."""
-    scaled: Mapping[str, Scaled] = field(default_factory=dict)
-    """The groups whose count somebody has changed since the job was submitted."""
+    scaled: tuple[str, ...] = ()
+    """For each group whose count somebody has changed since the job was submitted: to what, when and why."""
     left_out: tuple[LeftOut, ...] = ()
     """The clients that a system job is not on, although its constraints select them."""
     in_flux: bool = False
@@ -230,11 +215,11 @@ def _awaited_volumes(nomad: NomadClient, job: Mapping[str, Any], evaluations: Se
     return ()
 
 
-def _scaled(nomad: NomadClient, job: Job, asked: Mapping[str, int], *, stale: bool) -> Mapping[str, Scaled]:
+def _scaled(nomad: NomadClient, job: Job, asked: Mapping[str, int], *, stale: bool) -> tuple[str, ...]:
     """Find who changed the counts that differ from the submitted ones (GET /v1/job/:id/scale)."""
     changed = {name: count for name, count in job.groups.items() if asked.get(name, count) != count}
     if not changed:
-        return {}
+        return ()
     groups = nomad.get(f"/v1/job/{in_path(job.id)}/scale", **(nomad.stale if stale else {}))["TaskGroups"]
     events = {
         name: [
@@ -244,7 +229,13 @@ def _scaled(nomad: NomadClient, job: Job, asked: Mapping[str, int], *, stale: bo
         ]
         for name, count in changed.items()
     }
-    return {name: Scaled.parse(name, max(found, key=itemgetter("Time"))) for name, found in events.items() if found}
+    return tuple(_describe_scaling(name, max(found, key=itemgetter("Time"))) for name, found in events.items() if found)
+
+
+def _describe_scaling(group: str, event: Mapping[str, Any]) -> str:
+    at = datetime.fromtimestamp(int(event["Time"]) / 1e9, UTC)
+    why = f": {event['Message']}" if event.get("Message") else ""
+    return f"group {group!r} was scaled to {event['Count']} at {at:%H:%M:%S} UTC{why}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -157,8 +157,7 @@ def _judge_faults(state: JobState, goal: Goal, faults: str) -> Pending | Broken:
     if waits := why_it_waits(state.deployments, state.version, [alloc.id for alloc in state.running]):
         return Broken(f"is not deployed: {waits}; {faults}")
     current = tuple(alloc for alloc in state.allocations if alloc.version == state.version)
-    scaled = [size.text for size in state.scaled.values()]
-    text = _with_reasons("; ".join([faults, *scaled]), replace(state, allocations=current), goal)
+    text = _with_reasons("; ".join([faults, *state.scaled]), replace(state, allocations=current), goal)
     if may_come := state.why_pending():
         return Pending("; ".join([text, *may_come]))
     if state.status == "dead":
@@ -272,7 +271,7 @@ def _judge(view: JobView, goal: Goal) -> Verdict:
 
 def _remarks(state: JobState) -> list[str]:
     """List what is worth knowing about a job that has reached its goal."""
-    remarks = [size.text for size in state.scaled.values()]
+    remarks = list(state.scaled)
     remarks += [str(alloc) for alloc in state.running if alloc.troubled]
     if state.left_out:
         remarks.append(first_few([str(client) for client in state.left_out], "; "))

@@ -119,9 +119,14 @@ def is_template(text: str) -> bool:
     return bool(_TEMPLATED.search(text)) and not re.search(r'left_delimiter\s*=\s*"\[\[', text)
 
 
+def is_job_text(source: str | Path) -> bool:
+    """Return whether a job is given as its text, rather than by its path."""
+    return isinstance(source, str) and ("{" in source or "\n" in source)
+
+
 def _read_source(source: str | Path) -> JobSource:
-    if isinstance(source, str) and ("{" in source or "\n" in source):
-        return JobSource("the given HCL", source.removeprefix("\ufeff"), Path())
+    if is_job_text(source):
+        return JobSource("the given HCL", str(source).removeprefix("\ufeff"), Path())
     from nomad_testkit.modules.bundle import fixtures_dir
 
     looked, bundled = [Path(source)], fixtures_dir() / "jobs" / source

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import UsageError
-from nomad_testkit.jobs.files import declared_variables, read_source
+from nomad_testkit.jobs.files import declared_variables, is_job_text, read_source
 from nomad_testkit.jobs.parsing import parse
 
 if TYPE_CHECKING:
@@ -50,19 +50,18 @@ class JobInputs:
 
     def located(self) -> JobInputs:
         """Replace a relative path by the file that it means here: an update may come from another directory."""
-        if isinstance(self.source, str) and ("{" in self.source or "\n" in self.source):
+        if is_job_text(self.source):
             return self
         return replace(self, source=Path(read_source(self.source).label).absolute())
 
     def with_source(self, source: Source) -> JobInputs:
         """Return the inputs for another file, with the variables that it declares too, and without a changed count."""
-        text_or_path = as_source(source)
-        declared = declared_variables(read_source(text_or_path))
-        variables = {name: value for name, value in self.variables.items() if name in declared}
         if isinstance(source, Mapping):  # it has everything, and is usually a changed copy of `Job.spec`
-            return JobInputs(text_or_path)
+            return JobInputs(as_source(source))
+        declared = declared_variables(read_source(source))
+        variables = {name: value for name, value in self.variables.items() if name in declared}
         var_files = self.var_files if declared else ()
-        return replace(self, source=text_or_path, variables=variables, var_files=var_files, scaled={})
+        return replace(self, source=source, variables=variables, var_files=var_files, scaled={})
 
     def changed(
         self,
