@@ -15,6 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import FrameType
 
+from nomad_testkit.safe_signals import Handler, SafeHandler
+
 _TERMINATING = (signal.SIGTERM, signal.SIGHUP)
 """A closed terminal sends SIGHUP."""
 
@@ -32,7 +34,7 @@ _expired: list[str] = []
 
 
 @contextmanager
-def _handled(numbers: Iterable[signal.Signals], handler: Callable[[int, FrameType | None], None]) -> Iterator[None]:
+def _handled(numbers: Iterable[signal.Signals], handler: Handler) -> Iterator[None]:
     """Handle signals while the block runs; an ignored SIGHUP stays ignored, for nohup.
 
     Only the main thread may set handlers: in another, this does nothing.
@@ -54,24 +56,35 @@ def _handled(numbers: Iterable[signal.Signals], handler: Callable[[int, FrameTyp
 def termination_raises() -> Iterator[None]:
     """Make SIGTERM and SIGHUP raise Terminated in the main thread, as Ctrl-C raises KeyboardInterrupt.
 
-    An ignored SIGHUP stays ignored, for nohup. In another thread this does nothing.
+    All three raise only where that is safe. An ignored SIGHUP stays ignored, for nohup, and a program's own handler of
+    SIGINT stays in place. In another thread this does nothing.
     """
 
-    def handler(number: int, frame: FrameType | None) -> None:
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        __tracebackhide__ = True
+        if number == signal.SIGINT:
+            raise KeyboardInterrupt
         if number == signal.SIGHUP:
             detach_terminal()
             raise Terminated("SIGHUP")
         raise Expired(_expired.pop()) if _expired else Terminated("SIGTERM")
 
-    with _handled(_TERMINATING, handler):
-        yield
+    numbers: list[signal.Signals] = list(_TERMINATING)
+    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        numbers.append(signal.SIGINT)
+    handler = SafeHandler(interrupt)
+    with _handled(numbers, handler):
+        try:
+            yield
+        finally:
+            handler.flush()
 
 
 @contextmanager
 def interrupts_kept() -> Iterator[None]:
-    """Raise an interrupt again if the block has ended in spite of it.
+    """Raise an interrupt again if the block has ended in spite of it, or with another error.
 
-    Python drops what a signal handler raises during a finalizer, such as that of an HTTP response.
+    A library may hide the exception in a place that `safe_signals` does not know.
     """
     numbers = (signal.SIGINT, *_TERMINATING)
     handlers = {int(number): old for number in numbers if callable(old := signal.getsignal(number))}
@@ -85,7 +98,11 @@ def interrupts_kept() -> Iterator[None]:
             raise
 
     with _handled(map(signal.Signals, handlers), handler):
-        yield
+        try:
+            yield
+        except Exception:
+            if not raised:
+                raise
     if raised:
         raise raised[0]
 

@@ -330,6 +330,10 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("retry_transient", "deadline.passed or not passes", "not passes")
     ],
     ("interrupts.py", "closed_terminal"): [("termination_raises", "_TERMINATING", "(signal.SIGTERM,)")],
+    ("safe_signals.py", "safe_signals"): [
+        ("_is_waiting", 'frame.f_locals.get("gotit") is False', "True"),
+        ("_is_finalizer", "in _RESPONSE_MODULES", "in ()"),
+    ],
     ("plugin/xdist_hooks.py", "topologies::test_groups_of_the_users_own_stay"): [
         ("pytest_collection_finish", "channel.send(groups)", "pass")
     ],
