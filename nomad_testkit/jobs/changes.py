@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 from nomad_testkit.errors import AgentApiError, BrokenError, UsageError, WaitTimeout
 from nomad_testkit.jobs.base import BaseJob, has_due_evaluation
+from nomad_testkit.jobs.crashes import CrashWatch
 from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
 from nomad_testkit.jobs.failures import explaining, job_error
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, wait_until
@@ -44,10 +45,11 @@ def promote(job: BaseJob, within: float | Deadline) -> None:
     _when_ready(job, f"promote {job.id}", attempt, within)
 
 
-def scale(job: BaseJob, group: str, count: int, within: float | Deadline) -> None:
+def scale(job: BaseJob, group: str, count: int, within: float | Deadline, crashes: CrashWatch) -> None:
     """Set the count of a group once no deployment is in progress; Nomad refuses it before."""
 
     def attempt() -> Ok[None] | Pending | Broken:
+        crashes.save_crash()
         try:
             job.nomad.scale_job(job.id, group, count)
         except AgentApiError as error:

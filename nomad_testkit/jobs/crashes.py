@@ -183,6 +183,8 @@ class CrashWatch:
         """While some tasks have not started: when each task last started. Every later run counts."""
         self._spec: Json | None = None
         """The job as Nomad has it, during a wait."""
+        self._unreported: Broken | None = None
+        """A crash that the next wait has to report, although Nomad may no longer show it."""
 
     def note_submission(self) -> None:
         """Note that the test is about to submit the job, for the duration of a `with` block."""
@@ -201,13 +203,21 @@ class CrashWatch:
         """Note that the test has changed a count. The tasks that stay are watched as before."""
         self._is_new = True
 
+    def save_crash(self) -> None:
+        """Keep a crash that has happened so far for the next wait: stopping or scaling the job would hide it."""
+        with suppress(AgentApiError):  # the request that follows reports it
+            seen = self.look(0)
+            if isinstance(seen, Broken):
+                self._unreported = seen
+        self.end_wait()
+
     def rely(self) -> None:
         """Note that the test has seen the job run, so that the next wait watches its tasks."""
         self._relied_at = time.monotonic()
 
     def forget(self) -> None:
         """Watch nothing more: the test has been told that the job fails."""
-        self._relied_at = self._last_starts = None
+        self._relied_at = self._last_starts = self._unreported = None
         self._young, self._unstarted = {}, set()
 
     def end_wait(self) -> None:
@@ -219,6 +229,9 @@ class CrashWatch:
 
         Raises AgentApiError.
         """
+        if crash := self._unreported:
+            self.forget()
+            return crash
         if self.is_off or (self._relied_at is None and not self._young):
             return Ok(None)
         is_first, asked_at = self._spec is None, time.monotonic()

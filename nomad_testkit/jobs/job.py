@@ -166,7 +166,7 @@ class Job(BaseJob):
         __tracebackhide__ = True
         check_count(count)
         for name in self._chosen_groups(group):
-            changes.scale(self, name, count, within)
+            changes.scale(self, name, count, within, self._crashes)
             with explaining(self, f"read {self.id}"):
                 stored = self.nomad.job(self.id)
             inputs = self._inputs.get(self.version)
@@ -250,6 +250,8 @@ class Job(BaseJob):
         """
         if self._leaderless():
             raise WaitTimeout(f"{self.id} is left in the cluster, which has no leader")
+        for job in self._with_dispatched():
+            job._crashes.save_crash()
         deadline = within if isinstance(within, Deadline) else Deadline.after(within)
         Stop(self, self._gone).run(deadline, purge=purge)
 
@@ -291,6 +293,8 @@ def submitted(
         if not job._leaderless():  # else `stop` reports that
             require_no_crash(one._crashes for one in job._with_dispatched())
     except BaseException as error:
+        for one in job._with_dispatched():
+            one._crashes.forget()
         if isinstance(error, WaitTimeout):
             note_allocations(error, job)
         if not isinstance(error, KeyboardInterrupt | SystemExit | GeneratorExit):

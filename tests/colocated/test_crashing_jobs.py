@@ -16,6 +16,7 @@ from nomad_testkit.errors import CheckFailed, headline
 
 SERVICE = 'service {\nname = "${JOB}"\n}'
 RESTARTS = 'restart {\nattempts = 100\ninterval = "1h"\ndelay = "1s"\nmode = "delay"\n}'
+NO_DEPLOYMENT = "update {\nmax_parallel = 0\n}"
 PATIENT = 'update {\nmin_healthy_time = "1h"\nhealthy_deadline = "2h"\nprogress_deadline = "3h"\n}'
 """With this, a crash counts however slow the machine is."""
 CRASHES_ON_REQUEST = "until [ -e local/crash ]; do sleep 0.2; done; rm local/crash; echo 'error: gave up' >&2; exit 3"
@@ -56,6 +57,14 @@ def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluste
     def only_lists(job: Job) -> None:
         wait_until("an allocation", job.running, within=SECONDS)
 
+    def after_its_crash(change: Callable[[Job], None]) -> Callable[[Job], None]:
+        def body(job: Job) -> None:
+            [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+            wait_until("its crash", lambda: "Terminated: Exit Code: 3" in allocation.events(), within=SECONDS)
+            change(job)
+
+        return body
+
     found = outcomes(
         nomad_cluster,
         {
@@ -65,6 +74,8 @@ def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluste
             "healthy": (service, requires(lambda job: ServiceHealthy(job.name, 1))),
             "resolves": (service, requires(lambda job: ServiceResolves(job.name))),
             "listed": (service, only_lists),
+            "stopped": (service, after_its_crash(Job.stop)),
+            "scaled": (shell(crashes, group=NO_DEPLOYMENT), after_its_crash(lambda job: job.scale(0))),
             "late": (shell(CRASHES_ON_REQUEST, group=PATIENT), crashes_after_the_check),
         },
     )

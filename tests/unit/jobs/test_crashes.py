@@ -254,6 +254,20 @@ def test_an_allocation_that_scaling_adds_counts_from_its_first_run(clock: Clock)
     assert scene.passes_a_check() == broken()
 
 
+@pytest.mark.parametrize("change", [{"Stop": True}, {"Version": 1}], ids=["stop", "scale"])
+@pytest.mark.parametrize("has_crashed", [True, False])
+def test_a_change_hides_no_earlier_crash(clock: Clock, change: Json, has_crashed: bool) -> None:
+    scene = started(clock)
+    scene.watch.rely()
+    if has_crashed:
+        scene.exits(3, after=1)
+    for _ in range(2):  # as when scaling waits for a deployment
+        scene.watch.save_crash()
+    scene.spec |= change
+    assert scene.ends_its_block() == (broken("Exit Code: 3") if has_crashed else Ok(None))
+    assert scene.ends_its_block() == Ok(None), "the test has been told"
+
+
 def test_a_silent_nomad_postpones_the_watch_but_passes_nothing(clock: Clock) -> None:
     scene = started(clock)
     scene.is_silent = True
