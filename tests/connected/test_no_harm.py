@@ -30,7 +30,7 @@ READING = [
 ]
 NEEDING_SSH = ["cp one:/etc/hostname .", "exec one true", "port-forward one 80", "reach one spare:22", "ssh one true"]
 WITHOUT_A_CLUSTER = (
-    "accept ami bench cloud completion config doctor examples iam-policy image init nightly promote report up"
+    "accept ami bench cloud completion config doctor examples iam-policy image init nightly promote report review up"
 )
 
 HARMFUL = """

@@ -223,6 +223,5 @@ def test_a_page_is_fetched_and_a_time_out_lists_the_allocations(nomad_cluster: C
 
     with pytest.raises(WaitTimeout, match=r"waited for a file; last seen: cannot read probe/local/never") as late:
         run()
-    assert re.search(
-        r" on clients-\d+ is running", full_message(late.value).partition("the allocations of probe-http-")[2]
-    )
+    listed = full_message(late.value).partition("the allocations of probe-http-")[2]
+    assert re.search(r" on (nomad_)?clients-\d+ is running", listed)
