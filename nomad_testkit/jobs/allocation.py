@@ -95,7 +95,7 @@ class Allocation(dict[str, Any]):
 
     @property
     def restarts(self) -> int:
-        """How often Nomad has restarted its tasks until now."""
+        """How often Nomad has restarted its tasks. Like `status` and `events`, it can lag behind `logs`."""
         return sum(int(state["Restarts"]) for state in self._task_states().values())
 
     def events(self, task: str | None = None) -> list[str]:

@@ -10,7 +10,7 @@ from typing import Any
 from eventually import SECONDS
 from own_jobs import hcl
 
-from nomad_testkit import Cluster, Job, wait_until
+from nomad_testkit import Allocation, Cluster, Job, wait_until
 from nomad_testkit.checks import AllocationsRunning, ServiceHealthy, ServiceResolves, Spread
 from nomad_testkit.errors import CheckFailed, headline
 
@@ -24,6 +24,12 @@ CRASHES_ON_REQUEST = "until [ -e local/crash ]; do sleep 0.2; done; rm local/cra
 
 def shell(script: str, **blocks: str) -> str:
     return hcl(f'command = "/bin/sh"\nargs = ["-c", "{script}"]', **blocks)
+
+
+def request_crash(allocation: Allocation) -> None:
+    """Do it from the host: the crash could end a command in the task before that has reported its status."""
+    directory = allocation.run("echo $NOMAD_TASK_DIR").stdout.strip()
+    allocation.host.run(f"touch {directory}/crash", sudo=True)
 
 
 def outcomes(cluster: Cluster, cases: Mapping[str, tuple[str, Callable[[Job], Any]]], **options: Any) -> dict[str, str]:
@@ -52,7 +58,7 @@ def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluste
     def crashes_after_the_check(job: Job) -> None:
         nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
         assert job.deployment().status == "running", "the check has waited for a long deployment"
-        job.running()[0].run("touch local/crash")
+        request_crash(job.running()[0])
 
     def only_lists(job: Job) -> None:
         wait_until("an allocation", job.running, within=SECONDS)
@@ -117,5 +123,5 @@ def test_an_author_can_expect_crashes(nomad_cluster: Cluster) -> None:
     with nomad_cluster.submitted(shell(CRASHES_ON_REQUEST, group=f"{PATIENT}\n{RESTARTS}"), may_crash=True) as job:
         nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
         [allocation] = job.running()
-        allocation.run("touch local/crash")
+        request_crash(allocation)
         wait_until("its crash", lambda: "Terminated: Exit Code: 3" in allocation.events(), within=SECONDS)

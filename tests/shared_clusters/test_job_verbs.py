@@ -116,6 +116,7 @@ def test_an_allocation_is_an_object_and_a_dictionary(nomad_cluster: Cluster, spa
     with nomad_cluster.submitted(SERVICE, space=space) as job:
         nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
         [allocation] = job.running()
+        wait_until("its first line", allocation.logs, within=SECONDS)
         assert (allocation.group, allocation.status, allocation.version, allocation.restarts) == ("g", "running", 0, 0)
         assert json.loads(json.dumps(allocation)) == copy.deepcopy(allocation) == allocation
         assert allocation.host.run(
@@ -134,7 +135,7 @@ def test_an_allocation_is_an_object_and_a_dictionary(nomad_cluster: Cluster, spa
 
         allocation.restart()
         wait_until("a second start", lambda: allocation.logs().count("started") == 2, within=SECONDS)
-        assert allocation.restarts == 1
+        assert wait_until("the servers to count it", lambda: allocation.restarts, within=SECONDS) == 1
         assert any(event.startswith("Restart Signaled: ") for event in allocation.events())
         allocation.stop()
         wait_until("its end", lambda: allocation.status == "complete", within=SECONDS)
