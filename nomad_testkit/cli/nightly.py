@@ -90,7 +90,7 @@ def run_and_exit(
     **given: Any,
 ) -> None:
     """Run a night, or with a `base` a review; print its verdict, and exit with its code."""
-    from nomad_testkit.nightly import all_examples
+    from nomad_testkit.nightly.output import all_examples
     from nomad_testkit.nightly.request import Request
     from nomad_testkit.nightly.steps import run_night
 

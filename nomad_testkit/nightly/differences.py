@@ -18,10 +18,10 @@ from nomad_testkit.baseline.record import CONFIGURATION, THE_AMI, Value
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.events import Progress
 from nomad_testkit.files.git.secret_files import decrypted_digests, decrypted_near
-from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.untracked import files_in
+from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.provision.terraform.config.interface import compare_interfaces
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample

@@ -8,14 +8,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from nomad_testkit.errors import headline
-from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.culprit import Investigation
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.nightly.review.change import Review
 from nomad_testkit.nightly.review.fingerprint import Fingerprint
-from nomad_testkit.nightly.session import Tested
+from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.verdict import Verdict

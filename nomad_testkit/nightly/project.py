@@ -14,8 +14,8 @@ from typing import Any
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import SettingsError, UsageError
-from nomad_testkit.nightly.configurations import Configurations, stored_name
 from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.nightly.revisions.configurations import Configurations, stored_name
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import acceptances_in
 from nomad_testkit.runs.run import state_path

@@ -10,13 +10,13 @@ from nomad_testkit.amis.sets import match_ami_set
 from nomad_testkit.errors import UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.settings import chosen_example
-from nomad_testkit.nightly.build import Built, Start, build
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan, preflight
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, infrastructure_options
-from nomad_testkit.nightly.screen import Screen
-from nomad_testkit.nightly.suite_record import row_in
+from nomad_testkit.nightly.revisions.build import Built, Start, build
+from nomad_testkit.nightly.revisions.suite_record import row_in
 from nomad_testkit.results.result import PASSED, TEST, Result
 from nomad_testkit.settings.root_lines import RootLine
 

@@ -10,15 +10,11 @@ from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.interrupts import deferred
-from nomad_testkit.nightly.baselines import find_baseline
-from nomad_testkit.nightly.build import build, discarded_on_error
 from nomad_testkit.nightly.culprit import investigate
 from nomad_testkit.nightly.differences import with_differences
-from nomad_testkit.nightly.keep import commit_night, delete_earlier, locked_name, update_own_baseline
-from nomad_testkit.nightly.last_configuration import note_versions, with_copy, with_last_configuration
 from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.outputs import clear_records, clear_verdict, write_files, write_outputs
-from nomad_testkit.nightly.plain_text import remove_plain_text
+from nomad_testkit.nightly.output.outputs import clear_records, clear_verdict, write_files, write_outputs
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import preflight, validated
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Places, Request
@@ -32,10 +28,14 @@ from nomad_testkit.nightly.review.start import (
     start_from_base,
     warnings_of_base,
 )
+from nomad_testkit.nightly.revisions.baselines import find_baseline
+from nomad_testkit.nightly.revisions.build import build, discarded_on_error
+from nomad_testkit.nightly.revisions.keep import commit_night, delete_earlier, locked_name, update_own_baseline
+from nomad_testkit.nightly.revisions.last_configuration import note_versions, with_copy, with_last_configuration
+from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
+from nomad_testkit.nightly.revisions.start_folders import remove_start_folders
 from nomad_testkit.nightly.rows import new_row, row_built, row_plan, with_rows
-from nomad_testkit.nightly.screen import Screen
-from nomad_testkit.nightly.start_folders import remove_start_folders
-from nomad_testkit.nightly.suites import run_suites
+from nomad_testkit.nightly.session.suites import run_suites
 from nomad_testkit.nightly.verdict import judge_night, why_no_rollout
 from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
 

@@ -7,13 +7,13 @@ from dataclasses import replace
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.host_news import LEFT
-from nomad_testkit.nightly.baselines import start_subject
-from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import LOG, Request
 from nomad_testkit.nightly.review.change import INHERITED
-from nomad_testkit.nightly.suite_record import suite_record
+from nomad_testkit.nightly.revisions.baselines import start_subject
+from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.revisions.suite_record import suite_record
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.results import results_of

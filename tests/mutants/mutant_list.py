@@ -426,7 +426,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("provision/terraform/rendered/attributes.py", "rendered"): [
         ("Attributes._private", "word in self._public", "True")
     ],
-    ("nightly/last_configuration.py", "cli_upgrade"): [
+    ("nightly/revisions/last_configuration.py", "cli_upgrade"): [
         ("_without", "not is_expected", "True"),
         ("with_last_configuration", "tagged and inputs_in(tagged.results)", "None"),
     ],
@@ -446,8 +446,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("choose_var_files", " if not _is_ignored(file)", ""),
         ("choose_var_files", "== Environment.UNKNOWN", "!= Environment.SMALL"),
     ],
-    ("nightly/baselines.py", "cli_gate"): [("find_baseline", " or _in_tags(built)", "")],
-    ("nightly/keep.py", "cli_gate"): [("locked_name", "bool(settings.ami or settings.amis)", "True")],
+    ("nightly/revisions/baselines.py", "cli_gate"): [("find_baseline", " or _in_tags(built)", "")],
+    ("nightly/revisions/keep.py", "cli_gate"): [("locked_name", "bool(settings.ami or settings.amis)", "True")],
     ("nightly/night.py", "cli_review"): [("Night.is_releasable", "not self.request.may_release", "False")],
     ("nightly/review/change.py", "cli_review"): [
         ("Review.of", "set(old.acceptances) <= set(new.acceptances)", "True"),
@@ -464,8 +464,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("nightly/review/merge_base.py", "cli_review"): [("merge_base", '== "true"', '== ""')],
     ("nightly/review/reach.py", "review_inputs"): [("Reach.has", " or self.names(name)", "")],
     ("nightly/review/tree.py", "review_inputs"): [("Repository.parts_with", "(name, *aliases)", "(name,)")],
-    ("nightly/child.py", "live_screen"): [("_has_exited", "process.wait(_POLL_SECONDS)", "process.wait()")],
-    ("nightly/screen.py", "live_screen"): [
+    ("nightly/session/child.py", "live_screen"): [("_has_exited", "process.wait(_POLL_SECONDS)", "process.wait()")],
+    ("nightly/output/screen.py", "live_screen"): [
         ("Screen._write", "redact(text)", "text"),
         ("Screen.begin_log", "file.absolute()", "file"),
         ("LiveTests.__call__", "if self.awaits_plan:", "if False:"),

@@ -23,11 +23,11 @@ from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import Record, read_record
 from nomad_testkit.files.state import state_path
-from nomad_testkit.nightly.baselines import Stored
-from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.review.versions import KnownVersions, amis_for
-from nomad_testkit.nightly.suite_record import from_text, inputs_in, row_in, suites_in
+from nomad_testkit.nightly.revisions.baselines import Stored
+from nomad_testkit.nightly.revisions.configurations import stored_name
+from nomad_testkit.nightly.revisions.suite_record import from_text, inputs_in, row_in, suites_in
+from nomad_testkit.nightly.revisions.versions import KnownVersions, amis_for
 from nomad_testkit.provision.terraform.stored import Inputs, as_stored
 from nomad_testkit.provision.terraform.versions import pin_versions, pinned_source
 from nomad_testkit.results.acceptances import accepting, utc_today

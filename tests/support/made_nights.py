@@ -18,7 +18,9 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import Group, Record, read_record, write_record
 from nomad_testkit.events import JobEvent
-from nomad_testkit.nightly import differences, preflight, session, suites
+from nomad_testkit.nightly import differences, preflight
+from nomad_testkit.nightly.session import launcher
+from nomad_testkit.nightly.session import suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.model import RunReport, TestRecord
@@ -83,11 +85,11 @@ class Nights:
         monkeypatch.setattr(self.ec2, action, refused)
         monkeypatch.setattr(patience, "INTERVAL", 0.001)
 
-    def run_session(self, options: Sequence[str], *, quiet: bool, watch: object = None) -> session.Tested:
+    def run_session(self, options: Sequence[str], *, quiet: bool, watch: object = None) -> launcher.Tested:
         self.options = options
         only_records = "--maxfail=0" in options
         if only_records and not self.is_recordable:
-            return session.Tested(1, RunReport("failed", 0, 1, (TestRecord("a", "error", headline="no leader"),)))
+            return launcher.Tested(1, RunReport("failed", 0, 1, (TestRecord("a", "error", headline="no leader"),)))
         cluster = Record({"clients": Group({"node": {"node_class": self.node_class}})}, "aws", self.example)
         for file in self.given("--nomad-new-baseline"):
             write_record(cluster, Path(file))
@@ -96,7 +98,7 @@ class Nights:
             test = TestRecord(
                 "test_compare::a", "passed", results=tuple(of_job(job)[0] for job in job_events(self.old_jobs))
             )
-            return session.Tested(0, RunReport("passed", 0, 1, (test,)))
+            return launcher.Tested(0, RunReport("passed", 0, 1, (test,)))
         folders = list(map(Path, self.given("--nomad-from-infrastructure")))
         self.old_user_data = [file.read_text() for folder in folders for file in folder.glob("boot.sh")]
         self.old_inputs = [Inputs.read(folder) for folder in folders]
@@ -114,7 +116,7 @@ class Nights:
         planned = [test.subject for test in tests]
         planned += [suite for suite in self.given("--nomad-planned") if suite not in options[1].split()]
         report = RunReport(outcome, 0, 1, tests, jobs=jobs, substitutions=substituted, planned=tuple(planned))
-        return session.Tested(0 if self.verdict else 1, report)
+        return launcher.Tested(0 if self.verdict else 1, report)
 
     def given(self, option: str) -> list[str]:
         """Return the values of an option of the last session."""

@@ -11,7 +11,7 @@ from command_line import call
 from nomad_testkit.baseline.record import Group, Record, write_record
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly.culprit.repository import changes_since
-from nomad_testkit.nightly.session import run_session
+from nomad_testkit.nightly.session.launcher import run_session
 from nomad_testkit.report.origin import origin
 from nomad_testkit.runs.substituted import store_substitutions
 

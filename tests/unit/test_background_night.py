@@ -7,7 +7,7 @@ from pathlib import Path
 
 NIGHT = """
 from nomad_testkit.interrupts import termination_raises
-from nomad_testkit.nightly.suites import run_session
+from nomad_testkit.nightly.session.suites import run_session
 
 with termination_raises():
     print("status", run_session(["-p", "stop_the_night"], quiet=True).status)

@@ -12,8 +12,8 @@ from functools import cached_property
 from pathlib import Path
 
 from nomad_testkit.hcl.scanning import outline, statements
-from nomad_testkit.nightly.configurations import parts_of
-from nomad_testkit.nightly.untracked import files_in
+from nomad_testkit.nightly.revisions.configurations import parts_of
+from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.provision.terraform.tool import LOCK_FILE

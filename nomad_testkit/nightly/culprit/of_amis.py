@@ -18,7 +18,7 @@ from nomad_testkit.nightly.culprit.trials import Trials, Versions
 from nomad_testkit.nightly.preflight import preflight, validated
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.suites import trial_options
+from nomad_testkit.nightly.session.suites import trial_options
 from nomad_testkit.report.words import short
 from nomad_testkit.targets.embedded.imported import imported_images
 from nomad_testkit.targets.embedded.target import EmbeddedTarget

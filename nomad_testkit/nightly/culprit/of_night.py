@@ -7,7 +7,6 @@ from pathlib import Path
 
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import TestkitError, headline
-from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.culprit.hunks import Hunks
 from nomad_testkit.nightly.culprit.inquiry import Inquiry
 from nomad_testkit.nightly.culprit.investigation import Investigation
@@ -18,11 +17,12 @@ from nomad_testkit.nightly.culprit.session import workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
 from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.culprit.trials import Trials, Versions
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.screen import Screen
-from nomad_testkit.nightly.suites import start_options, trial_options
+from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.session.suites import start_options, trial_options
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import format_duration

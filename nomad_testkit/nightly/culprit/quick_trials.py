@@ -18,13 +18,13 @@ from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.deployment.teardown import new_run
 from nomad_testkit.errors import DeployError, TerraformError, TestkitError, UsageError, headline
 from nomad_testkit.examples.example import Example
-from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.of_hunks import HunkSearch, Try
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
 from nomad_testkit.nightly.culprit.symptom import keys_of
 from nomad_testkit.nightly.culprit.trials import Tried
 from nomad_testkit.nightly.differences import interface_differences
+from nomad_testkit.nightly.revisions.build import Built
 from nomad_testkit.provision.base import Request
 from nomad_testkit.provision.terraform.changes.plan_verdict import OF_THE_PLAN
 from nomad_testkit.provision.terraform.changes.second_plan import OF_A_SECOND_PLAN, as_failure, plan

@@ -13,7 +13,7 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.culprit.hunks import Edit
 from nomad_testkit.nightly.culprit.investigation import Investigation
-from nomad_testkit.nightly.untracked import is_by_product
+from nomad_testkit.nightly.revisions.untracked import is_by_product
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.closing import Culprit
 

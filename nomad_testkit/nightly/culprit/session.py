@@ -13,7 +13,7 @@ from pathlib import Path
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import removed_if_orphaned
-from nomad_testkit.nightly.session import run_session
+from nomad_testkit.nightly.session.launcher import run_session
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.targets.embedded import imported

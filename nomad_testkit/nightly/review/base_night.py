@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.nightly.child import followed, run_child
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.request import LOG, Places, Request
 from nomad_testkit.nightly.review.change import Review
-from nomad_testkit.nightly.screen import Screen
+from nomad_testkit.nightly.session.child import followed, run_child
 from nomad_testkit.results.result import STEP
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import ENV_PREFIX, every_spelling

@@ -10,7 +10,7 @@ from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, Fingerprint, f
 from nomad_testkit.nightly.review.merge_base import MergeBase
 from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS, configuration_of
 from nomad_testkit.nightly.review.tree import Repository, Tree
-from nomad_testkit.nightly.review.versions import Version
+from nomad_testkit.nightly.revisions.versions import Version
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.settings.ini_files import WAIVERS
 

@@ -15,7 +15,7 @@ from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS, Reach
 from nomad_testkit.nightly.review.tree import Repository, Tree
-from nomad_testkit.nightly.untracked import files_in
+from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.values import digest
 from nomad_testkit.settings import JOBS, STARTS, every_spelling

@@ -13,7 +13,7 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.hcl.syntax import unquoted
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.untracked import files_in
+from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample

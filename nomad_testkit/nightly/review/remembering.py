@@ -13,8 +13,8 @@ from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.review.fingerprint import Fingerprint, fingerprint
 from nomad_testkit.nightly.review.reach import reaches
 from nomad_testkit.nightly.review.tree import Repository
-from nomad_testkit.nightly.review.versions import Findings, KnownVersions, Version
-from nomad_testkit.nightly.suite_record import suite_record, with_suites
+from nomad_testkit.nightly.revisions.suite_record import suite_record, with_suites
+from nomad_testkit.nightly.revisions.versions import Findings, KnownVersions, Version
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.results.result import STEP, Result
 

@@ -14,17 +14,17 @@ from nomad_testkit.baseline.record import write_record
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import replace_private
-from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.review.base_night import run_base_night
 from nomad_testkit.nightly.review.change import INHERITED, Review
 from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES
 from nomad_testkit.nightly.review.merge_base import MergeBase
 from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS
 from nomad_testkit.nightly.review.remembering import known_versions, repository_for, todays_fingerprint
-from nomad_testkit.nightly.review.versions import Version, amis_for
-from nomad_testkit.nightly.screen import Screen
-from nomad_testkit.nightly.suites import roll_start
+from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.revisions.versions import Version, amis_for
+from nomad_testkit.nightly.session.suites import roll_start
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result

@@ -19,7 +19,7 @@ from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.reach import Reach
-from nomad_testkit.nightly.untracked import files_in, is_by_product
+from nomad_testkit.nightly.revisions.untracked import files_in, is_by_product
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import accepted_file, read_accepted
 from nomad_testkit.runs.run import state_path

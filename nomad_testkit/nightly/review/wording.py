@@ -8,7 +8,7 @@ from typing import Any
 
 from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.objections import grouped, topic_of
+from nomad_testkit.nightly.output.objections import grouped, topic_of
 from nomad_testkit.nightly.review.change import INHERITED, Review
 from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.redaction import redact

@@ -11,7 +11,7 @@ from command_line import call, json_answer
 from configurations import write
 
 from nomad_testkit.files.git import git
-from nomad_testkit.nightly import suites
+from nomad_testkit.nightly.session import suites
 
 MAIN = 'variable "ami_id" {}\nvariable "size" { default = 1 }\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
 ONE = "[pytest]\nnomad_infrastructure = first\n"

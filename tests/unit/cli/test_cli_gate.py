@@ -17,10 +17,10 @@ from nomad_testkit.amis.keep import PASSED_TAG, NightlyAmis
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import Cause, PackerError
 from nomad_testkit.nightly import steps
-from nomad_testkit.nightly.baselines import Stored
-from nomad_testkit.nightly.keep import locked_name
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.revisions.baselines import Stored
+from nomad_testkit.nightly.revisions.keep import locked_name
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.accepted_file import read_accepted
 from nomad_testkit.results.of_errors import from_cause
@@ -213,7 +213,7 @@ def test_every_output_is_green_if_only_the_verdict_accepts_a_failure(
 
     nights.night(False)
     json_answer("accept", "--all", "--reason", "a")
-    monkeypatch.setattr("nomad_testkit.nightly.suites.run_session", run_session)
+    monkeypatch.setattr("nomad_testkit.nightly.session.suites.run_session", run_session)
     assert json_answer("nightly", "--target", "aws")["releasable"]
     assert "<skipped" in junit.read_text()
     assert "found only what is accepted" in Path("nomad-artifacts/report.html").read_text()

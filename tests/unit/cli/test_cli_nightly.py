@@ -22,8 +22,10 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import DeployError, ExampleError, PackerError
-from nomad_testkit.nightly import preflight, session, steps, suites
+from nomad_testkit.nightly import preflight, steps
 from nomad_testkit.nightly.culprit import Investigation
+from nomad_testkit.nightly.session import launcher
+from nomad_testkit.nightly.session import suites
 from nomad_testkit.results.result import FACT, id_of
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions
@@ -87,7 +89,7 @@ def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
 def test_a_night_fails_if_its_cluster_has_other_amis(
     options: tuple[str, ...], nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run_session(given: Sequence[str], *, quiet: bool, watch: object = None) -> session.Tested:
+    def run_session(given: Sequence[str], *, quiet: bool, watch: object = None) -> launcher.Tested:
         (ami,) = (one.removeprefix("--nomad-ami=") for one in given if one.startswith("--nomad-ami="))
         store_substitutions(Path("nomad-artifacts"), [unused_image(ami)])
         return nights.run_session(given, quiet=quiet)
@@ -233,7 +235,7 @@ def fail_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 def fail_suites(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> str:
-    monkeypatch.setattr(suites, "run_session", lambda *_, **__: session.Tested(-9, None))
+    monkeypatch.setattr(suites, "run_session", lambda *_, **__: launcher.Tested(-9, None))
     return "pytest exited with status -9"
 
 

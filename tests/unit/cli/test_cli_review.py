@@ -13,9 +13,10 @@ from commits import commit_all, encrypt_in_git, save
 
 from nomad_testkit.errors import ExampleError, TestkitError
 from nomad_testkit.files.git import git
-from nomad_testkit.nightly import preflight, suites
+from nomad_testkit.nightly import preflight
 from nomad_testkit.nightly.review import base_night
 from nomad_testkit.nightly.review.base_night import run_task
+from nomad_testkit.nightly.session import suites
 from nomad_testkit.nightly.steps import run_night
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.result import DEFECT, FAILED, Result

@@ -16,7 +16,8 @@ from made_nights import Nights
 from nomad_testkit.amis.inspection.difference import FileChange
 from nomad_testkit.amis.keep import COMMIT_TAG
 from nomad_testkit.files.git import git
-from nomad_testkit.nightly import preflight, suites
+from nomad_testkit.nightly import preflight
+from nomad_testkit.nightly.session import suites
 
 MAIN = """variable "ami_id" {}
 variable "size" { default = 1 }

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.nightly import session
-from nomad_testkit.nightly.all_examples import facts, last_lines
-from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.culprit import Investigation
 from nomad_testkit.nightly.culprit.repository import traced
 from nomad_testkit.nightly.night import Night, Step
-from nomad_testkit.nightly.outputs import write_outputs
+from nomad_testkit.nightly.output.all_examples import facts, last_lines
+from nomad_testkit.nightly.output.outputs import write_outputs
 from nomad_testkit.nightly.request import Places, Request
+from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.closing import Culprit
 from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord
 from nomad_testkit.report.page import render
@@ -51,7 +51,7 @@ def night_with(*results: Result, accepted: Sequence[Result] = (), substituted: s
         Places.within(Path("out")),
         [Step("suites", 0)],
         built=Built({"": "ami-2"}, Start({"": "ami-1"}), commit="a" * 40),
-        tested=session.Tested(0, report),
+        tested=launcher.Tested(0, report),
         verdict=judge((), [*results, *accepted], (), acceptances, utc_today()),
     )
 

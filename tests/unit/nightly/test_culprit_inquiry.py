@@ -15,15 +15,15 @@ from nomad_testkit import Example, Settings
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.errors import Cause
 from nomad_testkit.events import JobEvent
-from nomad_testkit.nightly.build import Built, Start
 from nomad_testkit.nightly.culprit import Investigation, investigate
 from nomad_testkit.nightly.culprit.repository import changes_since
 from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
 from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.screen import Screen
+from nomad_testkit.nightly.revisions.build import Built, Start
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.targets.embedded import imported

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from nomad_testkit.nightly.screen import LiveTests, Screen
-from nomad_testkit.nightly.session import Watch, run_session
+from nomad_testkit.nightly.output.screen import LiveTests, Screen
+from nomad_testkit.nightly.session.launcher import Watch, run_session
 from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.result import ERROR, id_of

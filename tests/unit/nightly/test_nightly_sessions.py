@@ -7,8 +7,8 @@ import pytest
 
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.session import run_session
-from nomad_testkit.nightly.suites import trial_options
+from nomad_testkit.nightly.session.launcher import run_session
+from nomad_testkit.nightly.session.suites import trial_options
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.accepted_file import accepted_file, add_accepted, read_accepted

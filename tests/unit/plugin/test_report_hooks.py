@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 from fake_clusters import deployments_alone, run
 
-from nomad_testkit.nightly.session import run_session
+from nomad_testkit.nightly.session.launcher import run_session
 from nomad_testkit.report.history.store import RunHistory
 
 if TYPE_CHECKING:

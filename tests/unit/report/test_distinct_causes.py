@@ -11,16 +11,16 @@ from recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.checks import AllocationsRunning, Broken, Check, NodesReady, require
 from nomad_testkit.errors import Cause, TestkitError, headline
-from nomad_testkit.nightly import session
 from nomad_testkit.nightly.accepting import chosen_failures
-from nomad_testkit.nightly.all_examples import facts
-from nomad_testkit.nightly.all_examples import last_lines as closing_lines
-from nomad_testkit.nightly.build import Built, Start
-from nomad_testkit.nightly.closing import closing_of
 from nomad_testkit.nightly.night import Night, Step
-from nomad_testkit.nightly.outputs import write_outputs
+from nomad_testkit.nightly.output.all_examples import facts
+from nomad_testkit.nightly.output.all_examples import last_lines as closing_lines
+from nomad_testkit.nightly.output.closing import closing_of
+from nomad_testkit.nightly.output.outputs import write_outputs
+from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.screen import LiveTests, Screen
+from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.causes import causes, last_lines
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.results import results_of
@@ -113,7 +113,7 @@ def night_of(report: RunReport, *acceptances: Accepted) -> Night:
         Places.within(Path("out")),
         [Step("suites", 0)],
         built=Built({"": "ami-2"}, Start({"": "ami-1"})),
-        tested=session.Tested(1, report),
+        tested=launcher.Tested(1, report),
         verdict=judge((), results_of(report.tests), (), acceptances, utc_today()),
     )
 

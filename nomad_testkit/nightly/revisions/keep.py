@@ -18,13 +18,13 @@ from nomad_testkit.events import Progress
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.files.state import state_path
-from nomad_testkit.nightly.baselines import Stored, own_file, subject_of
-from nomad_testkit.nightly.configurations import stored_name
-from nomad_testkit.nightly.last_configuration import commit_of
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.suite_record import as_text, suite_record, with_suites
+from nomad_testkit.nightly.revisions.baselines import Stored, own_file, subject_of
+from nomad_testkit.nightly.revisions.configurations import stored_name
+from nomad_testkit.nightly.revisions.last_configuration import commit_of
+from nomad_testkit.nightly.revisions.suite_record import as_text, suite_record, with_suites
 from nomad_testkit.provision.terraform.stored import Inputs
 
 

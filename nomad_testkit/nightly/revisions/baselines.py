@@ -8,14 +8,14 @@ from pathlib import Path
 
 from nomad_testkit.baseline.record import Record, read_file, read_record, recorded_name, write_record
 from nomad_testkit.baseline.wording import checksum
-from nomad_testkit.nightly.build import Built, Start
-from nomad_testkit.nightly.configurations import stored_name
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.screen import Screen
-from nomad_testkit.nightly.suite_record import from_text, suite_record, suites_in, with_suites
-from nomad_testkit.nightly.suites import record_start
+from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.revisions.configurations import stored_name
+from nomad_testkit.nightly.revisions.suite_record import from_text, suite_record, suites_in, with_suites
+from nomad_testkit.nightly.session.suites import record_start
 from nomad_testkit.report.causes import causes
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import utc_today

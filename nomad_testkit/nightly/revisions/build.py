@@ -12,9 +12,9 @@ from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.screen import Screen
 from nomad_testkit.results.result import Result
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.substitutions import collected

@@ -15,9 +15,9 @@ from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.nightly.configurations import stored_name
 from nomad_testkit.nightly.review.fingerprint import Fingerprint
 from nomad_testkit.nightly.review.reach import TEMPLATE
+from nomad_testkit.nightly.revisions.configurations import stored_name
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.runs.run import state_path
 

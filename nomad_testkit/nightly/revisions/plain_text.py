@@ -6,9 +6,9 @@ import shutil
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError, headline
-from nomad_testkit.nightly.configurations import Configurations
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.review.versions import KnownVersions
+from nomad_testkit.nightly.revisions.configurations import Configurations
+from nomad_testkit.nightly.revisions.versions import KnownVersions
 from nomad_testkit.redaction import redact
 
 

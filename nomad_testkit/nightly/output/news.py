@@ -9,8 +9,8 @@ from typing import Any
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIGURATION, SUITES, THE_AMI
-from nomad_testkit.nightly.build import Built
 from nomad_testkit.nightly.review.change import INHERITED
+from nomad_testkit.nightly.revisions.build import Built
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED
 from nomad_testkit.report.causes import Failure, whole_parts
 from nomad_testkit.report.model import RunReport

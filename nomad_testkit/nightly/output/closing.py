@@ -8,9 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.errors import PackerError
-from nomad_testkit.nightly import news, remarks, summary
 from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.objections import objections
+from nomad_testkit.nightly.output import news, remarks, summary
+from nomad_testkit.nightly.output.objections import objections
 from nomad_testkit.nightly.review import wording
 from nomad_testkit.nightly.review.change import Review
 from nomad_testkit.provision.terraform.changes.plan_verdict import OF_THE_PLAN

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference, by_line
-from nomad_testkit.nightly import news
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.output import news
 from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport

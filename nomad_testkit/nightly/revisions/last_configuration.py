@@ -11,12 +11,12 @@ from nomad_testkit.baseline.record import CONFIGURATION, read_file, read_record
 from nomad_testkit.baseline.views.resources import VERSIONS
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.files.git.command import answer, git, repository_of
-from nomad_testkit.nightly.baselines import Stored, subject_of
-from nomad_testkit.nightly.build import Built
-from nomad_testkit.nightly.configurations import copy_name, parts_of
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.suite_record import inputs_in
+from nomad_testkit.nightly.revisions.baselines import Stored, subject_of
+from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.revisions.configurations import copy_name, parts_of
+from nomad_testkit.nightly.revisions.suite_record import inputs_in
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs, project_top
 from nomad_testkit.redaction import redact

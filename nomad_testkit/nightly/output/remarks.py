@@ -11,9 +11,9 @@ from typing import Any
 from nomad_testkit.baseline.difference import Difference, by_line
 from nomad_testkit.baseline.record import FINDINGS, THE_AMI, kind_of
 from nomad_testkit.baseline.sources.findings import rule_of
-from nomad_testkit.nightly import news, summary
 from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.objections import grouped, successors, topic_of
+from nomad_testkit.nightly.output import news, summary
+from nomad_testkit.nightly.output.objections import grouped, successors, topic_of
 from nomad_testkit.nightly.review.change import INHERITED
 from nomad_testkit.report.closing import Remark
 from nomad_testkit.report.model import RunReport

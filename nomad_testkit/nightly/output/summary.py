@@ -12,8 +12,8 @@ from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
 from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
-from nomad_testkit.nightly import news
 from nomad_testkit.nightly.night import Night, Step
+from nomad_testkit.nightly.output import news
 from nomad_testkit.provision.terraform.changes.plan_verdict import OF_THE_PLAN
 from nomad_testkit.provision.terraform.changes.second_plan import OF_A_SECOND_PLAN
 from nomad_testkit.redaction import redact

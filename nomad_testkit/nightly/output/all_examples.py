@@ -7,9 +7,9 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.nightly import summary
-from nomad_testkit.nightly.closing import closing_of
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.output import summary
+from nomad_testkit.nightly.output.closing import closing_of
 from nomad_testkit.nightly.review.wording import review_facts
 from nomad_testkit.report.causes import causes
 from nomad_testkit.report.closing import of_example

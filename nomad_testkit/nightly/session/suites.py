@@ -8,12 +8,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.examples.example import Example
-from nomad_testkit.nightly.build import Built, Start
+from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request, infrastructure_options
-from nomad_testkit.nightly.screen import LiveTests, Screen
-from nomad_testkit.nightly.session import Tested, Watch, run_session
+from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.session.launcher import Tested, Watch, run_session
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.targets.embedded import capacity

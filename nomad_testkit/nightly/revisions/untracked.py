@@ -15,7 +15,7 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git, is_likely_secret, repository_of
 from nomad_testkit.files.git.secret_files import decrypted_files, list_decrypted
 from nomad_testkit.files.state import state_path
-from nomad_testkit.nightly.encrypted import Ciphertext, ciphertext_of, decrypt
+from nomad_testkit.nightly.revisions.encrypted import Ciphertext, ciphertext_of, decrypt
 from nomad_testkit.provision.terraform.workspace import _left_out
 from nomad_testkit.results.values import digest
 

@@ -20,9 +20,9 @@ from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.git import check_out, repository_of
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.nightly.encrypted import plain_texts
-from nomad_testkit.nightly.start_folders import start_folder
-from nomad_testkit.nightly.untracked import Withheld, borrow, complete, copy_tracked
+from nomad_testkit.nightly.revisions.encrypted import plain_texts
+from nomad_testkit.nightly.revisions.start_folders import start_folder
+from nomad_testkit.nightly.revisions.untracked import Withheld, borrow, complete, copy_tracked
 from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.config.interface import published_modules
 from nomad_testkit.provision.terraform.config.module_tree import source_files

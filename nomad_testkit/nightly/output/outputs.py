@@ -12,10 +12,10 @@ from pathlib import Path
 from nomad_testkit.errors import PackerError, TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.nightly import all_examples, junit, release, summary
-from nomad_testkit.nightly.closing import closing_of
 from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.remarks import audit_warnings
+from nomad_testkit.nightly.output import all_examples, junit, release, summary
+from nomad_testkit.nightly.output.closing import closing_of
+from nomad_testkit.nightly.output.remarks import audit_warnings
 from nomad_testkit.nightly.request import LOG, Places
 from nomad_testkit.redaction import redact
 from nomad_testkit.report import github, page

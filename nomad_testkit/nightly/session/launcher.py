@@ -12,9 +12,9 @@ from typing import IO
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.nightly.child import followed, run_child
 from nomad_testkit.nightly.project import SUITE
 from nomad_testkit.nightly.request import LOG
+from nomad_testkit.nightly.session.child import followed, run_child
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport, TestRecord
 

@@ -1,0 +1,1 @@
+"""The two revisions that a night compares, and the store that keeps them between nights."""

@@ -1,0 +1,1 @@
+"""The sessions of pytest that a night starts."""
