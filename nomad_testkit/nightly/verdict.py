@@ -10,7 +10,6 @@ from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import LOG, Request
-from nomad_testkit.nightly.review.change import INHERITED
 from nomad_testkit.nightly.revisions.baselines import start_subject
 from nomad_testkit.nightly.revisions.build import Built
 from nomad_testkit.nightly.revisions.suite_record import suite_record
@@ -39,7 +38,7 @@ def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -
     verdict = judge(report.planned, results, earlier, project.acceptances, utc_today())
     if left_suites(report):  # an acceptance may be for one of them
         verdict = replace(verdict, spent=[], excused=[one for one in verdict.excused if one.excuse != LEFT])
-    return replace(verdict, spent=[one for one in verdict.spent if one.reason != INHERITED])
+    return replace(verdict, spent=[one for one in verdict.spent if not one.is_inherited])
 
 
 def left_suites(report: RunReport) -> list[str]:

@@ -36,7 +36,7 @@ def inherited(config: pytest.Config) -> list[Accepted]:
     from nomad_testkit.results.acceptances import Accepted
 
     entries = config.stash.get(_REVIEW, {}).get("inherited", ())
-    return [Accepted(one["id"], tuple(one["values"]), one["reason"]) for one in entries]
+    return [Accepted(one["id"], tuple(one["values"]), one["reason"], is_inherited=True) for one in entries]
 
 
 def may_leave(config: pytest.Config) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 
@@ -23,6 +23,8 @@ class Accepted:
     subject: str = ""
     example: str = ""
     """The name of the further example that it is for; empty for the first."""
+    is_inherited: bool = False
+    """Whether it stands for a failure of a review's base, and is in no file."""
 
     def is_expired(self, today: date) -> bool:
         """Return whether its last day has passed."""
@@ -39,6 +41,11 @@ class Accepted:
 
 EVERY_LOSS = Accepted(None, None, "--accept-losses")
 EVERY_LOSS_WARNING = "--accept-losses also accepts unintended losses; `nomad-testkit accept` accepts one at a time"
+
+
+def inherited(failures: Mapping[str, Sequence[str]]) -> list[Accepted]:
+    """Return an acceptance for each failure of a review's base, given its values by its id."""
+    return [Accepted(id, tuple(values), "the base has it too", is_inherited=True) for id, values in failures.items()]
 
 
 def accepting(result: Result, acceptances: Sequence[Accepted], today: date) -> list[Accepted]:

@@ -19,8 +19,7 @@ from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import Group, Record, read_record, write_record
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import differences, preflight
-from nomad_testkit.nightly.session import launcher
-from nomad_testkit.nightly.session import suites
+from nomad_testkit.nightly.session import launcher, suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.model import RunReport, TestRecord

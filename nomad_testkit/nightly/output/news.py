@@ -9,7 +9,6 @@ from typing import Any
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIGURATION, SUITES, THE_AMI
-from nomad_testkit.nightly.review.change import INHERITED
 from nomad_testkit.nightly.revisions.build import Built
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED
 from nomad_testkit.report.causes import Failure, whole_parts
@@ -116,7 +115,7 @@ def described_losses(verdict: Verdict) -> list[dict[str, Any]]:
 def described_acceptances(verdict: Verdict) -> list[dict[str, Any]]:
     """Return each acceptance with its state, in JSON types."""
     used = dict.fromkeys(
-        one for _, acceptances in verdict.accepted for one in acceptances if one.id and one.reason != INHERITED
+        one for _, acceptances in verdict.accepted for one in acceptances if one.id and not one.is_inherited
     )
     return [
         {"id": one.id, "subject": one.subject, "reason": one.reason, "state": state}

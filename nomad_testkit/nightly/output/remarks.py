@@ -14,7 +14,6 @@ from nomad_testkit.baseline.sources.findings import rule_of
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, summary
 from nomad_testkit.nightly.output.objections import grouped, successors, topic_of
-from nomad_testkit.nightly.review.change import INHERITED
 from nomad_testkit.report.closing import Remark
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import counted
@@ -32,7 +31,7 @@ def accepted(example: Night, report: RunReport) -> Iterator[Remark]:
     pairs = example.verdict.covered if example.verdict else ()
     if example.review:  # these have their own lines
         added = example.review.added_acceptances
-        pairs = [pair for pair in pairs if any(one.reason != INHERITED and one not in added for one in pair[1])]
+        pairs = [pair for pair in pairs if any(not one.is_inherited and one not in added for one in pair[1])]
     for cause in grouped(replace(report, clusters=(), failures=tuple(by_cause(result for result, _ in pairs)))):
         values = {(one.id, value) for one in cause.results for value in one.values}
         own = [some for result, some in pairs if all((result.id, value) in values for value in result.values)]

@@ -11,11 +11,8 @@ from nomad_testkit.nightly.review.merge_base import MergeBase
 from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS, configuration_of
 from nomad_testkit.nightly.review.tree import Repository, Tree
 from nomad_testkit.nightly.revisions.versions import Version
-from nomad_testkit.results.acceptances import Accepted
+from nomad_testkit.results.acceptances import Accepted, inherited
 from nomad_testkit.settings.ini_files import WAIVERS
-
-INHERITED = "the base has it too"
-"""The reason of the acceptances that stand for the base's failures."""
 
 
 @dataclass
@@ -74,7 +71,7 @@ class Review:
     def inherited(self, example: str) -> list[Accepted]:
         """Return an acceptance for each failure that an example has in the base."""
         findings = self.version.examples.get(example) if self.version else None
-        return [Accepted(id, tuple(values), INHERITED) for id, values in findings.failures.items()] if findings else []
+        return inherited(findings.failures) if findings else []
 
 
 def _waivers(tree: Tree) -> list[str]:

@@ -17,7 +17,7 @@ from nomad_testkit.files.private import replace_private
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.review.base_night import run_base_night
-from nomad_testkit.nightly.review.change import INHERITED, Review
+from nomad_testkit.nightly.review.change import Review
 from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES
 from nomad_testkit.nightly.review.merge_base import MergeBase
 from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS
@@ -26,7 +26,8 @@ from nomad_testkit.nightly.revisions.build import Built, Start
 from nomad_testkit.nightly.revisions.versions import Version, amis_for
 from nomad_testkit.nightly.session.suites import roll_start
 from nomad_testkit.report.results import results_of
-from nomad_testkit.results.acceptances import Accepted, utc_today
+from nomad_testkit.results import acceptances
+from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.verdict import judge
 from nomad_testkit.settings import STARTS
@@ -141,7 +142,7 @@ def inherit_from_rollout(example: Night, review: Review, screen: Screen) -> None
         screen.step("base", "rolling it out over itself, to see whether that fails too")
         tests = roll_start(example.request, project, plan, built, screen).require_verdict().tests
         failures = judge((), results_of(tests), (), (), utc_today()).failures
-        inherited = [Accepted(one.id, one.values, INHERITED) for one in failures if one.kind != STEP]
+        inherited = acceptances.inherited({one.id: one.values for one in failures if one.kind != STEP})
         example.project = replace(project, acceptances=[*project.acceptances, *inherited])
 
 

@@ -9,7 +9,7 @@ from typing import Any
 from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output.objections import grouped, topic_of
-from nomad_testkit.nightly.review.change import INHERITED, Review
+from nomad_testkit.nightly.review.change import Review
 from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.closing import listed, of_example
@@ -45,7 +45,7 @@ def acceptance_lines(review: Review) -> list[str]:
 def inherited_failures(example: Night) -> list[Result]:
     """List the failures that only pass because the base has them too."""
     pairs = example.verdict.accepted if example.verdict else ()
-    return [result for result, acceptances in pairs if all(one.reason == INHERITED for one in acceptances)]
+    return [result for result, acceptances in pairs if all(one.is_inherited for one in acceptances)]
 
 
 def review_facts(night: Night) -> dict[str, Any] | None:

@@ -24,8 +24,7 @@ from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import DeployError, ExampleError, PackerError
 from nomad_testkit.nightly import preflight, steps
 from nomad_testkit.nightly.culprit import Investigation
-from nomad_testkit.nightly.session import launcher
-from nomad_testkit.nightly.session import suites
+from nomad_testkit.nightly.session import launcher, suites
 from nomad_testkit.results.result import FACT, id_of
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions
