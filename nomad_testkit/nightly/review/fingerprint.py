@@ -21,6 +21,8 @@ from nomad_testkit.results.values import digest
 from nomad_testkit.settings import JOBS, STARTS, every_spelling
 from nomad_testkit.settings.ini_files import KEYS
 
+__all__ = ["ACCEPTANCES", "TEMPLATE", "TESTS", "Fingerprint", "fingerprint"]
+
 Fingerprint = Mapping[str, str]
 ACCEPTANCES = "acceptances"
 """One more part, besides those of `reach`."""

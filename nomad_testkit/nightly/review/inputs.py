@@ -1,0 +1,85 @@
+"""Compare the inputs of a working tree with those of a commit."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from nomad_testkit.nightly.preflight import Plan
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, TEMPLATE, TESTS, Fingerprint, fingerprint
+from nomad_testkit.nightly.review.reach import configuration_of, reaches
+from nomad_testkit.nightly.review.tree import Repository, Tree
+from nomad_testkit.results.acceptances import Accepted
+from nomad_testkit.settings.ini_files import WAIVERS
+
+__all__ = ["Change", "Repository", "repository_for", "working_fingerprint"]
+
+
+def repository_for(top: Path, examples: Sequence[tuple[Project, Plan]]) -> Repository:
+    """Return the checkout of a project. It reads the working tree once. Raise TestkitError and OSError."""
+    return Repository(top, examples[0][0], reaches(top, examples))
+
+
+def working_fingerprint(repository: Repository, request: Request) -> Fingerprint:
+    """Return the checksums of the working tree's inputs and the request's options. Raise TestkitError and OSError."""
+    return fingerprint(repository, repository.working_tree(), request)
+
+
+@dataclass(frozen=True)
+class Change:
+    """How a working tree differs from its base."""
+
+    of_base: Fingerprint
+    of_branch: Fingerprint
+    parts: set[str]
+    """The parts of the project that differ."""
+    files: Sequence[str]
+    """The changed inputs, relative to the repository's top."""
+    build_reasons: Sequence[str]
+    """The files and settings that call for a build."""
+    not_compared: Sequence[str]
+    """A line for each kind of input whose earlier value git does not have."""
+    added_acceptances: Sequence[Accepted]
+    added_waivers: Sequence[str]
+
+    @classmethod
+    def since(cls, commit: str, repository: Repository, request: Request) -> Change:
+        """Compare the working tree with a commit. Raise TestkitError and OSError."""
+        old, new = repository.at(commit), repository.working_tree()
+        before, now = fingerprint(repository, old, request), fingerprint(repository, new, request)
+        parts = {part for part in now if before[part] != now[part]}
+        accepted, waived = set(old.acceptances), _waivers(old) if old.has_own_settings else []
+        if accepted <= set(new.acceptances):  # a further one cannot make anything fail
+            parts.discard(ACCEPTANCES)
+        project = repository.project
+        if project.has_template and (project.settings.ami or project.settings.amis):
+            parts.add(TEMPLATE)
+        files = {name: set(repository.parts_with(name, entry)) for name, entry in old.files.items() ^ new.files.items()}
+        return cls(
+            of_base=before,
+            of_branch=now,
+            parts=parts,
+            files=sorted(name for name in files if files[name]),
+            build_reasons=sorted(name for name in files if TEMPLATE in files[name]),
+            not_compared=[],
+            added_acceptances=[one for one in new.acceptances if one not in accepted],
+            added_waivers=[line for line in _waivers(new) if line not in waived],
+        )
+
+    @property
+    def is_only_terraform(self) -> bool:
+        """Whether a plan and a record can show all that hosts get new."""
+        return self.parts.isdisjoint((TEMPLATE, TESTS, ACCEPTANCES))
+
+    def touches(self, example_name: str) -> bool:
+        """Return whether an example may behave differently."""
+        return not self.is_only_terraform or configuration_of(example_name) in self.parts
+
+
+def _waivers(tree: Tree) -> list[str]:
+    value = tree.keys.get(WAIVERS, "")
+    lines = value if isinstance(value, list) else str(value).splitlines()
+    return [line.strip() for line in lines if line.strip()]
