@@ -33,6 +33,9 @@ from nomad_testkit.scenarios.rollout.upgrade import Upgrade
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target, own_image_for
 
+UNDEPLOYABLE = "the earlier configuration"
+"""The subject of the failure that `undeployable` returns."""
+
 
 class Impossible(UsageError):
     """A change cannot be rolled out host by host, which is no defect of what is tested."""
@@ -193,7 +196,7 @@ def undeployable(error: TestkitError, folder: Path) -> Undeployable:
     # An acceptance is for this one version.
     code = [read_text(file) for module in Module.read(folder).walk() for file in source_files(module.folder)]
     values = (f"the version {digest(''.join(code))} cannot be applied",)
-    result = Result(STEP, "the earlier configuration", FAILED, cause, remedy, values, full_message(error))
+    result = Result(STEP, UNDEPLOYABLE, FAILED, cause, remedy, values, full_message(error))
     failure = Undeployable(f"{cause}\n{full_message(error)}")
     keep_evidence(failure, evidence_of(error))
     return with_results(failure, [result])
