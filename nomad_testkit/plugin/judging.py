@@ -25,6 +25,8 @@ from nomad_testkit.results.values import located, places_of
 
 _NO_CLUSTER = ("test_it_forms", "test_it_boots_and_joins")
 """The bundled tests whose failure means that there is no cluster, or no host."""
+_FAIL_AT_THEIR_END = ("test_ami", "test_audit", "test_compare", "test_terraform")
+"""The bundled suites whose tests judge everything first, and then report all failures."""
 
 
 def is_accepted(item: pytest.Item, result: Result) -> bool:
@@ -71,7 +73,8 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
     if shared_failure(error) is not None and module != "test_rollout":
         return []
     place = "the teardown" if call.when == "teardown" else subject_of(item)
-    failures = failures_of(error, place)
+    has_ended = call.when == "teardown" or (call.when == "call" and module in _FAIL_AT_THEIR_END)
+    failures = [replace(one, stops_test=not has_ended) for one in failures_of(error, place)]
     if module and call.when == "call" and item.name.partition("[")[0] in _NO_CLUSTER:
         # Such servers have formed a cluster this time.
         is_fatal = not causes_of(error) or any(cause.kind != "bootstrap-expect" for cause in causes_of(error))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
+from pathlib import Path
 
 from nomad_testkit.results.result import Result
 
@@ -25,6 +26,8 @@ class Accepted:
     """The name of the further example that it is for; empty for the first."""
     is_inherited: bool = False
     """Whether it stands for a failure of a review's base, and is in no file."""
+    file: Path | None = field(default=None, compare=False)
+    """The file that it was read from."""
 
     def is_expired(self, today: date) -> bool:
         """Return whether its last day has passed."""

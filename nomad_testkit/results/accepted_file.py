@@ -1,4 +1,4 @@
-"""The repository's file with the accepted failures."""
+"""The repository's files with the accepted failures."""
 
 from __future__ import annotations
 
@@ -18,6 +18,9 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import own_ini, pytest_file
 
 NAME = "nomad-accepted.toml"
+FOLDER = "nomad-accepted"
+"""The directory beside that file. It has one file for each acceptance, so that branches merge without a conflict."""
+MOST_BYTES = 4 * 2**20
 _HEADER = "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it.\n"
 _KEYS = {
     "id": (str, "a string"),
@@ -45,8 +48,9 @@ def acceptances_in(folder: Path, settings: Settings, example: str = "") -> list[
 
 
 def read_accepted(file: Path) -> list[Accepted]:
-    """Read a file, which may be missing. Raise UsageError."""
-    return _parse(_text_of(file), file)
+    """Read a file and the directory beside it; both may be missing. Raise UsageError."""
+    files = [file, *_files_in(file.with_name(FOLDER))]
+    return [entry for one in files for entry in parse_accepted(_content_of(one), one)]
 
 
 def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
@@ -54,14 +58,14 @@ def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
     try:
         with locked_folder(file.parent, f"another writer of {file}"):
             is_new = not file.exists()
-            text = _text_of(file) or _HEADER
-            known = {(one.id, one.example, one.values, one.until) for one in _parse(text, file)}
+            text = _content_of(file).decode("utf-8-sig") or _HEADER
+            known = {(one.id, one.example, one.values, one.until) for one in parse_accepted(text.encode(), file)}
             added = [one for one in acceptances if (one.id, one.example, one.values, one.until) not in known]
             if not added:
                 return []
             newline = "\r\n" if "\r\n" in text else "\n"
             text = newline.join([text.rstrip(), *(line for one in added for line in _lines(one)), ""])
-            _parse(text, file)  # a file that no night can read is never written
+            parse_accepted(text.encode(), file)  # a file that no night can read is never written
             replace_user_file(file.resolve(), text)
             if is_new:
                 file.chmod(0o644)
@@ -70,20 +74,35 @@ def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
     return added
 
 
-def _text_of(file: Path) -> str:
+def _files_in(folder: Path) -> list[Path]:
     try:
-        return file.read_bytes().decode("utf-8-sig")
+        names = sorted(path.name for path in folder.iterdir())
     except FileNotFoundError:
-        return ""
+        return []
+    except OSError as error:
+        raise UsageError(f"{folder} cannot be read: {error.strerror}") from error
+    return [folder / name for name in names if name.endswith(".toml") and not name.startswith(".")]
+
+
+def _content_of(file: Path) -> bytes:
+    try:
+        with file.open("rb") as stream:
+            return stream.read(min(file.stat().st_size, MOST_BYTES) + 1)
+    except FileNotFoundError:
+        return b""
     except OSError as error:
         raise UsageError(f"{file} cannot be read: {error.strerror}") from error
+
+
+def parse_accepted(content: bytes, file: Path) -> list[Accepted]:
+    """Return the entries in the content of one file. Raise UsageError."""
+    if len(content) > MOST_BYTES:
+        remedy = f"delete spent entries, or move some to files in {FOLDER}/"
+        raise UsageError(f"{file}: expected at most {MOST_BYTES // 2**20} MiB, found more; {remedy}")
+    try:
+        document = tomllib.loads(content.decode("utf-8-sig"))
     except UnicodeError:
         raise UsageError(f"{file}: expected UTF-8, found another encoding") from None
-
-
-def _parse(text: str, file: Path) -> list[Accepted]:
-    try:
-        document = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
         raise UsageError(f"{file}: expected TOML, found an error: {error}") from None
     if unknown := sorted(document.keys() - {"accepted"}):
@@ -91,10 +110,11 @@ def _parse(text: str, file: Path) -> list[Accepted]:
     entries = document.get("accepted", [])
     if not (isinstance(entries, list) and all(isinstance(entry, dict) for entry in entries)):
         raise UsageError(f"{file}: expected [[accepted]] tables with double brackets, found another value")
-    return [_entry(entry, f"{file}: entry {number}") for number, entry in enumerate(entries, 1)]
+    return [_entry(entry, file, number) for number, entry in enumerate(entries, 1)]
 
 
-def _entry(entry: Mapping[str, Any], place: str) -> Accepted:
+def _entry(entry: Mapping[str, Any], file: Path, number: int) -> Accepted:
+    place = f"{file}: entry {number}"
     for key, value in entry.items():
         if key not in _KEYS:
             raise UsageError(f"{place}: found the key {key}; {near_miss(key, _KEYS)}")
@@ -107,7 +127,7 @@ def _entry(entry: Mapping[str, Any], place: str) -> Accepted:
     # A reviewer reads the subject, so it has to be what is matched.
     if entry["id"] != (right := id_of(entry["id"].partition("-")[0], entry["subject"])):
         raise UsageError(f"{place}: found the id {entry['id']}, expected {right} for its subject")
-    return Accepted(**{**entry, "values": tuple(entry["values"])})
+    return Accepted(**{**entry, "values": tuple(entry["values"])}, file=file)
 
 
 def _lines(one: Accepted) -> list[str]:

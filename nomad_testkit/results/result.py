@@ -64,6 +64,10 @@ class Result:
     """The fields of each difference from the baseline that it stands for."""
     is_one_of_several: bool = False
     """Whether other checks have failed with it in one `require`."""
+    is_of_plan: bool = False
+    """Whether Terraform's plan or apply has shown it, and no host."""
+    stops_test: bool = False
+    """Whether its test may have had more to judge after it."""
 
     @property
     def id(self) -> str:

@@ -52,6 +52,8 @@ class Verdict:
     """`failures` as the outputs show them: an id is there once for each of its causes."""
     covered: Sequence[tuple[Result, Sequence[Accepted]]] = ()
     """`accepted` before it is merged."""
+    cut_short: Sequence[str] = ()
+    """The tests that stopped at an accepted or inherited failure. What they did not reach is not judged."""
 
     @property
     def passed(self) -> bool:
@@ -99,11 +101,12 @@ def judge(
         accepted=[(one, _used_for(one.id, objections, acceptances, today)) for one in accepted],
         missing=missing,
         excused=excused,
-        spent=unused if has_seen_all else [],
+        spent=[one for one in unused if not one.is_inherited] if has_seen_all else [],
         expired=expired,
         remembered=[*remembered(tonight), *(before[one.id] for one in excused)],
         causes=by_cause(failures),
         covered=covered,
+        cut_short=_cut_short(tonight, [one for one, _ in covered]),
     )
 
 
@@ -119,6 +122,11 @@ def _less_judged(tonight: Sequence[Result], before: Mapping[str, Result]) -> lis
     judged = {one.id for one in tonight if one.outcome != NOT_JUDGED}
     unjudged = merged(one for one in tonight if one.outcome == NOT_JUDGED and one.id in before)
     return [one for one in unjudged if before[one.id].outcome != _IN_PART or one.id not in judged]
+
+
+def _cut_short(tonight: Sequence[Result], accepted: Sequence[Result]) -> list[str]:
+    stopped = {test for one in accepted if one.stops_test for test in one.tests}
+    return list(dict.fromkeys(one.subject for one in tonight if one.kind == TEST and stopped.intersection(one.tests)))
 
 
 def _is_whole(test: Result | None, results: Mapping[str, Result]) -> bool:

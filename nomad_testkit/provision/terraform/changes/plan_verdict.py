@@ -127,7 +127,7 @@ def _failure(resource: Json, lost: str, resources: Sequence[Json], loss: Loss | 
     else:
         how, remedy = "is destroyed", "Restore it, or let go of it with a removed block that has destroy = false."
     cause = f"in the upgrade, {resource['address']} {how}, which loses {lost}"
-    return Result(DEFECT, _subject(resource), FAILED, cause, remedy, (without_indices(how),))
+    return Result(DEFECT, _subject(resource), FAILED, cause, remedy, (without_indices(how),), is_of_plan=True)
 
 
 def _successor(resource: Json, resources: Sequence[Json]) -> str:
