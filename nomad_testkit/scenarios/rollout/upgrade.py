@@ -194,8 +194,8 @@ def _refusal(error: TerraformError) -> Result:
     """Describe a failed plan or apply by the program's first error, without the paths of this run."""
     message = full_message(error)
     first = next(iter(re.findall(r"Error: (.*)", message)), headline(error))
-    values = (value_of(general(first)),)
-    return Result(DEFECT, REFUSED, FAILED, f"the upgrade fails: {first}", values=values, details=message)
+    cause, values = f"the upgrade fails: {first}", (value_of(general(first)),)
+    return Result(DEFECT, REFUSED, FAILED, cause, values=values, details=message, is_of_plan=True)
 
 
 def require_none(failures: Sequence[Result]) -> None:
