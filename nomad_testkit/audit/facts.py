@@ -13,7 +13,15 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.audit.on_disk import OnDisk
 from nomad_testkit.audit.rule import NotChecked, Text
-from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
+from nomad_testkit.cluster.missing_rules import (
+    Party,
+    dropped_by,
+    group_rules,
+    missing_rule,
+    network_acls,
+    security_groups,
+)
+from nomad_testkit.ec2.vpc.security_groups import Rule
 from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess, did_you_mean
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.old_names import warn_of_input
@@ -293,10 +301,11 @@ class Cloud:
         )
         return str(found["LaunchConfigurations"][0]["ImageId"])
 
-    def inbound_rules(self, host: HostFacts) -> list[tuple[str, Json]]:
+    def inbound_rules(self, host: HostFacts) -> list[tuple[str, Rule]]:
         """List the inbound rules of a host, each with the id of its security group."""
         groups = self._security_groups()
-        return [(name, rule) for name in self.party(host).security_groups for rule in groups[name]["IpPermissions"]]
+        names = self.party(host).security_groups
+        return [(name, rule) for name in names for rule in group_rules(groups[name], is_inbound=True)]
 
     def party(self, host: HostFacts) -> Party:
         """Return a host as the sender or receiver of a connection."""

@@ -127,7 +127,7 @@ def _rules(cluster: Cluster, sender: Host, receiver: Host | None, to: str, port:
     """
     if not cluster.has("ec2"):
         return []
-    from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
+    from nomad_testkit.cluster.missing_rules import Party, allows, dropped_by, network_acls, security_groups
     from nomad_testkit.modules.ports import Port
     from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
@@ -140,10 +140,7 @@ def _rules(cluster: Cluster, sender: Host, receiver: Host | None, to: str, port:
     asked = Port("udp" if protocol == "udp" else "tcp", port, f"port {port}")
     findings = []
     for inbound, one, other in ((False, source, goal), (True, goal, source))[: len(hosts)]:
-        # Judge each side alone, with rules on the other side that allow everything.
-        key = "IpPermissionsEgress" if inbound else "IpPermissions"
-        alone = {group_id: {**group, key: _ALL} for group_id, group in groups.items()}
-        lacking = missing_rule(alone, source, goal, asked)
+        lacking = not allows(groups, one, other, asked, is_inbound=inbound)
         named = " and ".join(f"{group} ({groups[group]['GroupName']})" for group in one.security_groups) or "no group"
         way = f"{protocol} {port} {'in from' if inbound else 'out to'} {other.name}"
         seen = f"{named}: {'no rule lets' if lacking else 'a rule lets'} {way}"
@@ -156,10 +153,6 @@ def _rules(cluster: Cluster, sender: Host, receiver: Host | None, to: str, port:
         except AWS_ERRORS as error:
             findings.append(Finding(what, None, describe_error(error)))
     return findings
-
-
-_ALL = [{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]
-"""Rules that allow everything."""
 
 
 def _route(host: Host, address: str) -> Finding:

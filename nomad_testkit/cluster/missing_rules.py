@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import ipaddress
 import logging
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from nomad_testkit.agents.access import SHELL
 from nomad_testkit.agents.agent import RPC_PORTS, Agent
+from nomad_testkit.ec2.vpc.security_groups import Rule, rule_of
+from nomad_testkit.ec2.vpc.subnets import AclEntry
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.modules import ports
 from nomad_testkit.modules.ports import Port
@@ -49,10 +51,15 @@ class Party:
         groups = tuple(group["GroupId"] for group in facts.get("SecurityGroups", ()))
         return cls(name, address, groups, facts.get("SubnetId", ""))
 
+    def is_named_by(self, rule: Rule) -> bool:
+        """Return whether a rule has the party's address, or one of its groups."""
+        if rule.cidr:
+            return ipaddress.ip_address(self.address) in ipaddress.ip_network(rule.cidr, strict=False)
+        return rule.group in self.security_groups
+
 
 _REPLIES = (32768, 60999)
 """The first and last port to which Linux gets replies (ip_local_port_range in the kernel's ip-sysctl)."""
-_PROTOCOL_NUMBERS = {"tcp": "6", "udp": "17"}
 
 
 def missing_rules(
@@ -130,31 +137,43 @@ def _ways(
 
 def missing_rule(groups: Mapping[str, Mapping[str, Any]], sender: Party, receiver: Party, port: Port) -> str | None:
     """Describe the security group rule that one host lacks to reach a port of another; None if it lacks none."""
-    for own, permissions, way, other in (
-        (receiver, "IpPermissions", "inbound rule of {} lets them in", sender),
-        (sender, "IpPermissionsEgress", "outbound rule of {} lets them out", receiver),
+    for own, is_inbound, way, other in (
+        (receiver, True, "inbound rule of {} lets them in", sender),
+        (sender, False, "outbound rule of {} lets them out", receiver),
     ):
-        if not own.security_groups:
-            continue
-        rules = [rule for group in own.security_groups for rule in groups.get(group, {}).get(permissions, ())]
-        if not any(_opens(rule, other, port) for rule in rules):
+        if not allows(groups, own, other, port, is_inbound=is_inbound):
             names = " or ".join(f"{group} ({groups[group]['GroupName']})" for group in own.security_groups)
             return f"no {way.format(names)}"
     return None
 
 
-def _opens(rule: Mapping[str, Any], other: Party, port: Port) -> bool:
-    if rule["IpProtocol"] != "-1":
-        if rule["IpProtocol"] not in (port.protocol, _PROTOCOL_NUMBERS[port.protocol]):
-            return False
-        if not rule.get("FromPort", 0) <= port.number <= rule.get("ToPort", 65535):
-            return False
-    if rule.get("PrefixListIds"):  # its contents are unknown here
-        return True
-    address = ipaddress.ip_address(other.address)
-    return any(
-        address in ipaddress.ip_network(block["CidrIp"], strict=False) for block in rule.get("IpRanges", ())
-    ) or any(pair.get("GroupId") in other.security_groups for pair in rule.get("UserIdGroupPairs", ()))
+def allows(groups: Mapping[str, Mapping[str, Any]], own: Party, other: Party, port: Port, *, is_inbound: bool) -> bool:
+    """Return whether a party's security groups, if it has any, allow a connection from or to another party."""
+    for group in own.security_groups:
+        for rule in group_rules(groups.get(group, {}), is_inbound=is_inbound):
+            is_prefix_list = (rule.group or "").startswith("pl-")  # its contents are unknown here
+            if rule.covers(port.protocol, port.number) and (is_prefix_list or other.is_named_by(rule)):
+                return True
+    return not own.security_groups
+
+
+def group_rules(group: Mapping[str, Any], *, is_inbound: bool) -> Iterator[Rule]:
+    """Yield a rule for each peer of a described security group. The id of a prefix list is the rule's `group`."""
+    for one in group.get("IpPermissions" if is_inbound else "IpPermissionsEgress", ()):
+        span = one["IpProtocol"], one.get("FromPort"), one.get("ToPort")
+        yield from (rule_of(*span, cidr=peer["CidrIp"]) for peer in one.get("IpRanges", ()))
+        yield from (rule_of(*span, cidr=peer["CidrIpv6"]) for peer in one.get("Ipv6Ranges", ()))
+        yield from (rule_of(*span, group=peer.get("GroupId")) for peer in one.get("UserIdGroupPairs", ()))
+        yield from (rule_of(*span, group=peer["PrefixListId"]) for peer in one.get("PrefixListIds", ()))
+
+
+def acl_entries(acl: Mapping[str, Any], *, is_inbound: bool) -> Iterator[AclEntry]:
+    """Yield the entries of a described network ACL, in the order in which they apply."""
+    for one in sorted(acl.get("Entries", ()), key=lambda one: one["RuleNumber"]):
+        if one["Egress"] != is_inbound:
+            span, block = one.get("PortRange") or {}, one.get("CidrBlock") or one.get("Ipv6CidrBlock")
+            rule = rule_of(one["Protocol"], span.get("From"), span.get("To"), block)
+            yield AclEntry(rule, one["RuleAction"] == "allow", one["RuleNumber"])
 
 
 def security_groups(ec2: Any, parties: Iterable[Party]) -> dict[str, Mapping[str, Any]]:
@@ -190,14 +209,12 @@ def dropped_by(acls: Mapping[str, Mapping[str, Any]], sender: Party, receiver: P
         (receiver, sender, True, replies, "replies on "),
         (sender, receiver, False, replies, "replies on "),
     ):
-        acl = acls.get(own.subnet_id, {"Entries": ()})
-        rules = sorted(
-            (rule for rule in acl["Entries"] if rule["Egress"] is egress), key=lambda rule: rule["RuleNumber"]
-        )
+        acl = acls.get(own.subnet_id, {})
+        entries = [one for one in acl_entries(acl, is_inbound=not egress) if other.is_named_by(one.rule)]
         for number in numbers:
-            first = next((rule for rule in rules if _matches(rule, other, port.protocol, number)), None)
-            if first and first["RuleAction"] == "deny":
-                name = "*" if first["RuleNumber"] == _LAST_RULE else first["RuleNumber"]
+            first = next((one for one in entries if one.rule.covers(port.protocol, number)), None)
+            if first and not first.allows:
+                name = "*" if first.number == _LAST_RULE else first.number
                 way = f"out to {other.name}" if egress else f"in from {other.name}"
                 return f"rule {name} of {acl['NetworkAclId']} drops {what}{port.protocol} {number} {way}"
     return None
@@ -205,13 +222,3 @@ def dropped_by(acls: Mapping[str, Mapping[str, Any]], sender: Party, receiver: P
 
 _LAST_RULE = 32767
 """The rule that denies what no other matches; AWS' console calls it ``*``."""
-
-
-def _matches(rule: Mapping[str, Any], other: Party, protocol: str, number: int) -> bool:
-    """Whether a network ACL rule is about a packet to this port."""
-    if "CidrBlock" not in rule or ipaddress.ip_address(other.address) not in ipaddress.ip_network(rule["CidrBlock"]):
-        return False
-    if rule["Protocol"] == "-1":
-        return True
-    ports = rule.get("PortRange") or {"From": 0, "To": 65535}
-    return rule["Protocol"] == _PROTOCOL_NUMBERS[protocol] and bool(ports["From"] <= number <= ports["To"])

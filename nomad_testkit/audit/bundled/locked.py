@@ -66,13 +66,9 @@ def _open_apis(agent: AgentFacts) -> list[int]:
 
 def _from_anywhere(host: HostFacts, port: int) -> str:
     """Describe the security group rule that opens a TCP port to the internet; empty if none does."""
-    for group, permission in host.cloud.inbound_rules(host):
-        is_tcp = permission["IpProtocol"] in ("tcp", "6")
-        if permission["IpProtocol"] == "-1" or (is_tcp and permission["FromPort"] <= port <= permission["ToPort"]):
-            blocks = [one["CidrIp"] for one in permission.get("IpRanges", ())]
-            for block in (*blocks, *(one["CidrIpv6"] for one in permission.get("Ipv6Ranges", ()))):
-                if ipaddress.ip_network(block, strict=False).prefixlen < 7:
-                    return f"{group} admits {block}"
+    for group, one in host.cloud.inbound_rules(host):
+        if one.cidr and one.covers("tcp", port) and ipaddress.ip_network(one.cidr, strict=False).prefixlen < 7:
+            return f"{group} admits {one.cidr}"
     return ""
 
 

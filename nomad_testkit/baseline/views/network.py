@@ -14,8 +14,9 @@ from nomad_testkit.baseline.owners import IPV6, PRIVATE, OwnedBlock
 from nomad_testkit.baseline.record import Facts
 from nomad_testkit.baseline.views.delta import Delta, items_of
 from nomad_testkit.baseline.views.ports import Ports
-from nomad_testkit.cluster.missing_rules import Party
-from nomad_testkit.ec2.vpc.security_groups import Rule, rule_of
+from nomad_testkit.cluster.missing_rules import Party, acl_entries, group_rules
+from nomad_testkit.ec2.vpc.security_groups import Rule
+from nomad_testkit.ec2.vpc.subnets import AclEntry
 
 Json = Mapping[str, Any]
 Block = IPv4Network | IPv6Network
@@ -58,8 +59,8 @@ class Firewalls:
             if rule.group and rule.group not in of_hosts:
                 peer = _OTHERS if rule.group.startswith("sg-") else rule.group
                 ports[peer] = ports.get(peer, nearby) | Ports.of(rule)
-        entries = self._entries(own, is_inbound)
-        for rule in [*rules, *(rule for rule, _ in entries)]:
+        entries = list(acl_entries(self.acls.get(own.subnet_id, {}), is_inbound=is_inbound))
+        for rule in [*rules, *(entry.rule for entry in entries)]:
             if rule.cidr and rule.cidr not in self.passing:
                 block = ip_network(rule.cidr, strict=False)
                 ports[self.general(str(block))] = _for_block(rules, block) - _denied(entries, block)
@@ -68,30 +69,15 @@ class Firewalls:
     def _rules(self, own: Party, is_inbound: bool) -> list[Rule]:
         rules = []
         for group in own.security_groups:
-            for one in self.groups[group].get("IpPermissions" if is_inbound else "IpPermissionsEgress", ()):
-                blocks = [block["CidrIp"] for block in one.get("IpRanges", ())]
-                blocks += [block["CidrIpv6"] for block in one.get("Ipv6Ranges", ())]
-                named = [pair["GroupId"] for pair in one.get("UserIdGroupPairs", ())]
-                for listed in one.get("PrefixListIds", ()):
-                    content = self.prefix_lists[listed["PrefixListId"]]
-                    if isinstance(content, str):
-                        named.append(content)
-                    else:
-                        blocks += content
-                rule = rule_of(one["IpProtocol"], one.get("FromPort"), one.get("ToPort"))
-                rules += [replace(rule, cidr=block) for block in blocks]
-                rules += [replace(rule, group=name) for name in named]
+            for rule in group_rules(self.groups[group], is_inbound=is_inbound):
+                content = self.prefix_lists.get(rule.group or "")
+                if content is None:
+                    rules.append(rule)
+                elif isinstance(content, str):
+                    rules.append(replace(rule, group=content))
+                else:
+                    rules += [replace(rule, cidr=block, group=None) for block in content]
         return rules
-
-    def _entries(self, own: Party, is_inbound: bool) -> list[tuple[Rule, bool]]:
-        """List the rules of a host's network ACL in their order, each with whether it allows."""
-        entries = []
-        for one in sorted(self.acls.get(own.subnet_id, {}).get("Entries", ()), key=lambda one: one["RuleNumber"]):
-            if one["Egress"] != is_inbound:
-                span, block = one.get("PortRange", {}), one.get("CidrBlock") or one.get("Ipv6CidrBlock")
-                rule = rule_of(one["Protocol"], span.get("From"), span.get("To"), block)
-                entries.append((rule, one["RuleAction"] == "allow"))
-        return entries
 
 
 def _is_within(block: Block, other: Block) -> bool:
@@ -107,18 +93,18 @@ def _for_block(rules: Iterable[Rule], block: Block) -> Ports:
 
 
 def _for_host(rules: Sequence[Rule], host: Party) -> Ports:
-    ports = _for_block(rules, ip_network(host.address))
+    ports = Ports()
     for rule in rules:
-        if rule.group in host.security_groups:
+        if host.is_named_by(rule):
             ports |= Ports.of(rule)
     return ports
 
 
-def _denied(entries: Sequence[tuple[Rule, bool]], block: Block) -> Ports:
+def _denied(entries: Sequence[AclEntry], block: Block) -> Ports:
     denied = Ports()
-    for rule, allows in reversed(entries):  # the first match decides
-        ports = _for_block([rule], block)
-        denied = denied - ports if allows else denied | ports
+    for entry in reversed(entries):  # the first match decides
+        ports = _for_block([entry.rule], block)
+        denied = denied - ports if entry.allows else denied | ports
     return denied
 
 

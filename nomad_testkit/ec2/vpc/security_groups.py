@@ -40,6 +40,12 @@ class Rule:
     cidr: str | None = None
     group: str | None = None
 
+    def covers(self, protocol: str, port: int) -> bool:
+        """Return whether the rule applies to a TCP or UDP port."""
+        if self.protocol != protocol:
+            return self.protocol == ALL
+        return self.first < 0 or self.first <= port <= self.last
+
 
 @dataclass(frozen=True, slots=True)
 class SecurityGroups:

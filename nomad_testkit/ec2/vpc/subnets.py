@@ -22,6 +22,7 @@ class AclEntry:
 
     rule: Rule
     allows: bool
+    number: int = 0
 
 
 @dataclass(frozen=True, slots=True)
