@@ -21,7 +21,7 @@ from platformdirs import user_cache_path
 from nomad_testkit.errors import CacheError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.files.disk_space import free_bytes
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import numbered, read_facts
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.wait import Deadline
 
@@ -89,8 +89,7 @@ class Cache:
         content, manifest = folder / "content", folder / "manifest.json"
         with self._explained(folder):
             try:
-                facts = json.loads(manifest.read_text())
-                require_format(manifest, facts, error=CacheError)
+                facts = read_facts(manifest, error=CacheError)
                 damage = _damage(content, facts["files"])
             except FileNotFoundError:
                 return None

@@ -6,7 +6,6 @@ import contextlib
 import functools
 import importlib
 import ipaddress
-import json
 import os
 import subprocess
 import sys
@@ -31,7 +30,7 @@ from nomad_testkit.ec2.registry.store import pull_variables
 from nomad_testkit.ec2.vpc.callers import callers, missing_filter
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
 from nomad_testkit.errors import Ec2Error, Requirement
-from nomad_testkit.files.formats import require_format
+from nomad_testkit.files.formats import read_facts
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.programs import missing, missing_machine
 from nomad_testkit.redaction import redact
@@ -77,8 +76,7 @@ class EmbeddedEc2:
     def __init__(self, state_dir: Path) -> None:
         self.state_dir = state_dir
         try:
-            facts = json.loads((state_dir / DESCRIPTION).read_text())
-            require_format(state_dir / DESCRIPTION, facts, error=Ec2Error)
+            facts = read_facts(state_dir / DESCRIPTION, error=Ec2Error)
             self.region: str = facts["region"]
             self.endpoint_url: str = facts["endpoint_url"]
             self.warden_pid: int = facts["warden_pid"]

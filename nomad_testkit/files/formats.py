@@ -8,13 +8,17 @@ would misread the file.
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
+import json
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from nomad_testkit.errors import TestkitError
 
 FORMAT, RELEASE = "format", "release"
+UNREADABLE = (OSError, ValueError, KeyError, TypeError, AttributeError)
+"""The errors from reading a damaged file, or from using its facts."""
+T = TypeVar("T")
 
 
 @functools.cache
@@ -31,6 +35,26 @@ def this_release() -> str:
 def numbered(facts: Mapping[str, Any], number: int = 1) -> dict[str, Any]:
     """Return the facts of a file with its format number and this release, which reads it."""
     return {FORMAT: number, RELEASE: this_release(), **{k: v for k, v in facts.items() if k not in (FORMAT, RELEASE)}}
+
+
+def read_facts(path: Path, error: type[TestkitError] = TestkitError) -> dict[str, Any]:
+    """Return the facts of a stored JSON file. Raise `error` for a later format, and UNREADABLE."""
+    facts: dict[str, Any] = json.loads(path.read_text())
+    require_format(path, facts, error=error)
+    return facts
+
+
+def read_stored(
+    path: Path, parse: Callable[[dict[str, Any]], T], *, error: type[TestkitError] = TestkitError, remedy: str = ""
+) -> T | None:
+    """Parse the facts of a stored JSON file; None if it is missing. Raise `error` if it is damaged or too new."""
+    try:
+        return parse(read_facts(path, error))
+    except FileNotFoundError:
+        return None
+    except UNREADABLE as cause:
+        problem = f"{path} cannot be read: {cause}"
+        raise error(f"{problem}; {remedy}" if remedy else problem) from cause
 
 
 def require_format(

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.formats import FORMAT, RELEASE, numbered, require_format
+from nomad_testkit.files.formats import FORMAT, RELEASE, numbered, read_stored
 from nomad_testkit.files.private import replace_private
 
 HOST: Mapping[str, Any] = {
@@ -68,15 +68,7 @@ def read_record(folder: Path) -> dict[str, Any]:
 
 
 def _stored(folder: Path) -> dict[str, Any]:
-    path = folder / "run.json"
-    try:
-        facts = dict(json.loads(path.read_text()))
-    except FileNotFoundError:
-        return {}
-    except (OSError, ValueError, TypeError) as error:
-        raise TestkitError(f"{path} cannot be read: {error}") from error
-    require_format(path, facts)
-    return facts
+    return read_stored(folder / "run.json", dict) or {}
 
 
 def _known(fields: Mapping[str, Any], facts: Mapping[str, Any]) -> dict[str, Any]:

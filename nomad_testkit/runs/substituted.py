@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.redaction import redact
 
@@ -42,10 +42,8 @@ def stored_substitutions(folder: Path) -> list[str]:
     """Return the lines of a folder. If they cannot be read, one line says so: silence would mean "none"."""
     path = folder / FILE
     try:
-        facts = json.loads(path.read_text())
-        require_format(path, facts)
-        return [str(line) for line in facts["substitutions"]]
+        return [str(line) for line in read_facts(path)["substitutions"]]
     except FileNotFoundError:
         return []
-    except (OSError, ValueError, TypeError, KeyError, AttributeError, TestkitError) as error:
+    except (*UNREADABLE, TestkitError) as error:
         return [f"more may have been substituted: {path} cannot be read ({error})"]

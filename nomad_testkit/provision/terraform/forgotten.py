@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import numbered, read_facts
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.planned import without_indices
 from nomad_testkit.provision.terraform.state import Resource
@@ -41,9 +41,7 @@ def forgotten_in(files: Collection[Path]) -> list[Json]:
     """Read the entries of some files, each resource once. Raise TestkitError if a later release wrote one."""
     entries = {}
     for file in files:
-        content = json.loads(file.read_text())
-        require_format(file, content)
-        for entry in content["forgotten"]:
+        for entry in read_facts(file)["forgotten"]:
             entries[_identity(entry["resource"], entry["resource"]["instances"][0])] = entry
     return list(entries.values())
 

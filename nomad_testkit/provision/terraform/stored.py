@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from nomad_testkit.errors import SettingsError
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import numbered, read_stored
 from nomad_testkit.files.git import repository_of
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.config.configuration import root
@@ -59,15 +59,11 @@ class Inputs:
     @classmethod
     def read(cls, directory: Path) -> Inputs | None:
         """Return those of a stored copy; None for any other directory. Raise SettingsError."""
-        file = directory / NOTE
-        try:
-            facts = json.loads(file.read_text())
-            require_format(file, facts, error=SettingsError)
-            return cls(**facts["inputs"])
-        except (FileNotFoundError, NotADirectoryError):
+        if directory.is_file():
             return None
-        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            raise SettingsError(f"{file} cannot be read: {error}; delete it") from error
+        return read_stored(
+            directory / NOTE, lambda note: cls(**note["inputs"]), error=SettingsError, remedy="delete it"
+        )
 
     def write(self, directory: Path) -> None:
         """Write the note of a copy. Raise OSError."""

@@ -22,7 +22,7 @@ from nomad_testkit.ec2 import image_updates
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.errors import ImageError, TestkitError, UsageError
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.locks import FileLock, locked_folder
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.old_names import provide_old_names
@@ -139,10 +139,9 @@ def imported_images() -> list[ImportedImage]:
 def _read(folder: Path) -> ImportedImage:
     path = next((path for path in (folder / _FACTS, folder / _FIRST_FACTS) if path.exists()), folder / _FACTS)
     try:
-        facts = json.loads(path.read_text())
-        require_format(path, facts)
+        facts = read_facts(path)
         return ImportedImage(**{one.name: facts[one.name] for one in fields(ImportedImage) if one.name in facts})
-    except (OSError, ValueError, TypeError, AttributeError) as error:
+    except UNREADABLE as error:
         raise ImageError(f"{path} cannot be read: {error}; remove {folder} and import it again") from error
 
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from nomad_testkit.errors import DeployError, TeardownError, TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.guards.listings import LISTINGS, ONLY_IN_STATE
 from nomad_testkit.provision.terraform.guards.resource_types import (
@@ -82,8 +82,7 @@ class Existing:
         """Return a run's record; None for an embedded EC2 and for releases up to 0.5. Raise TestkitError."""
         file = run.folder / FOLDER / _FILE
         try:
-            facts = json.loads(file.read_text())
-            require_format(file, facts)
+            facts = read_facts(file)
             adopted = {
                 key: Adopted(**{name: one[name] for name in Adopted.__dataclass_fields__})
                 for key, one in facts["adopted"].items()
@@ -91,7 +90,7 @@ class Existing:
             return cls(file, facts["listed"], facts["imported"], facts["allowed"], facts["own"], adopted)
         except FileNotFoundError:
             return None
-        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+        except UNREADABLE as error:
             raise TeardownError(f"{file} cannot be read, so nothing tells what {run.run_id} may delete") from error
 
     @classmethod
