@@ -11,10 +11,13 @@ from nomad_testkit.baseline.record import Value
 from nomad_testkit.redaction import HIDDEN, is_secret_name, redact
 
 _RUN = r"\bnt-\d{8}-\w+"
+UUID = r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b"
+EC2_ID = r"\b(i|ami|vpc|subnet|sg|vol|eni|lt|fs)-[0-9a-f]{8,17}\b"
+OTHER_AWS_ID = r"(?<=/)[0-9a-f]{16,32}\b|\b[a-z]+(-[a-z]+)?-[0-9a-f]{17}\b"
 _OF_ONE_DEPLOYMENT = (
     (_RUN, "<run>"),
-    (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "<id>"),
-    (r"\b(i|ami|vpc|subnet|sg|vol|eni|lt|fs)-[0-9a-f]{8,17}\b", "<id>"),
+    (UUID, "<id>"),
+    (EC2_ID, "<id>"),
     (r"\b(ip|ec2)(-\d{1,3}){4}(\.([a-z0-9-]+\.)?(ec2|compute)\.internal|\.[a-z0-9.-]+\.amazonaws\.com)?", "<host>"),
     (r"\b[a-z]{2}(-[a-z]+)+-\d[a-f]\b|\b[a-z]{3,4}\d-az\d\b", "<zone>"),
     (r"(?<![\w.])(?!0\.0\.0\.0|127\.0\.|169\.254\.)\d{1,3}(\.\d{1,3}){3}(?![\w.])", "<address>"),
@@ -44,10 +47,10 @@ def general(text: str, own_names: Iterable[str] = ()) -> str:
     return text
 
 
-def general_but_networks(text: str) -> str:
+def without_run_id(text: str) -> str:
     """Replace only the run's id, in a policy of the bundled modules. Its networks, dates and ids are the user's choice.
 
-    >>> general_but_networks("parameter/nt-20261231-a1b2c3/* from 10.0.0.0/16")
+    >>> without_run_id("parameter/nt-20261231-a1b2c3/* from 10.0.0.0/16")
     'parameter/<run>/* from 10.0.0.0/16'
     """
     return re.sub(_RUN, "<run>", text)
@@ -60,7 +63,7 @@ def by_patterns(text: str) -> str:
     'key/<id> at <address> in 10.0.0.0/16'
     """
     text = re.sub(r"\(hidden:\w+\)", HIDDEN, without_secret_suffixes(without_owners(text)))
-    text = re.sub(r"\b[a-z]+(-[a-z]+)?-[0-9a-f]{17}\b|(?<=/)[0-9a-f]{16,32}\b", "<id>", text)
+    text = re.sub(OTHER_AWS_ID, "<id>", text)
     pieces = re.split(r"(\b\d{1,3}(?:\.\d{1,3}){3}/\d\d?\b)", text)
     pieces[::2] = map(general, pieces[::2])
     return "".join(pieces)

@@ -16,7 +16,7 @@ from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, FILES, Group, Re
 from nomad_testkit.baseline.views.cloud import cloud_view
 from nomad_testkit.baseline.views.comparison import LEAKS
 from nomad_testkit.baseline.views.files import OTHER_FILES, PROGRAMS, SETTINGS, WRITERS, files_of, script
-from nomad_testkit.baseline.wording import general_but_networks
+from nomad_testkit.baseline.wording import without_run_id
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import HostError, NeedsAccess, headline
 from nomad_testkit.provision.terraform.rendered.deployment import Rendered, rendered
@@ -72,7 +72,7 @@ def leak_warnings(views: Mapping[str, Mapping[str, Group]]) -> list[Result]:
 
 def _of_resources(run: Run, target: Target, roles: Mapping[str, tuple[str, ...]], deployment: Rendered | None) -> Views:
     if deployment is None:
-        return {CLOUD: cloud_view(target, run.run_id, roles, general_but_networks)}
+        return {CLOUD: cloud_view(target, run.run_id, roles, without_run_id)}
     cloud = cloud_view(target, run.run_id, roles, deployment.general)
     return {CLOUD: cloud, CONFIGURATION: {CONFIGURATION: Group(deployment.sections)}}
 

@@ -16,9 +16,9 @@ from typing import Any
 from nomad_testkit.baseline.record import Facts
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.delta import Delta, items_of
-from nomad_testkit.baseline.views.rules import Doubt, Role, Rule, listed
+from nomad_testkit.baseline.views.rules import Doubt, Role, Rule
 from nomad_testkit.baseline.wording import hidden, in_words
-from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate, is_about
+from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate, is_about, listed
 from nomad_testkit.redaction import hide_known
 
 Json = Mapping[str, Any]

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from difflib import SequenceMatcher
 
+from nomad_testkit.baseline.owners import type_of_owner
 from nomad_testkit.baseline.record import Facts, Value
 from nomad_testkit.baseline.views.delta import Delta, items_of, unequal
 from nomad_testkit.baseline.wording import in_words
@@ -30,7 +31,7 @@ def compare_resources(old: Mapping[str, Facts], new: Mapping[str, Facts]) -> Ite
         if section not in old:
             yield section, Delta("the resource", None, True, detail=_summary(new[section]))
         elif section not in new:
-            is_loss = any(map(_PROTECTION.search, type_of(section)))
+            is_loss = bool(_PROTECTION.search(type_of(section)))
             yield section, Delta("the resource", True, None, is_loss, _summary(old[section]))
         else:
             for key, was, value in unequal(old[section], new[section]):
@@ -60,9 +61,9 @@ def _address(section: str) -> str:
     return section.partition(" ")[2]
 
 
-def type_of(section: str) -> list[str]:
-    """Return the type of a section's resource, if it has one."""
-    return re.sub(r"\[.*?\]", "", _address(section)).split(".")[-2:-1]
+def type_of(section: str) -> str:
+    """Return the type of a section's resource; empty if it has none."""
+    return type_of_owner(_address(section))
 
 
 def _moves(old: Mapping[str, Facts], new: Mapping[str, Facts]) -> dict[str, str]:

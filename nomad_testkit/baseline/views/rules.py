@@ -13,7 +13,7 @@ from itertools import product
 from typing import Any, NamedTuple
 
 from nomad_testkit.baseline.views.conditions import Condition, filled, implies
-from nomad_testkit.ec2.api.policies import AccessRequest, like
+from nomad_testkit.ec2.api.policies import AccessRequest, like, listed
 
 _MOST_ALTERNATIVES = 256
 """A statement whose conditions have more combinations of values stays whole."""
@@ -117,13 +117,6 @@ class Role:
             if not (_is_covered(both, other._grants) and _is_covered(both, other._limits)):
                 yield Doubt(limit if grant.covers(limit) and not limit.covers(grant) else grant)
             yield from (Doubt(grant, one) for one in denials if one.overlaps(grant) and one.overlaps(limit))
-
-
-def listed(value: Any) -> list[Any]:
-    """Return an element of a policy as a list."""
-    if value is None:
-        return []
-    return value if isinstance(value, list) else [value]
 
 
 def _is_covered(narrow: Sequence[Rule], wide: Mapping[Rule, None]) -> bool:

@@ -81,7 +81,7 @@ def evaluate_resource_policy(request: AccessRequest, callers: Sequence[str]) -> 
         if statement.get("Effect") == "Deny" and all(_values(key, request.context) is not None for key in keys):
             return Decision.EXPLICIT_DENY
         principals = statement["Principal"]
-        named = ["*"] if principals == "*" else _list(principals.get("AWS", []))
+        named = ["*"] if principals == "*" else listed(principals.get("AWS"))
         if statement.get("Effect") == "Allow" and {"*", *callers} & {*named}:
             decision = Decision.ALLOWED
     return decision
@@ -109,10 +109,13 @@ def missing_keys(documents: Iterable[str], request: AccessRequest) -> list[str]:
 
 @lru_cache(256)
 def _statements(document: str) -> tuple[dict[str, Any], ...]:
-    return tuple(_list(json.loads(document or "{}").get("Statement", [])))
+    return tuple(listed(json.loads(document or "{}").get("Statement")))
 
 
-def _list(value: Any) -> list[Any]:
+def listed(value: Any) -> list[Any]:
+    """Return an element of a policy as a list."""
+    if value is None:
+        return []
     return value if isinstance(value, list) else [value]
 
 
@@ -123,7 +126,7 @@ def _applies(statement: Mapping[str, Any], request: AccessRequest, principal: st
     elif not _covers(statement, request):
         return False
     return is_about(statement, request.action) and all(
-        meets_condition(operator, key, _list(values), request.context)
+        meets_condition(operator, key, listed(values), request.context)
         for operator, keys in statement.get("Condition", {}).items()
         for key, values in keys.items()
     )
@@ -132,7 +135,7 @@ def _applies(statement: Mapping[str, Any], request: AccessRequest, principal: st
 def _covers(statement: Mapping[str, Any], request: AccessRequest) -> bool:
     """Whether a statement's Resource or NotResource includes the resource of a request."""
     if request.resource == UNKNOWN:
-        return statement["Effect"] == "Allow" or ANY in _list(statement.get("Resource"))
+        return statement["Effect"] == "Allow" or ANY in listed(statement.get("Resource"))
     names = filter(None, (request.resource, request.alias))
     matches = [_concerns(statement, "Resource", name, request.context) for name in names]
     return all(matches) if "NotResource" in statement else any(matches)
@@ -142,7 +145,7 @@ def _names(principals: Any, principal: str) -> bool:
     """Whether a Principal element includes a caller; an account includes all its users and roles."""
     if principals == "*":
         return True
-    named = [name for kind in ("AWS", "Service") for name in _list((principals or {}).get(kind, []))]
+    named = [name for kind in ("AWS", "Service") for name in listed((principals or {}).get(kind))]
     account = principal.split(":")[4] if principal.startswith("arn:") else None
     return any(name in ("*", principal, account) or (account and name.endswith(f"::{account}:root")) for name in named)
 
@@ -150,7 +153,7 @@ def _names(principals: Any, principal: str) -> bool:
 def _concerns(statement: Mapping[str, Any], element: str, value: str, context: Mapping[str, Any] | None) -> bool:
     """Whether a statement's element, such as Action or NotAction, matches a value."""
     negated = f"Not{element}" in statement
-    patterns = _list(statement.get(f"Not{element}" if negated else element, []))
+    patterns = listed(statement.get(f"Not{element}" if negated else element))
     # Actions are not case-sensitive.
     prepared = (pattern.lower() if context is None else _with_variables(pattern, context) for pattern in patterns)
     return any(like(pattern, value) for pattern in prepared) is not negated

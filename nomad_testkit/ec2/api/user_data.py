@@ -26,12 +26,17 @@ def names_ens5(user_data: object) -> bool:
     return re.search(rb"\bens5\b", _text(str(user_data or "").encode())) is not None
 
 
+def decompressed(data: bytes) -> bytes:
+    """Return the first MiB of what gzip has compressed; other data stays as it is."""
+    with contextlib.suppress(zlib.error):
+        return zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(data, _MOST)
+    return data
+
+
 def _text(encoded: bytes, depth: int = 3) -> bytes:
     """Decode base64 and gzip, also of MIME parts and of the files of a cloud-config."""
     try:
-        text = base64.b64decode(encoded + b"==")
+        text = decompressed(base64.b64decode(encoded + b"=="))
     except ValueError:
         return b""
-    with contextlib.suppress(zlib.error):
-        text = zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(text, _MOST)
     return b"\n".join([text, *(_text(part, depth - 1) for part in (_ENCODED.findall(text) if depth > 1 else ()))])

@@ -18,7 +18,7 @@ from nomad_testkit.baseline.views.cloud import cloud_view
 from nomad_testkit.baseline.views.equipment import PUBLIC, compare_equipment
 from nomad_testkit.baseline.views.network import Firewalls, compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles, role_facts, statement_lines
-from nomad_testkit.baseline.wording import general_but_networks
+from nomad_testkit.baseline.wording import without_run_id
 from nomad_testkit.cluster.missing_rules import Party
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG
 
@@ -101,7 +101,7 @@ def only_if(operator: str, *values: str, **more: Any) -> Any:
 
 def role(*statements: Any, **more: Any) -> Any:
     parts = {"statements": statements, **more}
-    return {key: statement_lines([{"Statement": list(some)}], general_but_networks) for key, some in parts.items()}
+    return {key: statement_lines([{"Statement": list(some)}], without_run_id) for key, some in parts.items()}
 
 
 def deny(resource: str, action: str = GET, **more: Any) -> Any:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import base64
 import json
 import re
-import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
 from nomad_testkit.baseline.record import Facts, Value
 from nomad_testkit.baseline.wording import checksum
+from nomad_testkit.ec2.api.user_data import decompressed
 from nomad_testkit.provision.terraform.rendered.generated import Generated
 from nomad_testkit.provision.terraform.state import Resource
 from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
@@ -23,7 +23,6 @@ _DEFAULT = re.compile(r"[A-Za-z_-]{1,24}\d?")
 """What a provider's default looks like; other texts that the configuration does not set are computed."""
 _PLACEHOLDERS = "id name network run host zone address time random this true false null"
 _ENCODED = re.compile(r"[A-Za-z0-9+/]{40,}={0,2}")
-_MOST_BYTES = 1 << 20
 
 
 class Attributes:
@@ -118,11 +117,9 @@ def _parsed(value: Any) -> Any:
 def _decoded(text: str) -> str:
     """Decode base64 and gzip; empty unless that gives several lines of text."""
     try:
-        content = base64.b64decode(text, validate=True)
-        if content.startswith(b"\x1f\x8b"):
-            content = zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(content, _MOST_BYTES)
+        content = decompressed(base64.b64decode(text, validate=True))
         return content.decode() if b"\n" in content.strip() else ""
-    except (ValueError, zlib.error):
+    except ValueError:
         return ""
 
 

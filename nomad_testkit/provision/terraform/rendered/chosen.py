@@ -9,6 +9,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Any
 
 from nomad_testkit.baseline.owners import ADDRESS, IPV6, NAME, NETWORK, PRIVATE, owned
+from nomad_testkit.baseline.wording import EC2_ID, OTHER_AWS_ID, UUID
 from nomad_testkit.provision.terraform.planned import strings_in
 
 _SUFFIX = r"\d{18}[0-9a-f]{8}(?![A-Za-z0-9])"
@@ -16,8 +17,7 @@ _SUFFIX = r"\d{18}[0-9a-f]{8}(?![A-Za-z0-9])"
 PART = re.compile(
     rf"""(?x)
       (?P<time> {_SUFFIX} | \d{{4}}-\d\d-\d\dT\d\d:\d\d[\d:.]*Z? )
-    | (?P<id> \b[0-9a-f]{{8}}(-[0-9a-f]{{4}}){{3}}-[0-9a-f]{{12}}\b | (?<=/)[0-9a-f]{{16,32}}\b
-        | \b[a-z]+(-[a-z]+)?-[0-9a-f]{{17}}\b | \b(i|ami|vpc|subnet|sg|vol|eni|lt|fs)-[0-9a-f]{{8,17}}\b )
+    | (?P<id> {UUID} | {OTHER_AWS_ID} | {EC2_ID} )
     | (?P<address> \b\d{{1,3}}(\.\d{{1,3}}){{3}}\b | \b[0-9a-f]{{4}}(:[0-9a-f]{{0,4}}){{2,7}} )
     | (?P<name> ns-\d+\.awsdns-\d+\.[a-z.]*[a-z] | ((?!{_SUFFIX})[A-Za-z0-9])+ )
     """

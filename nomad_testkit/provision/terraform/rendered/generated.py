@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from nomad_testkit.baseline.owners import without_owners
-from nomad_testkit.baseline.wording import by_patterns, general_but_networks, without_secret_suffixes
+from nomad_testkit.baseline.wording import by_patterns, without_run_id, without_secret_suffixes
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.planned import strings_in, without_indices
 from nomad_testkit.provision.terraform.rendered.chosen import PART, Chosen, parts_in
@@ -121,7 +121,7 @@ class Generated:
             return None if part[0] in self._spelled_parts else self._chosen.name_of(part)
 
         # Patterns remain for what no state has, such as the hosts of an auto scaling group and the default VPC.
-        text = without_secret_suffixes(general_but_networks(_replaced(text, self._random)))
+        text = without_secret_suffixes(without_run_id(_replaced(text, self._random)))
         return _converted(text, _LITERAL, spelled, lambda rest: _converted(rest, PART, chosen, by_patterns))
 
 
