@@ -234,7 +234,9 @@ class CrashWatch:
             return crash
         if self.is_off or (self._relied_at is None and not self._young):
             return Ok(None)
-        is_first, asked_at = self._spec is None, time.monotonic()
+
+        is_first = self._spec is None
+        asked_at = time.monotonic()
         can_wait_until_end = self._created is not None and longest != math.inf
         try:
             spec = self._spec or self._job.nomad.find_job(self._job.id)
@@ -246,6 +248,7 @@ class CrashWatch:
         if not spec or spec["Stop"]:
             self.forget()
             return Ok(None)
+
         self._spec = spec
         tasks = list(_tasks(spec, allocations))
         if failure := self._failure(tasks, is_first=is_first):
@@ -255,6 +258,10 @@ class CrashWatch:
         self._note_runs(tasks, asked_at)
         if can_wait_until_end and _is_finite(spec):  # the test may need it before it completes
             return Ok(None)
+        return self._progress(asked_at, longest)
+
+    def _progress(self, asked_at: float, longest: float) -> Ok[None] | Pending:
+        """Return what is left to watch of a job that has not crashed."""
         if self._relied_at is not None and asked_at - self._relied_at < min(longest, PATIENCE):
             return Pending(f"the tasks of {self._job.id} have not all started yet")
         if any(young.ripe_at(longest) > asked_at for young in self._young.values()):

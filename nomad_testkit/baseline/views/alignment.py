@@ -95,20 +95,24 @@ def _with_names_of(new: Group, old: Group) -> Group:
 
 
 def _with_named_strings(old: Facts, new: Facts) -> Facts:
+    """Replace each string that is gone from a role's policies by the first of today's that has its form."""
     todays = {string for text in _texts(new) for string in _STRING.findall(text)}
-    forms = {}
-    for string in sorted(todays):
-        form = re.escape(string)
-        for name, pattern in _UNSEEN_BY_0_7.items():
-            form = form.replace(name, pattern)
-        if form != re.escape(string):
-            forms[string] = re.sub(r"\\\+[0-9a-f:\\.]+(?=/)", "", form)  # the place of a block in its network
+    with_names = [string for string in sorted(todays) if any(name in string for name in _UNSEEN_BY_0_7)]
 
     def named(found: re.Match[str]) -> str:
-        alike = [string for string, form in forms.items() if re.fullmatch(form, found[0])]
-        return alike[0] if alike and found[0] not in todays else found[0]
+        if found[0] in todays:
+            return found[0]
+        return next((string for string in with_names if re.fullmatch(_form_in_0_7(string), found[0])), found[0])
 
     return _rewritten_facts(old, lambda text: _STRING.sub(named, text))
+
+
+def _form_in_0_7(string: str) -> str:
+    """Return a pattern that has any value in place of each name in a string."""
+    form = re.escape(string)
+    for name, pattern in _UNSEEN_BY_0_7.items():
+        form = form.replace(name, pattern)
+    return re.sub(r"\\\+[0-9a-f:\\.]+(?=/)", "", form)  # the place of a block in its network
 
 
 def _with_named_peers(old: Facts, new: Facts) -> Facts:

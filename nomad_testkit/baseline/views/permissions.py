@@ -119,22 +119,36 @@ def merged_policies(facts: Facts) -> Facts:
 
 
 def _compare(old: Facts, new: Facts) -> list[Delta]:
+    """Return one difference for each action. The rules add the losses, gains and rewordings that no request shows."""
     if old == new:
         return []
     deltas, lost, gained = _by_requests(old, new)
     before, now = _role(old), _role(new)
+
     for action, doubts in _by_action(before.not_proven_in(now), lost).items():
         deltas[action] = _with_doubts(deltas.get(action), doubts, before, now)
+
     for action, doubts in _by_action(now.not_proven_in(before), gained).items():
-        is_wide = any("*" in doubt.rule.action and doubt.denial is None for doubt in doubts)
-        if action not in deltas or (is_wide and not deltas[action].is_loss):
-            allowed = _rules_in_words(doubt.rule for doubt in doubts)
-            deltas[action] = Delta(doubts[0].action, None, allowed, is_wide, _WILDCARD if is_wide else "")
-    for rule in before.rules:
-        if rule.conditions and rule not in now.rules and not any(map(rule.is_about, [*lost, *gained])):
-            reworded = Delta(rule.action, True, True, detail="its conditions differ, and allow no less")
-            deltas.setdefault(rule.action.lower(), reworded)
+        gain = _gain(doubts)
+        if action not in deltas or (gain.is_loss and not deltas[action].is_loss):
+            deltas[action] = gain
+
+    for reworded in _rewordings(before, now, [*lost, *gained]):
+        deltas.setdefault(reworded.key.lower(), reworded)
     return sorted(deltas.values(), key=lambda delta: delta.key)
+
+
+def _gain(doubts: Sequence[Doubt]) -> Delta:
+    """Describe the new rules for one action. A new wildcard counts as a loss."""
+    is_wide = any("*" in doubt.rule.action and doubt.denial is None for doubt in doubts)
+    allowed = _rules_in_words(doubt.rule for doubt in doubts)
+    return Delta(doubts[0].action, None, allowed, is_wide, _WILDCARD if is_wide else "")
+
+
+def _rewordings(old: Role, new: Role, shown: Sequence[AccessRequest]) -> Iterator[Delta]:
+    for rule in old.rules:
+        if rule.conditions and rule not in new.rules and not any(map(rule.is_about, shown)):
+            yield Delta(rule.action, True, True, detail="its conditions differ, and allow no less")
 
 
 def _by_requests(old: Facts, new: Facts) -> tuple[dict[str, Delta], list[AccessRequest], list[AccessRequest]]:

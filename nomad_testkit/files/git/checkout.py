@@ -94,23 +94,29 @@ def _decrypt(
     todays_filters = clone.filters(list(now))
     decrypted = set(decrypted_among(clone, {name: clone.top / name for name in now}))
     as_stored = {name for name in todays_filters if name not in decrypted and (clone.top / name).exists()}
-    commands = clone.config("--get-regexp", r"^filter\..*\.(smudge|process)$")
-    usable = {key.removeprefix("filter.").rpartition(".")[0] for key, command in commands if command}
+    usable = _configured_filters(clone)
     # For a file that is gone, the others of its filter show which form the working tree would have.
     unused = {todays_filters[name] for name in as_stored} - {todays_filters.get(name) for name in decrypted}
 
     for name, (mode, blob) in entries.items():
-        today, driver = clone.top / name, filters.get(name, "")
-        is_wanted = name in decrypted or (driver in usable - unused and name not in as_stored)
-        if not (is_wanted and mode.startswith("100")):
+        if not mode.startswith("100") or name in as_stored:
             continue
-        if name in decrypted and _is_the_same(clone, name, blob, now[name][1], has_filter=driver in usable):
-            shutil.copyfile(today, folder / name)
-        elif driver not in usable or not _smudged(clone, name, blob, driver, folder):
-            if name in decrypted and (driver or name not in todays_filters):
-                written.unavailable[folder / name] = "git cannot decrypt that version"
-            continue
-        written.decrypted.append(folder / name)
+        driver = filters.get(name, "")
+        if name not in decrypted:
+            if driver in usable - unused and _smudged(clone, name, blob, driver, folder):
+                written.decrypted.append(folder / name)
+        elif _is_the_same(clone, name, blob, now[name][1], has_filter=driver in usable):
+            shutil.copyfile(clone.top / name, folder / name)
+            written.decrypted.append(folder / name)
+        elif driver in usable and _smudged(clone, name, blob, driver, folder):
+            written.decrypted.append(folder / name)
+        elif driver or name not in todays_filters:  # otherwise the commit has it from before it was encrypted
+            written.unavailable[folder / name] = "git cannot decrypt that version"
+
+
+def _configured_filters(clone: Clone) -> set[str]:
+    commands = clone.config("--get-regexp", r"^filter\..*\.(smudge|process)$")
+    return {key.removeprefix("filter.").rpartition(".")[0] for key, command in commands if command}
 
 
 def _is_the_same(clone: Clone, name: str, blob: str, in_index: str, *, has_filter: bool) -> bool:
