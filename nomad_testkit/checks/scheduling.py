@@ -26,10 +26,9 @@ __all__ = ["Allocation", "AllocationsRunning", "BatchCompleted", "JobState", "Jo
 
 @dataclass(frozen=True, slots=True)
 class JobView:
-    """A job as every Nomad server knows it, and the group counts that were submitted."""
+    """A job as every Nomad server knows it."""
 
     job_id: str
-    groups: tuple[tuple[str, int], ...]
     answers: tuple[Answer[JobState], ...]
     version: int | None = None
     """The version that was submitted, if known."""
@@ -44,7 +43,7 @@ class JobView:
     def done(self, goal: Goal) -> int:
         """Count the allocations that have reached the goal, according to the first server."""
         state = self.answers[0].value
-        return sum(state.done(goal, name) for name in state.counts or dict(self.groups))
+        return sum(state.done(goal, name) for name in state.counts)
 
 
 def observe_job(cluster: ClusterView, job: Job, *, autoscaled: bool = False) -> JobView:
@@ -58,9 +57,7 @@ def observe_job(cluster: ClusterView, job: Job, *, autoscaled: bool = False) -> 
     if any(lacks_room(answer.value.decisive) for answer in answers):
         # A user's own ClusterView need not know.
         growth = "an autoscaler may add clients" if autoscaled else getattr(cluster, "growth", str)()
-    return JobView(
-        job.id, tuple(sorted(job.groups.items())), answers, job.version, growth, has_consul=not unmet(cluster, "consul")
-    )
+    return JobView(job.id, answers, job.version, growth, has_consul=not unmet(cluster, "consul"))
 
 
 def on_hosts(cluster: ClusterView, view: JobView, keep: Sequence[str] = ()) -> JobView:
@@ -86,13 +83,7 @@ _DOES: Mapping[Goal, str] = {"running": "run", "complete": "are complete"}
 
 
 def judge_state(
-    state: JobState,
-    goal: Goal,
-    groups: Sequence[tuple[str, int]],
-    *,
-    asked_version: int | None = None,
-    growth: str = "",
-    has_consul: bool = False,
+    state: JobState, goal: Goal, *, asked_version: int | None = None, growth: str = "", has_consul: bool = False
 ) -> Verdict:
     """Decide from one server's answer whether a job has reached its goal, may still reach it, or cannot.
 
@@ -110,7 +101,7 @@ def judge_state(
         return Pending("the scheduler has not looked at it yet")
     if unplaced := judge_placement(state, growth=growth, has_consul=has_consul):
         return unplaced
-    if faults := _faults(state, goal, groups):
+    if faults := _faults(state, goal):
         return _judge_faults(state, goal, ", ".join(faults))
     return Ok("")
 
@@ -122,10 +113,10 @@ def awaits_scheduler(state: JobState) -> bool:
     return state.in_flux or any(evaluation.unfinished for evaluation in state.evaluations)
 
 
-def _faults(state: JobState, goal: Goal, groups: Sequence[tuple[str, int]]) -> list[str]:
+def _faults(state: JobState, goal: Goal) -> list[str]:
     """List what separates a job from its goal."""
     faults = []
-    for name, count in sorted(state.counts.items()) or groups:
+    for name, count in sorted(state.counts.items()):
         done = state.done(goal, name)
         wanted = _wanted_count(state, name, count)
         if done != wanted:
@@ -251,9 +242,7 @@ def _judge(view: JobView, goal: Goal) -> Verdict:
     """Combine the servers' answers; Broken only if all say so, since one that lags may report an earlier state."""
 
     def judge_one(state: JobState) -> Verdict:
-        return judge_state(
-            state, goal, view.groups, asked_version=view.version, growth=view.growth, has_consul=view.has_consul
-        )
+        return judge_state(state, goal, asked_version=view.version, growth=view.growth, has_consul=view.has_consul)
 
     def faults(verdict: Verdict) -> list[str]:
         if isinstance(verdict, Ok):

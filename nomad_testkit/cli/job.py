@@ -321,8 +321,7 @@ def _await(submitted: Job, deadline: Deadline, run: Run, cluster: Cluster) -> No
         state = _state(run, cluster, submitted)
         version.append(state.version)  # the first one is the version that was just submitted
         growth = cluster.growth() if lacks_room(state.decisive) else ""
-        groups = [*submitted.groups.items()]
-        verdict = judge_state(state, goal, groups, asked_version=version[0], growth=growth, has_consul=has_consul)
+        verdict = judge_state(state, goal, asked_version=version[0], growth=growth, has_consul=has_consul)
         # Tasks that fail soon after their start run for a moment, too.
         return (
             _still_deploying(state, partial(_faults, cluster, submitted)) if isinstance(verdict, Ok) else None

@@ -32,7 +32,7 @@ from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.checks.allocations import Allocation
-    from nomad_testkit.checks.job_state import JobState
+    from nomad_testkit.checks.job_state import Goal, JobState
     from nomad_testkit.checks.service_health import ServiceInstance
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.jobs.job import Job
@@ -143,13 +143,8 @@ class Proof:
     def _judge(self, state: JobState, now: float, rules: Callable[[], CloudRules]) -> None:
         if self._up_since and awaits_scheduler(state):
             return  # each change of a client causes an evaluation, which says nothing about the job yet
-        verdict = judge_state(
-            state,
-            "complete" if self._is_batch else "running",
-            list(self.job.groups.items()),
-            asked_version=state.version,
-            has_consul=self.cluster.has("consul"),
-        )
+        goal: Goal = "complete" if self._is_batch else "running"
+        verdict = judge_state(state, goal, asked_version=state.version, has_consul=self.cluster.has("consul"))
         if not isinstance(verdict, Ok):
             self._not_yet(state, verdict, now)
         elif stale := placement.on_former_hosts(self.cluster, state):

@@ -36,14 +36,14 @@ def answers(*values: Any) -> tuple[Answer[Any], ...]:
 
 def running_on(*nodes: str) -> JobView:
     running = tuple(Allocation(f"a-{node}", "web[0]", "web", node, "run", "running", "") for node in nodes)
-    state = JobState("running", running)
-    return JobView("web-1", (("web", 1),), answers(state, state))
+    state = JobState("running", running, counts={"web": 1})
+    return JobView("web-1", answers(state, state))
 
 
 def deployed(*statuses: str, **canaries: dict[str, int]) -> JobView:
     """Let each server give a job's deployment another status; without one it does not know it."""
     known = (((Deployment("0123456789", one, "words", 0, canaries),) if one else ()) for one in statuses)
-    return JobView("web-1", (("web", 1),), answers(*(JobState("running", deployments=one) for one in known)))
+    return JobView("web-1", answers(*(JobState("running", deployments=one) for one in known)))
 
 
 REELECTED, REFUSES = LeaderReelected("consul", ONE), RefusesWrites("nomad", (TWO, THREE))

@@ -397,7 +397,7 @@ def test_a_system_job_waits_for_the_scheduler_and_counts_what_it_placed() -> Non
         (unseen, Pending("the scheduler has not looked at it yet")),
         (replace(state, allocations=()), Pending("0 of 1 allocations of group 'web' run")),
     ):
-        assert judge_state(replace(placed, everywhere=True), "running", [("web", 1)]) == verdict
+        assert judge_state(replace(placed, everywhere=True), "running") == verdict
 
 
 def test_a_batch_job_without_allocations_is_no_completed_one() -> None:

@@ -64,7 +64,7 @@ def test_a_replacement_that_has_just_started_does_not_count_yet() -> None:
     cluster = recorded("system-replaced")
     state = job_state(cluster.job.nomad, cluster.job.id, stale=True)
     started = max(alloc.started_at for alloc in state.allocations)
-    assert judge_state(replace(state, asked_at=started + 1), "running", [("one", 1)]) == pending("1 of 2 allocations")
+    assert judge_state(replace(state, asked_at=started + 1), "running") == pending("1 of 2 allocations")
 
 
 @pytest.mark.parametrize("change", [{"NodeClass": "windows"}, {"Address": "10.0.0.9", "Name": "of another group"}])
@@ -139,7 +139,7 @@ def test_an_update_has_not_stalled_while_anything_may_finish_it() -> None:
         {"deployments": (replace(state.deployments[0], status="running", version=state.version),)},
         {"clients": tuple({**client, "Drain": True} for client in state.clients)},
     ):
-        assert judge_state(replace(state, **change), "running", [("g", 1)]) == pending(), change
+        assert judge_state(replace(state, **change), "running") == pending(), change
 
 
 def test_clients_of_one_group_and_ami_have_the_same_drivers() -> None:
