@@ -12,7 +12,7 @@ from nomad_testkit.jobs.task_events import last_event
 
 
 @dataclass(frozen=True, slots=True)
-class Allocation:
+class ParsedAllocation:
     """One allocation of a job, as Nomad lists it."""
 
     id: str
@@ -132,7 +132,7 @@ def _seconds(time: str | None) -> float:
     return datetime.fromisoformat(f"{time[:19]}+00:00").timestamp() if time else 0.0
 
 
-def will_replace(alloc: Allocation, policy: Mapping[str, Any]) -> bool:
+def will_replace(alloc: ParsedAllocation, policy: Mapping[str, Any]) -> bool:
     """Return whether Nomad will replace an allocation, by the same rule as its scheduler.
 
     `policy` is the group's reschedule block, in nanoseconds; a system job's group has none, and is not rescheduled.

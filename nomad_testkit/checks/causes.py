@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState, job_state
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.cluster.matching import HostIndex, Listed
@@ -54,7 +54,7 @@ class RecentLogs:
     def __init__(self) -> None:
         self._read: dict[tuple[str, str], tuple[Deadline, str | None]] = {}
 
-    def errors(self, host: Host, alloc: Allocation) -> str | None:
+    def errors(self, host: Host, alloc: ParsedAllocation) -> str | None:
         """Return why an allocation does not start; None if the log cannot be read."""
         key = (alloc.id, alloc.event)
         if key not in self._read or self._read[key][0].passed:
@@ -89,11 +89,11 @@ def explained_state(
     return replace(state, allocations=allocations, remedy=remedy_for(cluster, state))
 
 
-def _is_held_up(alloc: Allocation, now: float) -> bool:
+def _is_held_up(alloc: ParsedAllocation, now: float) -> bool:
     return alloc.status == "pending" and ("Missing: " in alloc.event or now - alloc.created_at / 1e9 > _SLOW_START)
 
 
-def _logged_errors(host: Host, alloc: Allocation) -> str | None:
+def _logged_errors(host: Host, alloc: ParsedAllocation) -> str | None:
     """Return why an allocation does not start; None if the log cannot be read.
 
     While the client retries and logs each error, a template's event says only "Missing", and Vault's hook has none.
@@ -112,7 +112,7 @@ def _logged_errors(host: Host, alloc: Allocation) -> str | None:
     return None
 
 
-def _explained(cluster: ClusterView, job: Job, alloc: Allocation, errors: str | None) -> Allocation:
+def _explained(cluster: ClusterView, job: Job, alloc: ParsedAllocation, errors: str | None) -> ParsedAllocation:
     event = f"{alloc.event}, and its client logs: {errors}" if errors else alloc.event
     if job.original_id != job.id and _lacks_rights(event, job.original_id, is_complete=errors is not None):
         event += (

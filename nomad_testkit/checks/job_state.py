@@ -15,7 +15,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Literal
 
 from nomad_testkit.agents.clients.session import in_path
-from nomad_testkit.checks.allocations import Allocation, will_replace
+from nomad_testkit.checks.allocations import ParsedAllocation, will_replace
 from nomad_testkit.checks.capacity import explaining_clients
 from nomad_testkit.checks.evaluations import BY_CLASS, Evaluation, PlacementFailure
 from nomad_testkit.checks.placement import BY_DRIVERS, BY_NETWORK, BY_VOLUMES, open_failures, reasons_of
@@ -53,7 +53,7 @@ class JobState:
     """A job's current version as one Nomad server knows it, with its evaluations, deployments and allocations."""
 
     status: str
-    allocations: tuple[Allocation, ...] = ()
+    allocations: tuple[ParsedAllocation, ...] = ()
     evaluations: tuple[Evaluation, ...] = ()
     """Those of the current version."""
     deployments: tuple[Deployment, ...] = ()
@@ -89,11 +89,11 @@ class JobState:
         return last_word(self.evaluations) if self.everywhere else self.evaluations
 
     @property
-    def running(self) -> tuple[Allocation, ...]:
+    def running(self) -> tuple[ParsedAllocation, ...]:
         """The allocations that run, of any version."""
         return tuple(alloc for alloc in self.allocations if alloc.running)
 
-    def reached(self, goal: Goal, alloc: Allocation) -> bool:
+    def reached(self, goal: Goal, alloc: ParsedAllocation) -> bool:
         """Whether an allocation is what the user wants now: complete, or running with all its tasks.
 
         One that was restarted or replaced a moment ago, after a failure, may be flapping, and does not count yet.
@@ -163,7 +163,9 @@ def job_state(
     by_class = {failure.group for evaluation in current for failure in evaluation.failures if failure.by_class}
     version, finite = int(facts["Version"]), facts["Type"] in ("batch", "sysbatch")
     allocations = tuple(
-        Allocation.parse(row, groups.get(row["TaskGroup"]) if row.get("JobVersion") == version else None, finite=finite)
+        ParsedAllocation.parse(
+            row, groups.get(row["TaskGroup"]) if row.get("JobVersion") == version else None, finite=finite
+        )
         for row in nomad.job_allocations(job_id, stale=stale)
         # A job that was purged before left allocations under the same id.
         if row["CreateIndex"] >= facts["CreateIndex"]
@@ -253,13 +255,13 @@ class LeftOut:
         return f"group {self.group!r} is not on {self.node}: {self.why}"
 
 
-def counted(allocations: Iterable[Allocation], clients: Sequence[Client]) -> tuple[Allocation, ...]:
+def counted(allocations: Iterable[ParsedAllocation], clients: Sequence[Client]) -> tuple[ParsedAllocation, ...]:
     """Drop the failures that no longer matter: those that were replaced, and those on a client that is out of use.
 
     Nomad still wants a failed allocation of a system job to run after it has placed another on the same client.
     """
     in_use = {client["ID"] for client in clients if not unavailable(client)}
-    slots: dict[tuple[str, str], list[Allocation]] = {}
+    slots: dict[tuple[str, str], list[ParsedAllocation]] = {}
     for alloc in sorted(allocations, key=lambda alloc: alloc.created):
         slots.setdefault((alloc.group, alloc.node_id), []).append(alloc)
     counting = []
@@ -281,7 +283,7 @@ def last_word(evaluations: Sequence[Evaluation]) -> list[Evaluation]:
 def left_out(
     nomad: NomadClient,
     job: Json,
-    allocations: Sequence[Allocation],
+    allocations: Sequence[ParsedAllocation],
     clients: Sequence[Client],
     host_group: Callable[[Client], str],
 ) -> Iterator[LeftOut]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from nomad_testkit.agents.agent import healthy_drivers
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.confinement import with_confinement
 from nomad_testkit.checks.retries import once_started, settled
@@ -94,7 +94,7 @@ def started(
         states: dict[str, Verdict | NotLookedAt] = {}
 
         def look() -> Pending | None:
-            allocations = [Allocation.parse(one) for one in job.allocations()]
+            allocations = [ParsedAllocation.parse(one) for one in job.allocations()]
             for host, probe in probes:
                 own = [one for one in allocations if one.group == probe.name]
                 states[probe.name] = task_state(cluster, host, job, own, goal)
@@ -111,7 +111,7 @@ def started(
 
 
 def task_state(
-    cluster: Cluster, host: Host, job: Job, allocations: Sequence[Allocation], goal: str
+    cluster: Cluster, host: Host, job: Job, allocations: Sequence[ParsedAllocation], goal: str
 ) -> Verdict | NotLookedAt:
     """Return whether the newest of a probe's allocations is ``running`` or ``complete``; Ok has its id."""
     wanted = [one for one in allocations if one.desired == "run"]
@@ -158,7 +158,7 @@ def _without_scheduler(cluster: Cluster, job: Job) -> Broken | None:
     return None
 
 
-def _stderr_of(job: Job, allocation: Allocation) -> str:
+def _stderr_of(job: Job, allocation: ParsedAllocation) -> str:
     """Return the end of a probe's standard error, as the end of a message."""
     with suppress(AgentApiError):  # a task that never started has no log
         if text := " ".join(job.nomad.logs(allocation.id, "probe", stream="stderr", last=300).split()):

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.capacity import first_few
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.job_state import Goal, JobState
@@ -21,7 +21,7 @@ from nomad_testkit.jobs.deployments import why_failed, why_it_waits
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 
-__all__ = ["Allocation", "AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]
+__all__ = ["AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +138,7 @@ def _wanted_count(state: JobState, group: str, count: int) -> int:
     return max(least, state.alive(group))
 
 
-def _older(state: JobState) -> list[Allocation]:
+def _older(state: JobState) -> list[ParsedAllocation]:
     """List the running allocations of earlier versions."""
     return [alloc for alloc in state.running if alloc.version != state.version]
 
@@ -158,7 +158,9 @@ def _judge_faults(state: JobState, goal: Goal, faults: str) -> Pending | Broken:
     return Pending(text)
 
 
-def _judge_idle_system_job(state: JobState, goal: Goal, current: Sequence[Allocation], text: str) -> Pending | Broken:
+def _judge_idle_system_job(
+    state: JobState, goal: Goal, current: Sequence[ParsedAllocation], text: str
+) -> Pending | Broken:
     """Judge a system job for which Nomad plans nothing more; `current` are the allocations of its version."""
     if goal == "running" and _has_stalled(state):
         return Broken(f"has a stalled update: {text}; no deployment or evaluation is left to replace them")
@@ -220,11 +222,11 @@ def _clients_without(state: JobState, group: str) -> list[Mapping[str, Any]]:
 def _with_reasons(text: str, state: JobState, goal: Goal) -> str:
     """Add the allocations that have not reached the goal, with Nomad's own reasons; of each name the newest."""
 
-    def slot(alloc: Allocation) -> tuple[str, ...]:
+    def slot(alloc: ParsedAllocation) -> tuple[str, ...]:
         node = alloc.node if state.everywhere else ""  # the allocations of a system job all have the same name
         return alloc.name, alloc.status, node
 
-    newest: dict[tuple[str, ...], Allocation] = {}
+    newest: dict[tuple[str, ...], ParsedAllocation] = {}
     for alloc in sorted(state.allocations, key=lambda alloc: alloc.changed_at):
         if not state.reached(goal, alloc):
             newest[slot(alloc)] = alloc
@@ -332,7 +334,7 @@ def allocations_on(host: Host) -> frozenset[str]:
     return frozenset(host.run(_ALLOCATIONS_COMMAND, sudo=True, check=False).stdout.split())
 
 
-def _without_process(allocations: Sequence[Allocation], processes: Sequence[Answer[frozenset[str]]]) -> list[str]:
+def _without_process(allocations: Sequence[ParsedAllocation], processes: Sequence[Answer[frozenset[str]]]) -> list[str]:
     """Describe the allocations that have no process on the host that Nomad reports for them."""
     on_host = {answer.host.instance_id: answer for answer in processes}
     missing = []

@@ -35,7 +35,8 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.checks.scheduling import Allocation, JobState
+    from nomad_testkit.checks.allocations import ParsedAllocation
+    from nomad_testkit.checks.scheduling import JobState
     from nomad_testkit.cluster.check import Verdict
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.runs.run import Run
@@ -352,7 +353,7 @@ def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
     say(with_names(f"{submitted.id}: {redact(outcome.seen)}", cluster.names))
 
 
-def _faults(cluster: Cluster, submitted: Job, allocations: Sequence[Allocation]) -> dict[str, str]:
+def _faults(cluster: Cluster, submitted: Job, allocations: Sequence[ParsedAllocation]) -> dict[str, str]:
     """Describe what is wrong with the services of some allocations, by id."""
     from nomad_testkit.scenarios.jobs.health import instances_of, why_unhealthy
 
@@ -362,7 +363,9 @@ def _faults(cluster: Cluster, submitted: Job, allocations: Sequence[Allocation])
     return {}
 
 
-def _still_deploying(state: JobState, faults_of: Callable[[Sequence[Allocation]], Mapping[str, str]]) -> Pending | None:
+def _still_deploying(
+    state: JobState, faults_of: Callable[[Sequence[ParsedAllocation]], Mapping[str, str]]
+) -> Pending | None:
     """Name the allocations that a deployment waits for; None if Nomad has finished it."""
     deployment = next((one for one in state.deployments if one.version == state.version and one.goes_on), None)
     if deployment is None:
@@ -376,16 +379,16 @@ def _still_deploying(state: JobState, faults_of: Callable[[Sequence[Allocation]]
     return Pending(f"{deployment} waits for {', '.join(waits) or 'Nomad, though all allocations are healthy'}")
 
 
-def _allocations(found: Job) -> list[Allocation]:
-    from nomad_testkit.checks.scheduling import Allocation
+def _allocations(found: Job) -> list[ParsedAllocation]:
+    from nomad_testkit.checks.allocations import ParsedAllocation
 
     try:
-        return [Allocation.parse(facts) for facts in found.allocations()]
+        return [ParsedAllocation.parse(facts) for facts in found.allocations()]
     except AgentApiError:
         return []  # the rest of the answer is useful without them
 
 
-def _described(found: Job, shown: Sequence[Allocation], failure: str | None) -> Json:
+def _described(found: Job, shown: Sequence[ParsedAllocation], failure: str | None) -> Json:
     return {
         "job": found.id,
         "namespace": found.namespace,
@@ -398,7 +401,7 @@ def _described(found: Job, shown: Sequence[Allocation], failure: str | None) -> 
     }
 
 
-def _text(found: Job, shown: Sequence[Allocation], names: Mapping[str, str]) -> str:
+def _text(found: Job, shown: Sequence[ParsedAllocation], names: Mapping[str, str]) -> str:
     text = f"{found.id} ({found.spec['Type']}): {len(shown)} allocations"
     if not shown:
         return text

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from nomad_testkit.checks.allocations import Allocation as ParsedAllocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.probe_tasks import task_state, with_placement
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster

@@ -7,7 +7,7 @@ import re
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import Allocation
+    from nomad_testkit.checks.allocations import ParsedAllocation
     from nomad_testkit.checks.job_state import JobState
 
 BUSY = 4.0
@@ -34,6 +34,6 @@ def why_too_busy(state: JobState, seen: str) -> str:
     return f"the machine was too busy to start it, with a load of {load:.0f} on {processors} processors"
 
 
-def _is_only_slow(alloc: Allocation) -> bool:
+def _is_only_slow(alloc: ParsedAllocation) -> bool:
     is_starting = alloc.status == "pending" and not alloc.troubled and _STARTING.match(alloc.event)
     return bool(is_starting or _TIMED_OUT.search(alloc.event))

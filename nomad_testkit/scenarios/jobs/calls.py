@@ -17,7 +17,7 @@ from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.jobs.ports import ports_of
 
 if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import Allocation
+    from nomad_testkit.checks.allocations import ParsedAllocation
     from nomad_testkit.checks.job_state import JobState
     from nomad_testkit.checks.service_health import ServiceInstance
     from nomad_testkit.cluster.cluster import Cluster
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 class Listener:
     """An address and port of one allocation."""
 
-    alloc: Allocation
+    alloc: ParsedAllocation
     home: Host | None
     address: str
     port: int
@@ -101,7 +101,7 @@ def _listeners(cluster: Cluster, job: Job, state: JobState, instances: Sequence[
     homes = {client["ID"]: host_of(cluster, client) for client in state.clients}
     found: dict[tuple[str, str, int], Listener] = {}
 
-    def listener(alloc: Allocation, address: str, port: int) -> Listener:
+    def listener(alloc: ParsedAllocation, address: str, port: int) -> Listener:
         return found.setdefault((alloc.id, address, port), Listener(alloc, homes.get(alloc.node_id), address, port))
 
     for alloc in {(alloc.group, alloc.node_id): alloc for alloc in state.running}.values():

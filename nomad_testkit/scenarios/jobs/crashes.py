@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import Allocation
+    from nomad_testkit.checks.allocations import ParsedAllocation
     from nomad_testkit.checks.job_state import JobState
     from nomad_testkit.scenarios.jobs.outcome import Outcome
 
@@ -19,7 +19,7 @@ _MUCH_SHORTER = 5
 """A task that exits with 0 after a run that is so many times shorter than before has not done its work."""
 
 
-def without_intended_exits(alloc: Allocation, before: Outcome | None) -> Allocation:
+def without_intended_exits(alloc: ParsedAllocation, before: Outcome | None) -> ParsedAllocation:
     """Return an allocation as if its tasks had kept running where their restart blocks intend them to exit."""
     exits = alloc.intended_exits
     if before and exits.shortest_run * _MUCH_SHORTER < before.shortest_run:

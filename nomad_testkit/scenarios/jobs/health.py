@@ -15,14 +15,14 @@ from nomad_testkit.jobs.services import group_services, provider_of, services_of
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
-    from nomad_testkit.checks.allocations import Allocation
+    from nomad_testkit.checks.allocations import ParsedAllocation
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.jobs.job import Job
 
 Json = Mapping[str, Any]
 
 
-def instances_of(cluster: Cluster, job: Job, allocations: Sequence[Allocation]) -> list[ServiceInstance]:
+def instances_of(cluster: Cluster, job: Job, allocations: Sequence[ParsedAllocation]) -> list[ServiceInstance]:
     """List what is registered for some allocations of a job. Raises AgentApiError."""
     providers = {provider_of(service) for _, service in services_of(job.spec)}
     ids, instances = {alloc.id for alloc in allocations}, list[ServiceInstance]()
@@ -45,7 +45,7 @@ def _in_consul(cluster: Cluster, name: str) -> Iterator[ServiceInstance]:
         yield replace(ServiceInstance.parse(entry, partial(agent_of, entry["Node"])), service=name)
 
 
-def why_unhealthy(cluster: Cluster, job: Job, alloc: Allocation, instances: Sequence[ServiceInstance]) -> str:
+def why_unhealthy(cluster: Cluster, job: Job, alloc: ParsedAllocation, instances: Sequence[ServiceInstance]) -> str:
     """Describe what is wrong with the services of one allocation, given the job's `instances`; empty if nothing is."""
     why = unhealthy(job.spec, alloc.group, [one for one in instances if one.allocation == alloc.id])
     if REFUSED.search(why) and (cause := why_refused(cluster, job.nomad, alloc.id)):

@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.copies import writable_mounts
@@ -38,7 +38,7 @@ _DISK = "its ephemeral disk"
 class Store:
     """A directory in which an allocation keeps data."""
 
-    alloc: Allocation
+    alloc: ParsedAllocation
     name: str
     """Such as ``the host volume db``."""
     host: Host
@@ -150,7 +150,7 @@ class Markers:
         if not _store_names(job.spec):
             return
         groups = {group["Name"]: group for group in job.spec["TaskGroups"]}
-        for alloc in map(Allocation.parse, job.allocations()):
+        for alloc in map(ParsedAllocation.parse, job.allocations()):
             if not (alloc.running or alloc.complete) or alloc.group not in groups:
                 continue
             node, group = job.nomad.node(alloc.node_id), groups[alloc.group]

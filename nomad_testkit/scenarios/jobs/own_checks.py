@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
 from nomad_testkit.files.scratch import scratch_folder
@@ -52,7 +52,7 @@ class OwnChecks:
     def _run(self, row: Row, moment: Moment, environment: Mapping[str, str]) -> str:
         assert row.watched is not None
         command = [*script_command(self._scripts[row.id]), moment, self._directories[row.submission.name]]
-        allocations = map(Allocation.parse, once_started(row.watched.allocations))
+        allocations = map(ParsedAllocation.parse, once_started(row.watched.allocations))
         proved = [alloc for alloc in allocations if alloc.running or alloc.complete]
         of_job = {
             "NOMAD_JOB_ID": row.watched.id,

@@ -9,7 +9,7 @@ from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.lookups import node_facts
 
 if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import Allocation
+    from nomad_testkit.checks.allocations import ParsedAllocation
     from nomad_testkit.checks.job_state import JobState
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.jobs.job import Job
@@ -68,5 +68,5 @@ def losses(cluster: Cluster, job: Job, state: JobState, before: Outcome) -> str:
     return "; ".join(found)
 
 
-def _placed(state: JobState) -> list[Allocation]:
+def _placed(state: JobState) -> list[ParsedAllocation]:
     return [alloc for alloc in state.allocations if alloc.running or alloc.complete]

@@ -31,7 +31,7 @@ from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outco
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import Allocation
+    from nomad_testkit.checks.allocations import ParsedAllocation
     from nomad_testkit.checks.job_state import Goal, JobState
     from nomad_testkit.checks.service_health import ServiceInstance
     from nomad_testkit.cluster.cluster import Cluster
@@ -338,13 +338,13 @@ class Proof:
         return value_of(self.outcome.seen.partition("; ")[0])
 
 
-def _unfinished(state: JobState) -> list[Allocation]:
+def _unfinished(state: JobState) -> list[ParsedAllocation]:
     """List the allocations of the job's version that should run, and have not completed."""
     current = [alloc for alloc in state.allocations if alloc.version == state.version]
     return [alloc for alloc in current if alloc.desired == "run" and not alloc.complete]
 
 
-def _run_quietly(allocations: Sequence[Allocation]) -> bool:
+def _run_quietly(allocations: Sequence[ParsedAllocation]) -> bool:
     return bool(allocations) and all(alloc.running and not alloc.troubled for alloc in allocations)
 
 

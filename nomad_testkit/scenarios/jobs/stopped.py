@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.scenarios.jobs.crashes import CRASHES
@@ -19,7 +19,7 @@ def failure_on_new_hosts(cluster: Cluster, job: Job, old_nodes: Collection[str])
     """Describe a job's failure on a new host, which Nomad still knows after a rollback. Raises AgentApiError."""
     groups = {group["Name"]: group for group in job.spec["TaskGroups"]}
     for listed in job.allocations():
-        alloc = Allocation.parse(listed, groups.get(listed["TaskGroup"]))
+        alloc = ParsedAllocation.parse(listed, groups.get(listed["TaskGroup"]))
         if alloc.node_id in old_nodes:
             continue
         if (listed.get("DeploymentStatus") or {}).get("Healthy") is False:

@@ -9,7 +9,7 @@ from verdicts import broken, pending
 
 from nomad_testkit import Example
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.errors import HostError
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.ssh import CommandResult
@@ -46,7 +46,7 @@ def test_only_a_sigkill_that_nomad_did_not_send_suggests_memory(before: list[str
     events = [*({"Type": kind} for kind in before), {"Type": "Terminated", "Details": details}]
     facts = dict.fromkeys(("ID", "Name", "TaskGroup", "NodeID", "DesiredStatus", "ClientStatus"), "x")
     group = {"Tasks": [{"Name": "t", "Resources": {"MemoryMB": 32}}]}
-    assert Allocation.parse(facts | {"TaskStates": {"t": {"Events": events}}}, group).event.endswith(end)
+    assert ParsedAllocation.parse(facts | {"TaskStates": {"t": {"Events": events}}}, group).event.endswith(end)
 
 
 @pytest.mark.parametrize(

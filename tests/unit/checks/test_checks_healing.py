@@ -8,6 +8,7 @@ from verdicts import broken, pending
 
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import Check
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.healing import (
     Attempt,
     DeploymentSucceeds,
@@ -18,7 +19,7 @@ from nomad_testkit.checks.healing import (
     RunsElsewhere,
     SameNodes,
 )
-from nomad_testkit.checks.scheduling import Allocation, JobState, JobView
+from nomad_testkit.checks.scheduling import JobState, JobView
 from nomad_testkit.cluster.check import Answer, HostRef
 from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.job import Job
@@ -35,7 +36,7 @@ def answers(*values: Any) -> tuple[Answer[Any], ...]:
 
 
 def running_on(*nodes: str) -> JobView:
-    running = tuple(Allocation(f"a-{node}", "web[0]", "web", node, "run", "running", "") for node in nodes)
+    running = tuple(ParsedAllocation(f"a-{node}", "web[0]", "web", node, "run", "running", "") for node in nodes)
     state = JobState("running", running, counts={"web": 1})
     return JobView("web-1", answers(state, state))
 

@@ -9,7 +9,7 @@ from recorded_cluster import recorded
 from verdicts import broken, everyone, first, pending
 
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, Check, Spread
-from nomad_testkit.checks.allocations import Allocation, will_replace
+from nomad_testkit.checks.allocations import ParsedAllocation, will_replace
 from nomad_testkit.checks.evaluations import Evaluation, PlacementFailure
 from nomad_testkit.checks.placement import why_not_placed, why_unplaced
 from nomad_testkit.checks.scheduling import JobState, JobView, judge_state
@@ -79,14 +79,14 @@ GROUP = {
     ],
 )
 def test_the_tasks_that_should_run_and_do_not(tasks: dict[str, str], idle: tuple[str, ...]) -> None:
-    alloc = Allocation.parse(RUNNING | {"TaskStates": states(**tasks)}, GROUP)
+    alloc = ParsedAllocation.parse(RUNNING | {"TaskStates": states(**tasks)}, GROUP)
     assert [text[: len(start)] for text, start in zip(alloc.idle, idle, strict=True)] == list(idle)
 
 
 def test_a_main_task_of_a_batch_job_may_end_before_the_others() -> None:
     facts = RUNNING | {"TaskStates": states(server="dead", proxy="running")}
-    assert Allocation.parse(facts, GROUP).idle == ("its main task server is dead",)
-    assert Allocation.parse(facts, GROUP, finite=True).idle == ()
+    assert ParsedAllocation.parse(facts, GROUP).idle == ("its main task server is dead",)
+    assert ParsedAllocation.parse(facts, GROUP, finite=True).idle == ()
 
 
 def test_an_allocation_with_an_idle_task_does_not_run() -> None:
@@ -349,7 +349,7 @@ HOUR = 3600 * 10**9
 def test_a_policy_decides_what_is_replaced(
     policy: dict[str, Any], replaced_at: tuple[int, ...], replaces: bool
 ) -> None:
-    failed = Allocation("a", "x[0]", "x", "n", "run", "failed", "", changed_at=10 * HOUR, replaced_at=replaced_at)
+    failed = ParsedAllocation("a", "x[0]", "x", "n", "run", "failed", "", changed_at=10 * HOUR, replaced_at=replaced_at)
     assert will_replace(failed, policy) is replaces
     assert not will_replace(replace(failed, status="complete"), policy)
     assert not will_replace(replace(failed, desired="stop"), policy)
@@ -433,7 +433,7 @@ HOOK, UNHEALTHY, SIGNALED = "Task hook failed", "Plugin became unhealthy", "Rest
 def test_the_event_that_tells_most_is_shown(states: object, event: str) -> None:
     facts = {"ID": "a", "Name": "x[0]", "TaskGroup": "x", "NodeID": "n-1", "DesiredStatus": "run"}
     failed = {"ClientStatus": "failed", "ClientDescription": "Failed tasks", "TaskStates": states}
-    alloc = Allocation.parse({**facts, **failed})
+    alloc = ParsedAllocation.parse({**facts, **failed})
     assert alloc.event == event
     assert str(alloc) == f"x[0] on n-1 is failed: {event}"
 

@@ -15,8 +15,9 @@ from verdicts import Scripted
 
 from nomad_testkit.agents.clients.session import AgentSession
 from nomad_testkit.checks import CHECKS
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.diagnosis import Judged, checks_for, in_order
-from nomad_testkit.checks.scheduling import Allocation, JobState
+from nomad_testkit.checks.scheduling import JobState
 from nomad_testkit.cli import events, job, logs, shell, ui
 from nomad_testkit.cli import reach as reach_verb
 from nomad_testkit.cli.check import summary
@@ -196,11 +197,11 @@ def test_reach_names_the_rule_that_keeps_a_host_from_an_outside_address(
 
 
 def test_a_running_deployment_names_the_allocations_that_it_waits_for() -> None:
-    def parsed(number: int, **status: Any) -> Allocation:
+    def parsed(number: int, **status: Any) -> ParsedAllocation:
         facts = {"ID": f"a-{number}", "Name": f"web.web[{number}]", "TaskGroup": "web", "NodeName": f"i-{number}"}
-        return Allocation.parse({**facts, "DesiredStatus": "run", "ClientStatus": "running", **status})
+        return ParsedAllocation.parse({**facts, "DesiredStatus": "run", "ClientStatus": "running", **status})
 
-    def waits(status: str, *allocations: Allocation) -> Pending | None:
+    def waits(status: str, *allocations: ParsedAllocation) -> Pending | None:
         state = JobState("running", allocations, deployments=(Deployment("d-12", status, ""),))
         return job._still_deploying(state, lambda _: {"a-2": "check 'x' is critical"})
 

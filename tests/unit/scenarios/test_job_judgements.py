@@ -15,7 +15,7 @@ import pytest
 
 from nomad_testkit import Host, substitutions
 from nomad_testkit.baseline.losses import is_loss
-from nomad_testkit.checks.allocations import Allocation
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.cluster.calls import Page, Response
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
@@ -33,7 +33,7 @@ from nomad_testkit.ssh import CommandResult
 from nomad_testkit.wait import Pending
 
 LISTED = {"ID": "a1", "Name": "w.g[0]", "TaskGroup": "g", "NodeID": "n1", "DesiredStatus": "run"}
-RUNNING = Allocation.parse({**LISTED, "ClientStatus": "running"})
+RUNNING = ParsedAllocation.parse({**LISTED, "ClientStatus": "running"})
 
 # -- exits
 
@@ -54,8 +54,8 @@ def as_listed(mode: str, *ends: str, seconds: int = 20, state: str = "running") 
     return {**LISTED, "ClientStatus": state, "TaskStates": states}, group
 
 
-def restarted(mode: str, *ends: str, **how: Any) -> Allocation:
-    return Allocation.parse(*as_listed(mode, *ends, **how))
+def restarted(mode: str, *ends: str, **how: Any) -> ParsedAllocation:
+    return ParsedAllocation.parse(*as_listed(mode, *ends, **how))
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def restarted(mode: str, *ends: str, **how: Any) -> Allocation:
         (restarted("delay", "0", "0", seconds=1), 30, 2),
     ],
 )
-def test_only_an_intended_exit_is_no_crash(alloc: Allocation, ran_before: float | None, crashes: int) -> None:
+def test_only_an_intended_exit_is_no_crash(alloc: ParsedAllocation, ran_before: float | None, crashes: int) -> None:
     before = Outcome(WORKS, "", shortest_run=ran_before) if ran_before else None
     assert without_intended_exits(alloc, before).restarts == crashes
 
