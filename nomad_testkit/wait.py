@@ -9,13 +9,14 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, ParamSpec, TypeVar, overload
 
-from nomad_testkit.errors import BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
+from nomad_testkit.errors import AgentApiError, BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
 
 logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
+P = ParamSpec("P")
 Clock = Callable[[], float]
 DEFAULT_WITHIN = 60.0
 REMINDER_SECONDS = 10.0
@@ -207,6 +208,22 @@ def wait_until(
             logger.info("waiting for %s%s%s: %s", what, place, limit, last)
         sleep(min(interval, deadline.remaining()))
         interval = max(interval, min(interval * 1.5, longest))
+
+
+def pending_if_transient(
+    probe: Callable[P, T], *, until: Deadline | None = None, errors: tuple[type[Any], ...] = (AgentApiError,)
+) -> Callable[P, T | Pending]:
+    """Make a probe return Pending for a transient error, as during an election. After `until`, it raises the error."""
+
+    def patient(*args: P.args, **kwargs: P.kwargs) -> T | Pending:
+        try:
+            return probe(*args, **kwargs)
+        except errors as error:
+            if not error.is_transient or (until and until.passed):
+                raise
+            return Pending(str(error))
+
+    return patient
 
 
 def is_seconds(value: object) -> bool:

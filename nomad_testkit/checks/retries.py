@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, wait_until
 
 T = TypeVar("T")
 
@@ -20,15 +20,7 @@ PATIENCE = 60.0
 def once_started(request: Callable[[], T]) -> T:
     """Retry a read while agents do not answer, for START_SECONDS at most. Raises its last error."""
     deadline = Deadline.after(START_SECONDS)
-
-    def probe() -> Ok[T] | Pending:
-        try:
-            return Ok(request())
-        except (AgentApiError, Unanswered) as error:
-            if deadline.passed or (error.refused if isinstance(error, Unanswered) else not error.is_transient):
-                raise
-            return Pending(str(error))
-
+    probe = pending_if_transient(lambda: Ok(request()), until=deadline, errors=(AgentApiError, Unanswered))
     return wait_until("the agents to answer", probe, deadline=deadline)
 
 

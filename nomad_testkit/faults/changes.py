@@ -10,7 +10,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults.repairs import UndoOrder, is_terminated, undoes
 from nomad_testkit.targets.base import as_target
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, pending_if_transient, wait_until
 
 WITHIN = 60.0
 """Seconds for Nomad to elect a leader that takes the change."""
@@ -29,12 +29,11 @@ def keep_ineligible(cluster: Cluster, hosts: Sequence[Host], *, node: str) -> No
 
 
 def _end_drain(cluster: Cluster, hosts: Sequence[Host], node: str, *, eligible: bool) -> None:
-    def probe() -> Ok[None] | Pending:
+    @pending_if_transient
+    def probe() -> Ok[None]:
         try:
             cluster.nomad.put(f"/v1/node/{node}/drain", {"DrainSpec": None, "MarkEligible": eligible})
         except AgentApiError as error:
-            if error.is_transient:  # an election may be under way, after another repair
-                return Pending(str(error))
             if error.status != 404 or not all(is_terminated(cluster, host) for host in hosts):
                 raise
         return Ok(None)
@@ -46,16 +45,12 @@ def _end_drain(cluster: Cluster, hosts: Sequence[Host], node: str, *, eligible: 
 def delete_data(cluster: Cluster, hosts: Sequence[Host], *, prefix: str, variable: bool = False) -> None:
     """Delete the Consul keys with a prefix; with `variable` also the Nomad variable of that path."""
 
-    def probe() -> Ok[None] | Pending:
-        try:
-            if cluster.has("consul"):
-                cluster.consul.delete_key(prefix, recurse=True)
-            if variable and cluster.has("nomad"):
-                cluster.nomad.delete_variable(prefix)
-        except AgentApiError as error:
-            if not error.is_transient:
-                raise
-            return Pending(str(error))
+    @pending_if_transient
+    def probe() -> Ok[None]:
+        if cluster.has("consul"):
+            cluster.consul.delete_key(prefix, recurse=True)
+        if variable and cluster.has("nomad"):
+            cluster.nomad.delete_variable(prefix)
         return Ok(None)
 
     wait_until(f"the deletion of {prefix}", probe, deadline=Deadline.after(WITHIN), where=cluster.run_id)

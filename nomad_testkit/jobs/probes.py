@@ -20,7 +20,7 @@ from nomad_testkit.errors import AgentApiError, UsageError, near_miss
 from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs import probe_image
 from nomad_testkit.jobs.job import STOP_WITHIN, Job
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
@@ -196,13 +196,9 @@ def probe_clients(cluster: JobCluster, *, driver: str | None = None, within: flo
         raise UsageError(f"driver={driver!r}: {near_miss(driver, DRIVERS)}")
     wanted = (driver,) if driver else DRIVERS
 
+    @pending_if_transient
     def look() -> Ok[list[Json]] | Pending:
-        try:
-            nodes = sorted(cluster.nomad.get("/v1/nodes", os="true"), key=lambda node: (node["Name"], node["ID"]))
-        except AgentApiError as error:
-            if not error.is_transient:
-                raise
-            return Pending(str(error))
+        nodes = sorted(cluster.nomad.get("/v1/nodes", os="true"), key=lambda node: (node["Name"], node["ID"]))
         if usable := [node for node in nodes if not _obstacle(node, wanted)]:
             return Ok(usable)
         reasons = [f"{node['Name']} {_obstacle(node, wanted)}" for node in nodes[:10]]

@@ -11,7 +11,7 @@ from typing import Any
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.base import ENDED, BaseJob, has_due_evaluation
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, wait_until
 
 logger = logging.getLogger(__name__)
 
@@ -43,58 +43,49 @@ class Stop:
         for job_id in (*children, job.id) if purge else ():
             wait_until(f"purge of {job_id}", partial(self._deregister, job_id, purge=True), deadline=deadline)
 
-    def _is_own(self) -> Ok[bool] | Pending:
+    @pending_if_transient
+    def _is_own(self) -> Ok[bool]:
         """Return whether the job in Nomad is this submission; a job with a unique id always is."""
         if (submission := submission_of(self._job.spec)) is None:
             return Ok(True)
-        try:
-            current = self._job.nomad.find_job(self._job.id)
-        except AgentApiError as error:
-            if not error.is_transient:
-                raise
-            return Pending(str(error))
+        current = self._job.nomad.find_job(self._job.id)
         if current is not None and submission_of(current) != submission:
             logger.warning("the job %s is not stopped: somebody else has submitted its current version", self._job.id)
         return Ok(current is not None and submission_of(current) == submission)
 
-    def _deregister(self, job_id: str, *, purge: bool = False) -> Ok[None] | Pending:
+    @pending_if_transient
+    def _deregister(self, job_id: str, *, purge: bool = False) -> Ok[None]:
         try:
             self._job.nomad.deregister(job_id, purge=purge)
         except AgentApiError as error:
-            if error.is_transient:
-                return Pending(str(error))
             if error.status != 404:
                 raise
         return Ok(None)
 
+    @pending_if_transient
     def _ended(self) -> Ok[list[str]] | Pending:
         """Return the ids of all children once no allocation is left; stop those that are alive or were just started.
 
         The job itself is among them: Nomad can overwrite its stop with what it was when its deployment succeeded.
         """
-        try:
-            jobs = self._job._family()
-            alive = [str(job["ID"]) for job in jobs if not job.get("Stop")]
-            for job_id in alive:
-                waits = self._deregister(job_id)
-                if isinstance(waits, Pending):
-                    return waits
-            ids = [str(job["ID"]) for job in jobs if job["ID"] != self._job.id]
-            left = [
-                allocation
-                for job_id in (self._job.id, *ids)
-                for allocation in self._job.nomad.job_allocations(job_id)
-                if allocation["ClientStatus"] not in ENDED
-            ]
-            dead = self._dead_nodes() if left else ()
-            left = [allocation for allocation in left if allocation["NodeID"] not in dead]
-            # A job that is purged before its last evaluation can leave a deployment, of which servers of 1.11.3 crash.
-            if not left and any(has_due_evaluation(self._job.nomad.job_evaluations(job["ID"])) for job in jobs):
-                return Pending("Nomad has not evaluated its end")
-        except AgentApiError as error:
-            if not error.is_transient:
-                raise
-            return Pending(str(error))
+        jobs = self._job._family()
+        alive = [str(job["ID"]) for job in jobs if not job.get("Stop")]
+        for job_id in alive:
+            waits = self._deregister(job_id)
+            if isinstance(waits, Pending):
+                return waits
+        ids = [str(job["ID"]) for job in jobs if job["ID"] != self._job.id]
+        left = [
+            allocation
+            for job_id in (self._job.id, *ids)
+            for allocation in self._job.nomad.job_allocations(job_id)
+            if allocation["ClientStatus"] not in ENDED
+        ]
+        dead = self._dead_nodes() if left else ()
+        left = [allocation for allocation in left if allocation["NodeID"] not in dead]
+        # A job that is purged before its last evaluation can leave a deployment, of which servers of 1.11.3 crash.
+        if not left and any(has_due_evaluation(self._job.nomad.job_evaluations(job["ID"])) for job in jobs):
+            return Pending("Nomad has not evaluated its end")
         if not left:
             # Their allocations are only known at the next look.
             return Pending(f"{', '.join(alive)} was just stopped") if alive else Ok(ids)

@@ -27,7 +27,7 @@ from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, Outcome, 
 from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import CHECK, FAILED, Result
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, pending_if_transient, wait_until
 
 LOOKUP_SECONDS = 0.5
 """Callers cache what discovery lists; one that looked up before each request would hide a missing shutdown_delay."""
@@ -148,17 +148,13 @@ class Traffic:
     def _start(self, within: float) -> None:
         tries = count()
 
+        @pending_if_transient
         def probe() -> Ok[None] | Pending:
-            try:
-                self._look_up()
-                if self._discovery and not self._endpoints:
-                    return Pending(self._discovery.explain_absence())
-                if self._allocations:
-                    self._allocations.look()
-            except AgentApiError as error:
-                if not error.is_transient:
-                    raise
-                return Pending(str(error))
+            self._look_up()
+            if self._discovery and not self._endpoints:
+                return Pending(self._discovery.explain_absence())
+            if self._allocations:
+                self._allocations.look()
             return self._routes.choose(self._endpoints, patient=next(tries) > 0)
 
         self._cluster.refresh()
