@@ -13,17 +13,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.hcl.scanning import Statement, arguments_of, code_of, rewritten, with_references
 from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.provision.terraform.config.job_resources import PREFIX, STAND_IN, job_address, job_resources
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
-from nomad_testkit.provision.terraform.environment import environment
 from nomad_testkit.provision.terraform.guards.preflight import outside
 from nomad_testkit.provision.terraform.job_stand_ins import blocks_of, module_folders, rewrite_files, stand_in_for_jobs
 from nomad_testkit.provision.terraform.planned import without_indices
-from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.provision.terraform.workspace import Workspace, partial_plan
@@ -57,7 +54,7 @@ def plan_jobs(folder: Path, tool: Tool, selected: str, scratch: Path) -> tuple[W
     workspace = Workspace.create(
         scratch, configuration, tool, suggested={}, given={}, environ=os.environ, choices={"workspace": selected}
     )
-    runner = _runner(workspace, tool)
+    runner = workspace.offline_runner(tool)
     addresses = stand_in_for_jobs(workspace, runner, deadline)
     have = {*configuration.mentioned(), *in_environment(os.environ)}
     required = [name for name, one in configuration.variables.items() if one.required and one.parsed]
@@ -84,19 +81,6 @@ def plan_jobs(folder: Path, tool: Tool, selected: str, scratch: Path) -> tuple[W
             obstacle = f"{_lacking(folder, sorted(unset), unset)}. {obstacle}"
         jobs += [PlannedJob(address, {}, obstacle) for address in failed]
     return workspace, jobs
-
-
-def _runner(workspace: Workspace, tool: Tool) -> Runner:
-    variables = environment(
-        os.environ,
-        variables=workspace.variables,
-        tags={},
-        plugins=Cache().root / "terraform-plugins",
-        region="",
-        endpoint_url=None,
-        credentials={},
-    )
-    return Runner(tool, workspace.directory, variables, workspace.log, workspace.secrets)
 
 
 def _isolate(workspace: Workspace, unset: set[str]) -> dict[str, list[str]]:

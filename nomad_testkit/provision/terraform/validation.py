@@ -9,7 +9,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from nomad_testkit import substitutions
-from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
@@ -20,7 +19,6 @@ from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
 from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
 from nomad_testkit.provision.terraform.deploy import choose_versions
-from nomad_testkit.provision.terraform.environment import environment
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import refused_providers
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
@@ -120,7 +118,7 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
         choose_versions(workspace.directory, values)
         try:
             with collected() as lines:
-                outcome = _validate_copy(workspace, values, _runner(workspace, tool, settings))
+                outcome = _validate_copy(workspace, values, workspace.offline_runner(tool, settings.region))
             root = Module.read(workspace.directory, installed=True)
             return replace(outcome, versions=versions_in(workspace.directory), root=root, substitutions=lines)
         except (TerraformError, WaitTimeout) as error:
@@ -153,19 +151,6 @@ def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Vali
         return Validation(skipped=_failure(command, errors))
     of_providers = "\n".join(one for one in invalid if ', in module "' not in one)
     return Validation(command, invalid, workspace.version_hint(of_providers))
-
-
-def _runner(workspace: Workspace, tool: Tool, settings: Settings) -> Runner:
-    variables = environment(
-        os.environ,
-        variables=workspace.variables,
-        tags={},
-        plugins=Cache().root / "terraform-plugins",
-        region=settings.region,
-        endpoint_url=None,
-        credentials={},
-    )
-    return Runner(tool, workspace.directory, variables, workspace.log, workspace.secrets)
 
 
 def _override_like_a_run(workspace: Workspace, values: Values) -> None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError, TeardownError, TerraformError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered, require_format
@@ -22,7 +23,7 @@ from nomad_testkit.hcl.var_files import in_file, is_json, read_text
 from nomad_testkit.provision.terraform.config.configuration import Configuration, reach, root
 from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
 from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, SELECTION, SUFFIXES
-from nomad_testkit.provision.terraform.environment import variable_text
+from nomad_testkit.provision.terraform.environment import environment, variable_text
 from nomad_testkit.provision.terraform.forgotten import (
     FORGOTTEN,
     forgotten_files,
@@ -198,6 +199,19 @@ class Workspace:
     def give(self, values: Mapping[str, Any]) -> None:
         """Replace the values that beat all others."""
         write_private(self.folder / _GIVEN, json.dumps(values, indent=1))
+
+    def offline_runner(self, tool: Tool, region: str = "") -> Runner:
+        """Return a runner that has neither a target nor the user's AWS credentials."""
+        variables = environment(
+            os.environ,
+            variables=self.variables,
+            tags={},
+            plugins=Cache().root / "terraform-plugins",
+            region=region,
+            endpoint_url=None,
+            credentials={},
+        )
+        return Runner(tool, self.directory, variables, self.log, self.secrets)
 
     def prepare(self, runner: Runner, *, deadline: Deadline, progress: Progress) -> None:
         """Download modules and providers; this starts no provider.
