@@ -57,8 +57,7 @@ def as_failure(change: Change) -> Result:
     cause = f"expected an empty plan; another apply would {what}"
     if attributes := dict.fromkeys(name.partition(".")[0] for name in change.attributes):
         cause += f" ({', '.join(attributes)})"
-    subject = f"{OF_A_SECOND_PLAN}: {change.address}"
-    return Result(DEFECT, subject, FAILED, cause, values=values, details=details, is_of_plan=True)
+    return Result(DEFECT, f"{OF_A_SECOND_PLAN}: {change.address}", FAILED, cause, "", values, details, is_of_plan=True)
 
 
 def pending_changes(cluster: Cluster, *, within: float = 600) -> list[Change]:
