@@ -9,7 +9,7 @@ from __future__ import annotations
 import copy
 import re
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -220,42 +220,60 @@ class StandInResponses(Ec2Requests):
         return answer
 
     def describe_images(self) -> ActionResult:
-        backend, filters = self.ec2_backend, self._filters_from_querystring()
-        if REPLACED in filters:
-            replaced = [pair for run in filters[REPLACED] for pair in backend.replaced.get(run, {}).items()]
-            images = [
-                {"ImageId": image, "Description": what, "CreationDate": utcnow(), "Public": image in backend.imitations}
-                for what, image in replaced
-            ]
-            return ActionResult({"Images": images})
+        filters = self._filters_from_querystring()
+        images = self._replacements(filters[REPLACED]) if REPLACED in filters else self._looked_up(filters)
+        return ActionResult({"Images": images})
+
+    def _replacements(self, run_ids: Sequence[str]) -> list[Any]:
+        """Describe what the stand-ins of some runs have replaced, in the form of images."""
+        backend = self.ec2_backend
+        return [
+            {"ImageId": image, "Description": what, "CreationDate": utcnow(), "Public": image in backend.imitations}
+            for run_id in run_ids
+            for what, image in backend.replaced.get(run_id, {}).items()
+        ]
+
+    def _take_name_patterns(self) -> list[str]:
+        """Remove the patterns of names from the request, where they pose as users, and return them."""
         users = self._get_param("ExecutableUsers", [])
-        patterns = [user.removeprefix(NAME_REGEX) for user in users if user.startswith(NAME_REGEX)]
         self.params["ExecutableUsers"] = [user for user in users if not user.startswith(NAME_REGEX)]
-        by_id = self._get_param("ImageIds", [])
+        return [user.removeprefix(NAME_REGEX) for user in users if user.startswith(NAME_REGEX)]
+
+    def _looked_up(self, filters: dict[str, Any]) -> list[Any]:
+        """Return the images for a lookup: the chosen one, those that boot for its ids, or those that match it."""
+        backend, patterns, by_id = self.ec2_backend, self._take_name_patterns(), self._get_param("ImageIds", [])
         lookup = Lookup.of_request(self._get_param("Owners", []), filters, by_id, patterns)
         # Terraform's provider drops an image that has another id than it has asked for.
         keeps_id = by_id and not build_of(_user_agent())
         if not keeps_id and (answer := backend.answer(lookup)):
-            return ActionResult({"Images": [answer]})
+            return [answer]
         named = [backend.resolved(image_id) for image_id in by_id or filters.get("image-id", ())]
         if any(isinstance(image_id, ForeignImageId) for image_id in named):
-            return ActionResult({"Images": [backend.shown(one) for one in named if bootable(one) in backend.amis]})
+            return [backend.shown(one) for one in named if bootable(one) in backend.amis]
         if by_id and lookup.image_id not in backend.amis and build_of(_user_agent()):
             backend.in_place_of(lookup)  # before moto refuses the id
-        found = [
+        found = self._matching_images(patterns, with_unlisted=bool(named))
+        return found if by_id else self._real_or_stand_in(lookup, found, named)
+
+    def _matching_images(self, patterns: Sequence[str], *, with_unlisted: bool) -> list[Any]:
+        return [
             image
             for image in super().describe_images().result["Images"]
-            if (named or image.id not in backend.unlisted)
+            if (with_unlisted or image.id not in self.ec2_backend.unlisted)
             and all(regex_matches(one, image.name or "") for one in patterns)
         ]
+
+    def _real_or_stand_in(self, lookup: Lookup, found: list[Any], named: Sequence[str]) -> list[Any]:
+        """Return the images that a search has found, or a stand-in if none is real; `named` are the ids in it."""
+        backend = self.ec2_backend
         real = [image for image in found if named or image.id not in backend.imitations]
-        if real or by_id or not backend.client() or any(image_id in backend.deleted_amis for image_id in named):
-            return ActionResult({"Images": found})
+        if real or not backend.client() or any(image_id in backend.deleted_amis for image_id in named):
+            return found
         # An id that the cloud has, such as that of the image under test, beats the owners that are expected on AWS.
         if existing := [backend.amis[image_id] for image_id in named if image_id in backend.amis]:
-            return ActionResult({"Images": existing})
+            return existing
         image = backend.in_place_of(lookup, found[0].id if found else "")
-        return ActionResult({"Images": [image] if image else []})
+        return [image] if image else []
 
 
 def _user_agent() -> str:
