@@ -12,12 +12,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from nomad_testkit.agents.agent import Agent
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, split_sections
 from nomad_testkit.modules import ports
 from nomad_testkit.redaction import HIDDEN, redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
 
-_RECORD = "\x1e"
 _TOKEN = re.compile(
     r"""(?xms) (?P<newline>\n) | (?P<space>[\ \t\r]+) | (?P<comment>(?:\#|//)[^\n]* | /\*.*?\*/)
     | (?P<string>"(?:\$\{(?:[^}"\n]|"[^"\n]*")*\}|[^"\\\n]|\\[^\n])*+")
@@ -128,8 +127,7 @@ def read_files(ssh: SshConnection, paths: Sequence[str], *, timeout: float = COM
     if not paths:
         return {}
     command = f"set -- {shlex.join(paths)}\n" + script(__file__, "read_files.sh")
-    records = ssh.run(command, sudo=True, check=False, timeout=timeout).stdout.split(_RECORD)[1:]
-    return {path: text for path, _, text in (record.partition("\n") for record in records)}
+    return dict(split_sections(ssh.run(command, sudo=True, check=False, timeout=timeout).stdout))
 
 
 def own_texts(agent: Agent, files: Mapping[str, str]) -> list[str]:

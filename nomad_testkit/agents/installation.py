@@ -14,11 +14,11 @@ from dataclasses import dataclass, replace
 from nomad_testkit.agents.agent import AGENTS, Agent, AgentName
 from nomad_testkit.agents.configuration import config_paths, read_files, with_settings
 from nomad_testkit.errors import CommandFailed
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import SEPARATOR, parse_properties, script
 from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
 
-_RECORD, _FIELD = "\x1e", "\x1f"
-"""ASCII's separators, which the script prints as \\036 and \\037."""
+_FIELD = "\x1f"
+"""ASCII's unit separator, which the script prints as \\037."""
 SCRIPT = script(__file__, "installation.sh")
 _TASK = re.compile(r"/nomad(\.slice)?/|/docker[-/]|/libpod-")
 """The cgroup of a task or a container: an agent that a job runs is not the host's."""
@@ -54,10 +54,11 @@ def survey(ssh: SshConnection, *, timeout: float = COMMAND_TIMEOUT) -> Installat
 def parse(output: str) -> Installation:
     """Read the output of SCRIPT."""
     records: dict[str, list[list[str]]] = {"process": [], "units": [], "binary": [], "listeners": []}
-    for record in output.split(_RECORD)[1:]:
+    for record in output.split(SEPARATOR)[1:]:
         kind, *values = record.split(_FIELD)
         records.setdefault(kind, []).append(values)
-    units = {unit["Id"]: unit for (shown,) in records["units"] for unit in _units(shown)}
+    paragraphs = [paragraph for (shown,) in records["units"] for paragraph in shown.split("\n\n")]
+    units = {unit["Id"]: unit for unit in map(parse_properties, paragraphs) if "Id" in unit}
     in_path = {record[0]: record[1] for record in records["binary"]}
     agents: dict[AgentName, Agent] = {}
     processes: list[Agent] = []
@@ -79,13 +80,6 @@ def _is(name: AgentName, path: str) -> bool:
     """Return whether a binary or a unit is named after an agent."""
     base = posixpath.basename(path)
     return name in base and not _NOT_AGENTS.search(base)
-
-
-def _units(shown: str) -> Iterator[dict[str, str]]:
-    for paragraph in shown.split("\n\n"):
-        unit = dict(line.split("=", 1) for line in paragraph.splitlines() if "=" in line)
-        if "Id" in unit:
-            yield unit
 
 
 def _running(

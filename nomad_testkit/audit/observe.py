@@ -16,12 +16,13 @@ from nomad_testkit.audit.connections import Connection, connections
 from nomad_testkit.audit.facts import AgentFacts, Cloud, ClusterFacts, HostFacts, at
 from nomad_testkit.audit.on_disk import OnDisk
 from nomad_testkit.audit.rule import NotChecked
-from nomad_testkit.audit.script import Wanted, script, sections
+from nomad_testkit.audit.script import Wanted, script
 from nomad_testkit.audit.served import served_certificates
 from nomad_testkit.audit.tokenless import ANONYMOUS_ID, Tokenless, ask_tokenless
 from nomad_testkit.checks.agent_token import is_accepted
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
+from nomad_testkit.files.scripts import sections
 from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:

@@ -62,11 +62,6 @@ def script(agents: Iterable[Wanted], probes: Iterable[tuple[str, int]], names: I
     )
 
 
-def sections(output: str) -> dict[str, str]:
-    """Split the script's output."""
-    return {name: text.strip() for name, _, text in (part.partition("\n") for part in output.split("\x1e")[1:])}
-
-
 def _look(wanted: Wanted) -> str:
     agent = wanted.agent
     words = ["agent", agent.name, agent.unit, agent.binary, wanted.data_dir, str(agent.pid), *agent.config_paths]

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.audit.script import sections
 from nomad_testkit.baseline import wording
 from nomad_testkit.baseline.record import (
     CONFIG,
@@ -31,6 +30,7 @@ from nomad_testkit.baseline.sources import host as shell
 from nomad_testkit.cluster.agent_logs import logged
 from nomad_testkit.cluster.log_lines import from_journal, messages
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess, headline
+from nomad_testkit.files.scripts import sections
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:

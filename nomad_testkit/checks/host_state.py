@@ -17,6 +17,7 @@ from nomad_testkit.cluster.container_units import excuse, is_container, needs_a_
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.files.scripts import parse_properties
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -48,7 +49,7 @@ def units(host: Host) -> dict[str, Unit]:
     """Return a host's loaded services and timers, without those that a container cannot run. Raises HostError."""
     found = {}
     for paragraph in host.run(_UNITS, sudo=True).stdout.strip().split("\n\n"):
-        unit = dict(line.partition("=")[::2] for line in paragraph.splitlines())
+        unit = parse_properties(paragraph)
         lasting = unit["Id"].endswith(".timer") or (
             unit["SubState"] == "running" and unit.get("Type") not in ("oneshot", "dbus")
         )

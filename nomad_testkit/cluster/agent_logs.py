@@ -9,8 +9,12 @@ from typing import TYPE_CHECKING
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import option_values, without_values
 from nomad_testkit.cluster.log_lines import Message, errors_in, from_file, from_journal
-from nomad_testkit.cluster.shell_variables import with_functions, with_variables
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import (
+    SEPARATOR,
+    script,
+    with_functions,
+    with_variables,
+)
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
@@ -19,7 +23,6 @@ logger = logging.getLogger(__name__)
 
 READ_SECONDS = 15.0
 _LINES, _BYTES_A_LINE = 1000, 132
-_PART = "\x1e"
 
 
 def log_files_function(host: Host, agent: AgentName) -> str:
@@ -42,7 +45,7 @@ def logged(host: Host, agent: AgentName, lines: int = _LINES) -> list[Message]:
     read = with_functions(script(__file__, "agent_log.sh"), journal_end=journal_end)
     read = with_variables(read, bytes=lines * _BYTES_A_LINE)
     output = host.run(log_files_function(host, agent) + read, sudo=True, check=False, timeout=READ_SECONDS).stdout
-    boot, journal, *files = without_values(output).split(_PART)
+    boot, journal, *files = without_values(output).split(SEPARATOR)
     found = from_journal(journal)
     for written, _, text in (file.partition("\n") for file in files):
         found += [message for message in from_file(text, float(written)) if message.at >= float(boot.strip() or 0)]

@@ -15,6 +15,7 @@ from nomad_testkit.agents.access import AccessPath
 from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, Agent, AgentName
 from nomad_testkit.agents.inventory import Inventory, with_port
 from nomad_testkit.errors import CommandFailed, HostError
+from nomad_testkit.files.scripts import parse_properties
 from nomad_testkit.old_names import OldHost
 from nomad_testkit.redaction import hide_known, redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult, NoSsh, SshConnection
@@ -326,8 +327,13 @@ class Host(OldHost):
                 client.close()
 
 
+def unit_properties(host: Host, unit: str, *names: str, sudo: bool = False) -> dict[str, str]:
+    """Query systemd for some properties of a unit; an old systemd omits those that it lacks. Raises HostError."""
+    return parse_properties(host.run(f"systemctl show -p {','.join(names)} {shlex.quote(unit)}", sudo=sudo).stdout)
+
+
 def _unit_state(unit: str, shown: str, uptime: str) -> UnitState:
-    facts = dict(line.split("=", 1) for line in shown.splitlines() if "=" in line)
+    facts = parse_properties(shown)
     since = int(facts.get("ActiveEnterTimestampMonotonic") or 0) / 1e6  # seconds since boot, as in `uptime`
     active = facts.get("ActiveState") == "active" and since
     return UnitState(

@@ -17,9 +17,8 @@ from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster import node_ids
 from nomad_testkit.cluster.agent_failure import AgentFailure, indented
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.shell_variables import with_functions, with_variables
 from nomad_testkit.errors import Cause, HostError, TestkitError, stable
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_functions, with_variables
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh import SshConnection
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in

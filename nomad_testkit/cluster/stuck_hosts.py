@@ -12,10 +12,14 @@ from nomad_testkit.cluster.agent_logs import last_messages
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, agent_units, own_lines
 from nomad_testkit.cluster.log_lines import VARYING, errors_in
-from nomad_testkit.cluster.shell_variables import with_functions, with_variables
 from nomad_testkit.ec2.machines.spec import EXPLANATION
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import (
+    SEPARATOR,
+    script,
+    with_functions,
+    with_variables,
+)
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import Target
@@ -32,13 +36,11 @@ _FORBIDDEN = re.compile(
     r"is not authorized to perform: ([\w-]+:\w+)"
 )
 """How AWS words what a host's role may not do, in whatever line a program has put that."""
-_PART = "\x1e"
-"""ASCII's record separator, which no log contains."""
 
 
 def _script() -> str:
     text = with_functions(script(__file__, "stuck_host.sh"), own_lines=own_lines('"$1"'))
-    return with_variables(text, logs=f"{USER_DATA_LOG} {CLOUD_INIT_LOG}", lines=LOG_LINES, part=_PART)
+    return with_variables(text, logs=f"{USER_DATA_LOG} {CLOUD_INIT_LOG}", lines=LOG_LINES, part=SEPARATOR)
 
 
 def stuck_hosts(hosts: Sequence[tuple[str, Host]], target: Target) -> str:
@@ -78,7 +80,7 @@ def _lines(host: Host, target: Target) -> list[str]:
     except TestkitError as error:
         return [f"SSH: {_cut(str(error))}", *_console(host, target)]
     lines: list[str] = []
-    for part in redact(output).split(_PART)[1:]:
+    for part in redact(output).split(SEPARATOR)[1:]:
         title, *text = part.strip().splitlines()
         lines += [title, *(f"  {_cut(line)}" for line in _distinct(text)[-LOG_LINES:])] if text else []
     texts = [output]

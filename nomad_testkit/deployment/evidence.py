@@ -23,11 +23,10 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG
-from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.deployment.failed_units import FAILED_UNITS_FILE, failed_units
 from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
 from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, outputs_of
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.journal import Journal

@@ -5,8 +5,7 @@ from __future__ import annotations
 import base64
 
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.shell_variables import with_variables
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 from nomad_testkit.redaction.safe_units import masked_unit
 
 FAILED_UNITS_FILE = "failed-units.txt"

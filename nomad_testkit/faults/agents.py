@@ -11,7 +11,7 @@ from nomad_testkit.agents.installation import SCRIPT, parse
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.host import Host, UnitState
+from nomad_testkit.cluster.host import Host, UnitState, unit_properties
 from nomad_testkit.errors import FaultError, UsageError, WaitTimeout, did_you_mean
 from nomad_testkit.faults.arguments import boolean
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
@@ -181,8 +181,7 @@ def _crashes(state: UnitState) -> int:
 
 def _has_job(host: Host, unit: str) -> bool:
     """Return whether a unit waits for another one, as Nomad's start does for Consul's: it has no new state yet."""
-    shown = host.run(f"systemctl show -p Job {shlex.join(host.units(unit))}").stdout
-    return shown.replace("Job=", "").strip() not in ("", "0")
+    return unit_properties(host, host.units(unit)[0], "Job").get("Job", "") not in ("", "0")
 
 
 def _is_booting(host: Host) -> bool:

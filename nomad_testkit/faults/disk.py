@@ -9,13 +9,12 @@ from collections.abc import Sequence
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import FaultError, UsageError
 from nomad_testkit.faults.agents import WITHIN, await_start, await_unit
 from nomad_testkit.faults.arguments import integer
 from nomad_testkit.faults.fault import Fault, checked_hosts
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, undoes
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 
 MOST = 2**30
 """The default limit in bytes: hosts of the embedded EC2 share this machine's disk."""

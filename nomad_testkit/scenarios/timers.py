@@ -12,7 +12,7 @@ from nomad_testkit.baseline.record import AT_TIMES, CANNOT_RUN, RUNS_ON, SUCCEED
 from nomad_testkit.baseline.wording import general, safe_key
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import HostError, WaitTimeout
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import parse_properties, script
 from nomad_testkit.results.values import places_of
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -46,7 +46,7 @@ def _run(host: Host, service: str) -> str:
 
     def probe() -> Ok[str] | Pending:
         shown = host.run(f"systemctl show -p Job,SubState,Result,ExecMainStatus,ConditionResult -- {unit}").stdout
-        ending = how_it_ended(dict(line.partition("=")[::2] for line in shown.splitlines()))
+        ending = how_it_ended(parse_properties(shown))
         return Pending(ending) if ending == RUNS_ON else Ok(ending)
 
     try:

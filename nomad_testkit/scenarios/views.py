@@ -10,7 +10,6 @@ from dataclasses import replace
 
 from testinfra.host import Host
 
-from nomad_testkit.audit.script import sections
 from nomad_testkit.baseline.look import general_for
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, FILES, Group, Record
 from nomad_testkit.baseline.views.cloud import cloud_view
@@ -19,6 +18,7 @@ from nomad_testkit.baseline.views.files import OTHER_FILES, PROGRAMS, SETTINGS, 
 from nomad_testkit.baseline.wording import without_run_id
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import HostError, NeedsAccess, headline
+from nomad_testkit.files.scripts import sections
 from nomad_testkit.provision.terraform.rendered.deployment import Rendered, rendered
 from nomad_testkit.redaction import LEAST, redact, remember
 from nomad_testkit.results.result import CHECK, WARNED, Result

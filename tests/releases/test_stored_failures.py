@@ -21,6 +21,8 @@ NO_FAILURE: dict[tuple[str, str], str] = {}
 """By family and case, why what an earlier release has reported is no failure."""
 _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 RETIRED: dict[str, tuple[int, str]] = {
+    "systemctl show -p Job {}": (1, "`unit_properties` runs the same command"),
+    "systemctl show -p DynamicUser {}": (1, "`unit_properties` runs the same command"),
     "{} cannot be read: {}; delete it": (1, "`read_stored` gives the same message"),
     "/v1/job/{}": (1, "`Job.dispatch` requests the same URLs, so an error names the same one"),
     "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,

@@ -11,6 +11,7 @@ from nomad_testkit.cluster.agent_failure import last_failure
 from nomad_testkit.cluster.container_units import excused_on
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.errors import HostError
+from nomad_testkit.files.scripts import parse_properties
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -43,7 +44,7 @@ def await_boot(host: Host, deadline: Deadline) -> Booted:
 
     def probe() -> Ok[float | None] | Pending:
         shown = host.run("systemctl show -p UserspaceTimestampMonotonic,FinishTimestampMonotonic", sudo=True).stdout
-        moments = {name: int(value) for name, value in (line.split("=") for line in shown.split())}
+        moments = {name: int(value) for name, value in parse_properties(shown).items()}
         if finished := moments["FinishTimestampMonotonic"]:
             return Ok((finished - moments["UserspaceTimestampMonotonic"]) / 1e6)
         jobs = [line.split() for line in host.run("systemctl list-jobs --no-legend", sudo=True).stdout.splitlines()]

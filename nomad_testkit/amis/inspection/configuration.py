@@ -8,7 +8,7 @@ import shlex
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.configuration import option_values, without_values
-from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host import Host, unit_properties
 from nomad_testkit.files.scripts import script
 
 _DEFAULTS = {
@@ -85,5 +85,5 @@ def _as_user(host: Host, agent: Agent) -> list[str]:
     if agent.user in ("", "root") or not agent.unit:
         return []
     # systemd creates a dynamic user only while the unit runs.
-    dynamic = host.run(f"systemctl show -p DynamicUser {shlex.quote(agent.unit)}").stdout.strip().endswith("yes")
+    dynamic = unit_properties(host, agent.unit, "DynamicUser").get("DynamicUser") == "yes"
     return [] if dynamic else ["runuser", "-u", agent.user, "--"]

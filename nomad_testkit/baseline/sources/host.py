@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 import stat
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -54,8 +53,7 @@ def script(agents: Iterable[int], allocations: Mapping[str, str], names: Iterabl
         "allocations": "\n".join(f"{driver} {allocation}" for driver, allocation in allocations.items()),
         "names": " ".join(names),
     }
-    assignments = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
-    return assignments + scripts.script(__file__, "host.sh")
+    return scripts.with_variables(scripts.script(__file__, "host.sh"), **variables)
 
 
 @dataclass(frozen=True)
@@ -97,7 +95,7 @@ def units_of(output: Output) -> list[Unit]:
     """List the units that belong to the host itself, and can work on its kind of machine."""
     units = []
     for block in output["units"].split("\n\n"):
-        properties = dict(line.partition("=")[::2] for line in block.splitlines())
+        properties = scripts.parse_properties(block)
         name = properties.get("Id", "")
         if not name or properties.get("Transient") == "yes" or _OF_A_SESSION.fullmatch(name):
             continue

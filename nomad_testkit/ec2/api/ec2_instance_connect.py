@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 import uuid
 from typing import Any
 
@@ -16,7 +15,7 @@ from moto.ec2.models import ec2_backends
 from moto.ec2instanceconnect.responses import Ec2InstanceConnectResponse
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 
 _SECONDS = 60
 _TIMEOUT = 10.0  # seconds that the host may take to store the key
@@ -34,8 +33,7 @@ def _send_ssh_public_key(response: Any) -> str:
         raise JsonRESTError("InvalidArgsException", "SSHPublicKey: expected one key of the type ssh-ed25519 or ssh-rsa")
     mark = f"instance-connect-{uuid.uuid4()}"
     values = {"user": user, "key": " ".join(key.split()[:2]), "mark": mark, "seconds": str(_SECONDS)}
-    assignments = "".join(f"{variable}={shlex.quote(value)}\n" for variable, value in values.items())
-    command = assignments + script(__file__, "ec2_instance_connect.sh")
+    command = with_variables(script(__file__, "ec2_instance_connect.sh"), **values)
     try:
         stored = ec2.hardware.machines.run(name, command, timeout=_TIMEOUT)
     except TestkitError as error:

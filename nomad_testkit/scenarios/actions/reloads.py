@@ -16,9 +16,8 @@ from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.log_lines import UPDATE_CHECK
-from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, HostError
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import parse_properties, script, with_variables
 from nomad_testkit.scenarios.actions.certificates import is_outdated, self_description
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once, every_agent
 from nomad_testkit.wait import Broken, Ok, Pending
@@ -99,9 +98,9 @@ class _Reload:
         self._host, self._agent, self._signal_seconds = host, agent, signal_seconds
         self._pid, self._unit = host.agent(agent).pid, shlex.quote(host.agent(agent).unit)
         look = with_variables(script(__file__, "before_reload.sh"), unit=host.agent(agent).unit, pid=self._pid)
-        lines = host.run(look, sudo=True).stdout.splitlines()
-        self._facts = dict(line.partition("=")[::2] for line in lines)
-        self._commands = "; ".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors", "\n".join(lines)))
+        shown = host.run(look, sudo=True).stdout
+        self._facts = parse_properties(shown)
+        self._commands = "; ".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors", shown))
         self._caught = 0
         self._sizes = {n: int(size) for n in (1, 2) if (size := self._facts.get(f"Size{n}"))}
 

@@ -11,8 +11,7 @@ from nomad_testkit.checks.probe_tasks import task_state, with_placement
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.shell_variables import with_variables
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 from nomad_testkit.jobs.allocation import Allocation
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import Probe, pinned_spec

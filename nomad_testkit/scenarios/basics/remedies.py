@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 
 from nomad_testkit.agents.time_spans import seconds
-from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host import Host, unit_properties
 
 Properties = Mapping[str, str]
 """Those of a unit; empty for an agent without one."""
@@ -22,8 +21,7 @@ def properties_of(host: Host, unit: str) -> Properties:
     """Query systemd about a unit, if there is one. Raises HostError."""
     if not unit:
         return {}
-    shown = host.run(f"systemctl show -p {','.join((*_STATE, *_POLICY, *_HOOKS))} {shlex.quote(unit)}", sudo=True)
-    return dict(line.partition("=")[::2] for line in shown.stdout.splitlines())
+    return unit_properties(host, unit, *_STATE, *_POLICY, *_HOOKS, sudo=True)
 
 
 def restart_delay(unit: Properties) -> float:

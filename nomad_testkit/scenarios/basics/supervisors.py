@@ -16,10 +16,9 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CRASHES
 from nomad_testkit.cluster.responses import nodes_of, response_of
-from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.errors import AgentApiError, Cause
 from nomad_testkit.faults import agents as faults
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 from nomad_testkit.scenarios.basics import remedies
 from nomad_testkit.scenarios.basics.attempts import Stopped, until
 from nomad_testkit.wait import Broken, Ok, Pending

@@ -23,7 +23,7 @@ def unit(active: str, sub: str, restarts: int = 0, seconds: float | None = None)
 RUNNING, JOINING = unit("active", "running", seconds=0.1), unit("activating", "start")
 PREPARING, DEAD = unit("activating", "start-pre"), unit("inactive", "dead")
 CRASHED = unit("activating", "auto-restart")
-JOB, BOOTING = {"systemctl show -p Job": "71\n"}, {"systemctl is-system-running": "starting\n"}
+JOB, BOOTING = {"systemctl show -p Job": "Job=71\n"}, {"systemctl is-system-running": "starting\n"}
 
 
 class ChangingHost(RecordingHost):

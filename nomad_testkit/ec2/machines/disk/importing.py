@@ -13,6 +13,7 @@ from typing import Any
 from nomad_testkit.ec2.machines.disk import layout
 from nomad_testkit.ec2.machines.disk.layout import BOOT, EFI, ROOT, SECTOR, Layout, Partition
 from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.files.scripts import parse_properties
 from nomad_testkit.programs import complete, find
 
 _MOST_HEAD_BYTES = 4 << 20
@@ -77,7 +78,7 @@ def is_plain_folder(root: Path, name: str) -> bool:
 def _partition(disk: Path, row: dict[str, Any]) -> Partition:
     number = int(row["node"].removeprefix(str(disk)).lstrip("p"))
     probed = complete("blkid", "--probe", f"--offset={row['start'] * SECTOR}", "--output=udev", disk).stdout
-    tags = dict(line.partition("=")[::2] for line in probed.splitlines())
+    tags = parse_properties(probed)
     return Partition(
         number,
         row["start"],

@@ -17,11 +17,10 @@ from nomad_testkit.agents.configuration import read_files
 from nomad_testkit.cluster.groups import group_in
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT, explain, is_configured
-from nomad_testkit.cluster.shell_variables import with_variables
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.errors import BrokenError, Cause, HostError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Waiting
 from nomad_testkit.provision.terraform.hosts.adoption import adopt
