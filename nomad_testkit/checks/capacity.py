@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.demands import Client, ready_clients
+from nomad_testkit.words import limited
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -102,7 +103,4 @@ def first_few(texts: Sequence[str], separator: str = ", ") -> str:
     >>> first_few("abcde")
     'a, b, c, and 2 more'
     """
-    shown = list(texts[:_NAMED])
-    if len(texts) > _NAMED:
-        shown.append(f"and {len(texts) - _NAMED} more")
-    return separator.join(shown)
+    return separator.join(limited(texts, _NAMED))

@@ -24,6 +24,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, Cause, NeedsAccess
 from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.words import limited
 
 CLIENTS = "a cluster with Nomad clients"
 _NAMED = 10
@@ -50,10 +51,6 @@ def _state(node: Mapping[str, Any]) -> str:
         return str(node["Status"])
     reasons = [node["SchedulingEligibility"]] if node["SchedulingEligibility"] != "eligible" else []
     return ", ".join([*reasons, *(["draining"] if node["Drain"] else [])])
-
-
-def _some(texts: list[str]) -> list[str]:
-    return [*texts[:_NAMED], f"and {len(texts) - _NAMED} more"] if len(texts) > _NAMED else texts
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +102,7 @@ class NodesReady(Check[NodesView]):
     def judge(self, observed: NodesView) -> Verdict:
         """Compare the nodes with the clients in every answer."""
         if servers := observed.servers_with_client:
-            said = ", ".join(_some([f"the server {host} also runs a Nomad client" for host in servers]))
+            said = ", ".join(limited([f"the server {host} also runs a Nomad client" for host in servers], _NAMED))
             causes = tuple(Cause("server-runs-client", "nomad", host.instance_id, _NO_CLIENT) for host in servers)
             return Broken(f"{said}, so jobs are placed beside Raft; {_NO_CLIENT}", causes)
         hosts = HostIndex(observed.clients)
@@ -129,10 +126,10 @@ class NodesReady(Check[NodesView]):
             return []
         known = {host for _, host in found}
         issues = [f"expected {count or 'none'}"] if self.count is None and count not in (None, len(ready)) else []
-        issues += _some([f"{host} is missing" for host in view.clients if host not in known])
+        issues += limited([f"{host} is missing" for host in view.clients if host not in known], _NAMED)
         issues += _not_ready(nodes)
-        issues += _some(sorted(f"{node} is not of this cluster" for node in strange))
-        issues += _some([f"{host} is listed twice" for host in view.clients if on_host[host] > 1])
+        issues += limited(sorted(f"{node} is not of this cluster" for node in strange), _NAMED)
+        issues += limited([f"{host} is listed twice" for host in view.clients if on_host[host] > 1], _NAMED)
         issues += [f"several versions: {', '.join(versions)}"] if len(versions) > 1 else []
         return [", ".join([_ready(len(ready)), *issues])]
 
@@ -157,7 +154,7 @@ def _runs_client(server: Host) -> bool:
 
 
 def _not_ready(nodes: list[dict[str, Any]]) -> list[str]:
-    return _some([f"{node['Name']} is {_state(node)}" for node in nodes if not _is_ready(node)])
+    return limited([f"{node['Name']} is {_state(node)}" for node in nodes if not _is_ready(node)], _NAMED)
 
 
 def _nodes(listed: list[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -8,6 +8,7 @@ from nomad_testkit.agents.clients.references import meant_attributes
 from nomad_testkit.checks.capacity import first_few, shortage
 from nomad_testkit.checks.evaluations import BY_CLASS, Evaluation, PlacementFailure
 from nomad_testkit.jobs.demands import Client, Needs, driver_fault, unavailable
+from nomad_testkit.words import counted
 
 BY_DRIVERS = "missing drivers"
 BY_NETWORK = "missing network"
@@ -104,7 +105,7 @@ def nowhere(needs: Needs, clients: Sequence[Client]) -> list[str]:
 
 
 def _nodes(count: int) -> str:
-    return f"{count} node" if count == 1 else f"{count} nodes"
+    return counted(count, "node")
 
 
 def why_not_placed(

@@ -19,6 +19,7 @@ from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.words import limited
 
 logger = logging.getLogger(__name__)
 
@@ -88,9 +89,8 @@ class ServiceReachable(Check[tuple[Call, ...]]):
             for call in observed
             if call.error
         ]
-        more = [f"and {len(failed) - _MOST_SHOWN} more"] if len(failed) > _MOST_SHOWN else []
         if failed:
-            return Pending("; ".join([*failed[:_MOST_SHOWN], *more]))
+            return Pending("; ".join(limited(failed, _MOST_SHOWN)))
         return Ok(f"{len(observed)} instances of service {self.service} accept connections from other hosts")
 
 

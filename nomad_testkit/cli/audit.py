@@ -12,6 +12,7 @@ from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, 
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.substitutions import closing_lines, collected, record
+from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
     from nomad_testkit.audit import Rule
@@ -85,7 +86,7 @@ def _summary(result: Result, rules: int) -> str:
     if not result.checked_any:
         return f"none of the {rules} rules could be checked from here"
     severities = [one.severity for one in result.findings]
-    found = [f"{(count := severities.count(word))} {word}{'' if count == 1 else 's'}" for word in ("error", "warning")]
+    found = [counted(severities.count(word), word) for word in ("error", "warning")]
     found += [f"{len(result.waived)} waived"] if result.waived else []
     return f"{', '.join(found)}; {len(result.passed)} of {rules} rules passed, {len(result.not_checked)} not checked"
 

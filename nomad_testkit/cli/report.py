@@ -11,6 +11,7 @@ import click
 from nomad_testkit.cli.group import answer, columns, json_option, main
 from nomad_testkit.cli.options import Whole, renamed_option
 from nomad_testkit.errors import UsageError
+from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
     from nomad_testkit.report.history.store import RunFigures
@@ -77,7 +78,7 @@ def _text(group: Mapping[str, Any]) -> str:
     from nomad_testkit.report.words import format_duration, format_time, sparkline
 
     runs = group["figures"][0]["runs"]
-    last, count = runs[-1], "1 run" if len(runs) == 1 else f"{len(runs)} runs"
+    last, count = runs[-1], counted(len(runs), "run")
     head = f"{group['example']} ({group['shape']}) on {group['target']}: {count}"
     rows = [["FIGURE", "LAST", "MEDIAN", "MINIMUM", "MAXIMUM", "OLDEST TO LATEST"]]
     for figure in group["figures"]:

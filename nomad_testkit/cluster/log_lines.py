@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from enum import IntEnum
 
+from nomad_testkit.words import cut_middle
+
 MOST_ERRORS = 3
 _WIDTH, _ALIKE = 400, 60
 
@@ -92,7 +94,7 @@ def parse(line: str) -> Message:
         kind = Level.INFO if _BANNER.match(text) else Level.FATAL
     else:  # indented lines are the agent's banner or its usage
         kind = Level.FATAL if text[:1].strip() and _COMPLAINT.search(text) else Level.INFO
-    return Message(" ".join(text.split()), kind, _seconds(stamp[1]) if stamp else 0.0)
+    return Message(" ".join(text.split()), kind, stamp_seconds(stamp[1]) if stamp else 0.0)
 
 
 def _as_text(line: str) -> str:
@@ -105,7 +107,8 @@ def _as_text(line: str) -> str:
         return line
 
 
-def _seconds(stamp: str) -> float:
+def stamp_seconds(stamp: str) -> float:
+    """Convert an ISO 8601 time to seconds since the epoch; 0 if it is invalid."""
     try:
         return datetime.fromisoformat(stamp).timestamp()
     except ValueError:
@@ -180,10 +183,5 @@ def errors_in(logged: Iterable[Message], width: int = _WIDTH) -> list[str]:
     distinct: dict[str, str] = {}
     for message in ranked:
         # By its end: an agent reports one error from several places, and Nomad prints a fatal one twice.
-        distinct.setdefault(VARYING.sub("#", message.text).rstrip('"')[-_ALIKE:], _cut(message.text, width))
+        distinct.setdefault(VARYING.sub("#", message.text).rstrip('"')[-_ALIKE:], cut_middle(message.text, width))
     return list(distinct.values())[:MOST_ERRORS]
-
-
-def _cut(text: str, width: int) -> str:
-    """Shorten a message in the middle: a chain of Go errors ends with its cause."""
-    return text if len(text) <= width else f"{text[: width // 2]} ... {text[-width // 2 :]}"

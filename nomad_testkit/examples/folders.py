@@ -7,6 +7,7 @@ from pathlib import Path
 from nomad_testkit.errors import ExampleError, near_miss
 from nomad_testkit.extensions import EXAMPLES, load
 from nomad_testkit.modules.bundle import examples_dir
+from nomad_testkit.words import short_list
 
 FILE = "example.toml"
 _PACKER = "*.pkr.*"
@@ -30,7 +31,7 @@ def find_folder(name_or_path: str | Path) -> Path:
         raise ExampleError(f"{folder}: found a file, expected a directory; {_instead_of_file(path)}")
     if folder.is_dir():
         files = files_in(folder)
-        seen = ", ".join(files[:8]) + (f" and {len(files) - 8} more" if len(files) > 8 else "")
+        seen = short_list(files, 8)
         expected = f"a folder with one, or a bundled example: {', '.join(bundled)}"
         if any(folder.glob(_PACKER)):
             expected += "; a Packer template goes in --template"

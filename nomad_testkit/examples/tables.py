@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from nomad_testkit.errors import ExampleError, near_miss
 from nomad_testkit.settings.durations import FORMS, has_units, parse_duration
+from nomad_testkit.words import cut_end
 
 T = TypeVar("T")
 
@@ -48,7 +49,7 @@ def toml_type(value: object) -> str:
     kinds = {bool: "the boolean", int: "the integer", float: "the float", str: "the string", dict: "the table"}
     kind = kinds.get(type(value), "the list" if isinstance(value, list | tuple) else f"the {type(value).__name__}")
     shown = str(value).lower() if isinstance(value, bool) else repr(value)
-    return f"{kind} {shown if len(shown) <= 80 else shown[:77] + '...'}"
+    return f"{kind} {cut_end(shown, 80)}"
 
 
 def read_table(file: Path, key: str, type_: type[T], table: object, *, owner: str = "") -> T:

@@ -12,6 +12,7 @@ from nomad_testkit.modules.ports import Port
 from nomad_testkit.modules.security_group_rules import count_faults, port_faults
 from nomad_testkit.modules.user_data import user_data_fault
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_ID_LENGTH, RUN_TAG
+from nomad_testkit.words import cut_end
 
 ANYWHERE = ("0.0.0.0/0",)
 NAME_LENGTH = 64 - 1 - RUN_ID_LENGTH
@@ -225,14 +226,10 @@ def _duration(text: str) -> float | None:
 def _name_faults(key: str, name: str) -> Iterator[Fault]:
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]*", name) or name.startswith("sg-"):
         expected = "letters, digits, -, _ and . only, beginning with a letter or digit and not with sg-"
-        yield key, repr(_shortened(name)), expected
+        yield key, repr(cut_end(name, 60)), expected
     if len(name) > NAME_LENGTH:
         expected = (
             f"at most {NAME_LENGTH}, {len(name) - NAME_LENGTH} fewer: with the run's id of up to {RUN_ID_LENGTH} "
             "characters it is the name of an IAM role, which AWS limits to 64"
         )
-        yield key, f"{_shortened(name)!r}, {len(name)} characters", expected
-
-
-def _shortened(text: str) -> str:
-    return text if len(text) <= 60 else f"{text[:57]}..."
+        yield key, f"{cut_end(name, 60)!r}, {len(name)} characters", expected

@@ -12,7 +12,6 @@ from pathlib import Path
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.settings import chosen_example
-from nomad_testkit.onboarding.obstacles.review import counted
 from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.onboarding.repository.reading import ReadTemplate
 from nomad_testkit.onboarding.repository.settings import RepositorySettings
@@ -22,6 +21,7 @@ from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.values import Values
+from nomad_testkit.words import counted
 
 logger = logging.getLogger(__name__)
 

@@ -15,6 +15,7 @@ from nomad_testkit.runs.tags import KEY_PAIR, RUN_TAG, tag_value
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
 from nomad_testkit.targets.base import Target, find_instances
 from nomad_testkit.wait import Deadline
+from nomad_testkit.words import short_list
 
 AUTO_JOIN = "auto-join"
 """The name in the setting `allow_outside` by which a run on AWS may join other instances."""
@@ -84,8 +85,7 @@ def bearers_of(others: Mapping[str, list[str]]) -> str:
     """Describe the result of `others_bearing`."""
     lines = []
     for run, ids in sorted(others.items()):
-        more = f" and {len(ids) - _SHOWN} more" if len(ids) > _SHOWN else ""
-        listed = f" ({', '.join(ids[:_SHOWN])}{more})" if ids else ""
+        listed = f" ({short_list(ids, _SHOWN)})" if ids else ""
         who = f"the run {run}" if run else "instances of no run of nomad-testkit"
         end = f"; `nomad-testkit down {run}` ends it, on the machine that deployed it" if run else ""
         lines.append(f"{who}{listed}{end}")

@@ -22,13 +22,14 @@ from nomad_testkit.checks.capacity import with_left
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.checks.placement import why_unplaced
 from nomad_testkit.cluster.groups import with_names
-from nomad_testkit.cluster.log_lines import Level, Message, from_file, messages
+from nomad_testkit.cluster.log_lines import Level, Message, from_file, messages, stamp_seconds
 from nomad_testkit.deployment.evidence import HOSTS_FILE, INCOMPLETE_FILE, journal_file, output_file
 from nomad_testkit.deployment.failed_units import FAILED_UNITS_FILE
 from nomad_testkit.errors import TestkitError, evidence_of, full_message, notes_of
 from nomad_testkit.jobs.demands import Client, Needs, ready_clients
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.words import evidence_line
+from nomad_testkit.words import cut_middle
 
 MOST_HOSTS = 3
 LINES_A_HOST = 12
@@ -192,7 +193,7 @@ def _warnings(folder: Path, place: EvidenceHost, window: Window) -> list[_Line]:
 def _logged(folder: Path, agent: str) -> Iterable[tuple[Message, bool]]:
     """Yield the messages in an agent's journal and log files, and whether systemd wrote each."""
     entries = list(filter(None, map(_JOURNAL.match, _text(folder / journal_file(agent)).splitlines())))
-    own = messages((_seconds(entry["at"]), entry["text"]) for entry in entries if entry["by"] != "systemd")
+    own = messages((stamp_seconds(entry["at"]), entry["text"]) for entry in entries if entry["by"] != "systemd")
     _, *files = _FILE_TITLE.split(_text(folder / output_file(agent)))
     for written, text in zip(files[::2], files[1::2], strict=True):
         # With log_file, an agent prints each line to its journal too.
@@ -201,7 +202,7 @@ def _logged(folder: Path, agent: str) -> Iterable[tuple[Message, bool]]:
     yield from ((message, False) for message in own)
     for entry in entries:
         if entry["by"] == "systemd":
-            yield Message(entry["text"], Level.INFO, _seconds(entry["at"])), True
+            yield Message(entry["text"], Level.INFO, stamp_seconds(entry["at"])), True
 
 
 def _text(path: Path) -> str:
@@ -307,14 +308,7 @@ def _block(head: str, lines: Iterable[str]) -> str:
 
 
 def _cut(text: str) -> str:
-    return text if len(text) <= _WIDTH else f"{text[: _WIDTH // 2]}…{text[-_WIDTH // 2 :]}"  # it ends with its cause
-
-
-def _seconds(stamp: str) -> float:
-    try:
-        return datetime.fromisoformat(stamp).timestamp()
-    except ValueError:
-        return 0.0
+    return cut_middle(text, _WIDTH, "…")
 
 
 def _clock(at: float) -> str:

@@ -20,7 +20,12 @@ RELEASES = sorted(path.parent.name for path in HERE.glob("*/failures.toml"))
 NO_FAILURE: dict[tuple[str, str], str] = {}
 """By family and case, why what an earlier release has reported is no failure."""
 _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
+_IN_WORDS = "a function of `words` gives the same text"
 RETIRED: dict[str, tuple[int, str]] = {
+    "and {} more": (5, _IN_WORDS),
+    " and {} more": (5, _IN_WORDS),
+    "{} node": (1, _IN_WORDS),
+    "{} nodes": (1, _IN_WORDS),
     "systemctl show -p Job {}": (1, "`unit_properties` runs the same command"),
     "systemctl show -p DynamicUser {}": (1, "`unit_properties` runs the same command"),
     "{} cannot be read: {}; delete it": (1, "`read_stored` gives the same message"),

@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from nomad_testkit.redaction import hide_known
+from nomad_testkit.words import cut_end
 
 _WIDTH = 120
 _MOST = {"packages": 8, "units": 6, "files": 12}
@@ -94,7 +95,7 @@ class AmiDiff:
                 room -= len(rows)
             line = printable(entry if isinstance(entry, str) else f"  {entry}")
             is_complete &= len(line) <= _WIDTH
-            lines += [line if len(line) <= _WIDTH else f"{line[: _WIDTH - 3]}...", *rows]
+            lines += [cut_end(line, _WIDTH), *rows]
         if not is_complete:
             lines.append(f"`nomad-testkit ami diff {self.old} {self.new} --all` shows the rest")
         return "\n".join(lines)

@@ -20,6 +20,7 @@ from nomad_testkit.baseline.views.rules import Doubt, Role, Rule
 from nomad_testkit.baseline.wording import hidden, in_words
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate, is_about, listed
 from nomad_testkit.redaction import hide_known
+from nomad_testkit.words import short_list
 
 Json = Mapping[str, Any]
 
@@ -105,8 +106,7 @@ def compare_roles(old: Facts, new: Facts) -> Iterator[Delta]:
 
 def _changed_by_aws(old: Facts, new: Facts) -> str:
     actions = [delta.key for delta in _compare(old, new)]
-    more = f" and {len(actions) - _MOST_NAMED} more" if len(actions) > _MOST_NAMED else ""
-    return f"AWS has changed {', '.join(actions[:_MOST_NAMED]) or 'its text'}{more}"
+    return f"AWS has changed {short_list(actions, _MOST_NAMED) or 'its text'}"
 
 
 def merged_policies(facts: Facts) -> Facts:

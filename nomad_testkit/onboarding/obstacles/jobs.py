@@ -15,7 +15,7 @@ from nomad_testkit.jobs.lookups import Datum, data_read_by, templates_of
 from nomad_testkit.jobs.search import files_among, job_files
 from nomad_testkit.jobs.specifications import specifications
 from nomad_testkit.jobs.templates import template_kind
-from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review, counted
+from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
 from nomad_testkit.onboarding.repository.commands import script_text, without_comments
 from nomad_testkit.onboarding.repository.host_files import files_of_configuration, files_of_templates
 from nomad_testkit.onboarding.repository.jobs import FoundJobs
@@ -23,6 +23,7 @@ from nomad_testkit.onboarding.repository.var_files import assigned_in, is_ignore
 from nomad_testkit.onboarding.values.shapes import Shape
 from nomad_testkit.redaction import is_secret_name
 from nomad_testkit.settings import Settings
+from nomad_testkit.words import counted
 
 _VAR_FILE = "nomad_job_var_file"
 _NOMADS_ACLS = re.compile(

@@ -18,6 +18,7 @@ from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.redaction import HIDDEN, hide_known, redact
 from nomad_testkit.settings.ini_files import KEYS, OWN_INI, IniFiles, read_keys
 from nomad_testkit.settings.root_lines import OF_EXAMPLES, OF_LOWER_ROOTS, line_of
+from nomad_testkit.words import counted
 
 logger = logging.getLogger(__name__)
 
@@ -182,11 +183,6 @@ class Review:
             logger.debug("%s was not checked", subject, exc_info=True)
             self.note(f"not checked: {subject} ({type(error).__name__})")
             self.is_complete = False
-
-
-def counted(number: int, noun: str) -> str:
-    """Return a number with its noun."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def safe(text: str) -> str:

@@ -6,11 +6,12 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review, counted
+from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
 from nomad_testkit.onboarding.repository.var_files import is_example, values_in
 from nomad_testkit.onboarding.values.lines import described, file_for, lines_of
 from nomad_testkit.onboarding.values.missing import Missing, Variable
 from nomad_testkit.redaction import is_secret_name
+from nomad_testkit.words import counted
 
 _GOSSIP_KEY = '"$(head -c 32 /dev/urandom | base64)"', "A" * 43 + "="
 _UUID = '"$(cat /proc/sys/kernel/random/uuid)"', "0a1b2c3d-0a1b-4c3d-8a1b-0a1b2c3d4e5f"

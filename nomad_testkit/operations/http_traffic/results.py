@@ -20,6 +20,7 @@ from nomad_testkit.operations.http_traffic.senders import (
     UNREACHABLE,
     Outcome,
 )
+from nomad_testkit.words import limited
 
 STALE_SECONDS = 2.0
 """A request that arrives later than this after its instance was last listed is late: its failure is the sender's."""
@@ -149,12 +150,12 @@ class Results:
             f"{count} {cause}{f' ({detail})' if detail else ''}{f' at {instance}' if instance else ''}{_during(step)}"
             for (cause, detail, instance, step), count in counts.items()
         ]
-        lines = _limited(lines)
+        lines = limited(lines, _SHOWN)
         by_host: dict[str, list[str]] = {}
         for one in self.undrained:
             by_host.setdefault(one.host, []).append(one.allocation)
-        lines += _limited(
-            [f"{host} was not drained: {', '.join(names)} went down with it" for host, names in by_host.items()]
+        lines += limited(
+            [f"{host} was not drained: {', '.join(names)} went down with it" for host, names in by_host.items()], _SHOWN
         )
         return lines + list(self._advice(losses, discovered=discovered))
 
@@ -210,7 +211,3 @@ def _instance(attempt: Attempt) -> str:
 
 def _during(step: str) -> str:
     return step and (f", {step}" if step.startswith("after ") else f", during {step}")
-
-
-def _limited(lines: list[str]) -> list[str]:
-    return [*lines[:_SHOWN], *([f"and {len(lines) - _SHOWN} more"] if len(lines) > _SHOWN else [])]

@@ -37,6 +37,7 @@ from nomad_testkit.provision.terraform.guards.preflight import outside
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.wait import Deadline
+from nomad_testkit.words import short_list
 
 _ATTRIBUTES_FILE = "nomad_testkit_jobs.tf"
 _MOST_NAMED = 6
@@ -93,8 +94,7 @@ def stand_in_for_jobs(workspace: Workspace, runner: Runner, deadline: Deadline) 
 
 def stand_in_line(addresses: Sequence[str]) -> str:
     """Return the substitution for the verdict."""
-    more = f" and {len(addresses) - _MOST_NAMED} more" if len(addresses) > _MOST_NAMED else ""
-    listed = ", ".join(addresses[:_MOST_NAMED]) + more
+    listed = short_list(addresses, _MOST_NAMED)
     return f"{STAND_IN} stands in for {listed}: the apply renders each jobspec, and Nomad's provider submits none"
 
 

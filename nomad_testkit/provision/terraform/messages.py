@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from nomad_testkit.redaction import HIDDEN, KnownSecrets, redact
+from nomad_testkit.words import cut_end, limited
 
 _TOLD = ("apply_start", "apply_complete", "apply_errored")
 """The types of messages to show; apply_progress repeats itself every 10 s."""
@@ -78,8 +79,7 @@ class Output:
     def own_words(self) -> str:
         """Return the program's errors, or else its last lines, unchanged."""
         if self.errors:
-            more = len(self.errors) - _MOST_ERRORS
-            return "\n".join([*self.errors[:_MOST_ERRORS], *([f"and {more} more errors"] if more > 0 else [])])
+            return "\n".join(limited(self.errors, _MOST_ERRORS, " errors"))
         lines = plain("\n".join(self.lines)).splitlines()
         # Without -json, errors come last, after actions and warnings.
         first = next((number for number, line in enumerate(lines) if line.startswith("Error: ")), None)
@@ -121,7 +121,7 @@ def diagnostic(facts: Mapping[str, Any], *, hide: Callable[[str], str] = str) ->
     if len(detail) > _MOST_LINES:
         # Keep the end of a long detail: the last output of a provisioner's command.
         detail = [*detail[:3], "...", *detail[3 - _MOST_LINES :]]
-    return "\n".join([*lines, *(f"  {_short(line)}" for line in detail if line.strip())])
+    return "\n".join([*lines, *(f"  {cut_end(line, _MOST_CHARACTERS)}" for line in detail if line.strip())])
 
 
 def plain(text: str) -> str:
@@ -133,10 +133,6 @@ def plain(text: str) -> str:
     bare = re.sub(r"\x1b\[[0-9;]*m", "", text)
     lines = [re.sub(r"^[╷│╵] ?", "", line).rstrip() for line in bare.splitlines()]
     return "\n".join(line for line in lines if line.strip())
-
-
-def _short(line: str) -> str:
-    return line if len(line) <= _MOST_CHARACTERS else line[: _MOST_CHARACTERS - 3] + "..."
 
 
 def _message(line: str) -> dict[str, Any] | None:

@@ -19,6 +19,7 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.results.result import Result
 from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.words import limited
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -92,12 +93,12 @@ class Trial:
             more = f" (and {len(failed) - 1} more)" if failed[1:] else ""
             lines = [names_alone(str(failed[0]).splitlines()[0]) + more, f"wanted: {self._wanted}"]
             causes = [cause for result in failed for cause in result.causes]
-            lines += [f"- {line}" for line in _first(failed)]
+            lines += [f"- {line}" for line in limited(failed, _MOST_SHOWN)]
             lines += dict.fromkeys(f"remedy: {cause.remedy}" for cause in causes if cause.remedy)
             error = CheckFailed("\n".join(lines)).with_causes(causes)
             raise with_results(error, [one for action in failed for one in action.failures()])
         if not warns and not any(isinstance(result.outcome, Ok) for result in results):
-            raise NothingLookedAt(names_alone("; ".join(_first(results))) or f"needs {needs}")
+            raise NothingLookedAt(names_alone("; ".join(limited(results, _MOST_SHOWN))) or f"needs {needs}")
 
     def _emit(self, results: Sequence[Action]) -> None:
         """Emit an event for each action and kind of outcome, so that the report does not grow with the cluster."""
@@ -107,13 +108,8 @@ class Trial:
             alike.setdefault((result.action, result.failed, untried), []).append(result)
         seconds = time.monotonic() - self._started
         for (action, failed, untried), some in alike.items():
-            hosts = _first([result.host.name or result.host.instance_id for result in some])
+            hosts = limited([result.host.name or result.host.instance_id for result in some], _MOST_SHOWN)
             name = f"{action} on {', '.join(hosts)}" if untried else action
-            seen = redact(seen_in(some[0].outcome)) if untried else "; ".join(_first(some))
+            seen = redact(seen_in(some[0].outcome)) if untried else "; ".join(limited(some, _MOST_SHOWN))
             facts = (self._run_id, name, self._wanted, seen, not (failed or untried), self._began, seconds)
             emit(CheckEvent(*facts, looked_at=not untried, why_not=redact(untried), subject=action))
-
-
-def _first(items: Sequence[object]) -> list[str]:
-    more = [f"and {len(items) - _MOST_SHOWN} more"] if len(items) > _MOST_SHOWN else []
-    return [*map(str, items[:_MOST_SHOWN]), *more]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit import substitutions
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.jobs.lookups import Datum, data_missed_in, data_read_by
+from nomad_testkit.words import short_list
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -110,5 +111,4 @@ class JobData:
 
 
 def _listed(lines: list[str]) -> str:
-    more = f" and {len(lines) - _MOST_SHOWN} more" if len(lines) > _MOST_SHOWN else ""
-    return " and ".join(f"`{line}`" for line in lines[:_MOST_SHOWN]) + more
+    return short_list([f"`{line}`" for line in lines], _MOST_SHOWN, " and ")

@@ -15,6 +15,7 @@ from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
+from nomad_testkit.words import cut_middle
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -74,7 +75,7 @@ class Row:
         def line(text: str) -> str:
             text = " ".join(names_alone(with_names(redact(text), cluster.names)).split())
             text = "".join(filter(str.isprintable, text))  # a task's output may have what a terminal obeys
-            return text if len(text) <= _LONGEST else f"{text[: _LONGEST // 2]} ... {text[-_LONGEST // 2 :]}"
+            return cut_middle(text, _LONGEST)
 
         own = self.submission
         first = last = self.before or Outcome(NOT_JUDGED, "its proof was interrupted")

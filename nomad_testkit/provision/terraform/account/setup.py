@@ -43,6 +43,7 @@ from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.tag_search import Scope
 from nomad_testkit.targets.base import Target, find_instances, is_real_account
 from nomad_testkit.wait import Deadline
+from nomad_testkit.words import short_list
 
 HOME = "setup"
 """In the directory of one run; it is laid out like a run's directory."""
@@ -81,9 +82,7 @@ def _with_outputs(
     with _held(context, deadline, f"This is the set-up configuration, from {settings.source('setup')}.") as home:
         state = _apply(setup, home, context, deadline, step)
     names = [resource.address for resource in state.resources]
-    listed = ", ".join(names[:_MOST_NAMED])
-    if len(names) > _MOST_NAMED:
-        listed += f" and {len(names) - _MOST_NAMED} more"
+    listed = short_list(names, _MOST_NAMED)
     line = f"the set-up configuration {settings.setup} stands in for what the AWS account has: {listed or 'nothing'}"
     substitutions.state(line, context.progress)
     declared = example.configuration.variables

@@ -30,6 +30,7 @@ from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
+from nomad_testkit.words import cut_end, short_list
 
 _MOST_PLACES = 3
 _OF_EXAMPLE = "Expected a file with their values in --nomad-var-file FILE, or --nomad-var NAME=VALUE for each"
@@ -146,8 +147,8 @@ def _missing(values: Values, remedy: str) -> str:
         return ""
     lines = []
     for variable in missing:
-        facts = ", ".join(filter(None, (_short(variable.type, 60), "sensitive" if variable.sensitive else "")))
-        purpose = f": {_short(variable.purpose, 160)}" if variable.purpose else ""
+        facts = ", ".join(filter(None, (cut_end(variable.type, 60), "sensitive" if variable.sensitive else "")))
+        purpose = f": {cut_end(variable.purpose, 160)}" if variable.purpose else ""
         option = " (or use --nomad-ami AMI)" if () in values.image_variables.get(variable.name, ()) else ""
         lines.append(f"\n  - {variable.name}{f' ({facts})' if facts else ''}{purpose}{option}")
     unknown = dict.fromkeys(one.name for one in example.configuration.tfvars if one.name not in declared)
@@ -198,12 +199,7 @@ def _without_consent(values: Values, only: str = "") -> str:
 
 
 def _listed(name: str, places: Sequence[str]) -> str:
-    more = f" and {len(places) - _MOST_PLACES} more" if len(places) > _MOST_PLACES else ""
-    return f"{name} ({', '.join(places[:_MOST_PLACES])}{more})"
-
-
-def _short(text: str, length: int) -> str:
-    return text if len(text) <= length else text[: length - 3] + "..."
+    return f"{name} ({short_list(places, _MOST_PLACES)})"
 
 
 def outside_of(values: Values) -> dict[str, list[str]]:
