@@ -5,16 +5,16 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.amis.packer.program import Declarations, Template
 from nomad_testkit.downloads.agents import Agent
 from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.events import Progress
+from nomad_testkit.hcl.nested import scalar_texts
 from nomad_testkit.hcl.var_files import in_file
 from nomad_testkit.redaction import LEAST, KnownSecrets, is_secret_name, redact, remember
 from nomad_testkit.runs.tags import RUN_TAG, expiry_tags
@@ -55,10 +55,10 @@ class TemplateInputs:
         """
         in_files = [(one.name, one.value) for file in template.var_files for one in in_file(file, declared.variables)]
         given = [*template.variables.items(), *in_files]
-        named = [text for name, value in given if is_secret_name(name) for text in _texts(value)]
+        named = [text for name, value in given if is_secret_name(name) for text in scalar_texts(value)]
         remember(*named)
         # Any value of --var may be a secret. Packer masks sensitive ones itself, but not if they have a comma or lines.
-        others = [text for _, value in in_files for text in _texts(value) if re.search(r"[,\n]", text)]
+        others = [text for _, value in in_files for text in scalar_texts(value) if re.search(r"[,\n]", text)]
         others += template.variables.values()
         secrets = KnownSecrets([*named, *(text for text in others if len(text) >= LEAST or "," in text)])
         # Without builds the template is invalid, which Packer reports better.
@@ -150,12 +150,3 @@ def _default_build(path: Path, declared: Declarations) -> str:
         return on_ec2[0]
     listed = ", ".join(repr(glob) for glob in on_ec2) or "none"
     raise UsageError(f"{path}: expected one build of an AMI, found {listed}; choose one with --only")
-
-
-def _texts(value: Any) -> Iterator[str]:
-    """Yield every string and number in a value."""
-    if isinstance(value, dict | list):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _texts(item)
-    elif value is not None and not isinstance(value, bool):
-        yield str(value)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import glob
 import re
-from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +12,7 @@ from typing import Any
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.hcl.evaluation import INVALID, UnknownError
+from nomad_testkit.hcl.nested import templates_in
 from nomad_testkit.hcl.syntax import expression_tree, is_metadata, subtrees, unquoted, word
 from nomad_testkit.onboarding.obstacles.review import Review
 from nomad_testkit.onboarding.repository.environments import Environment, environment_of
@@ -42,7 +42,7 @@ class Workspaces:
     def of(cls, example: TerraformExample) -> Workspaces:
         """Search a configuration with its local modules."""
         found, root = cls(), Module.read(example.folder, workspace=_MARK)
-        texts = (text for module in root.walk() for block in module.blocks for text in _texts(block.body))
+        texts = (text for module in root.walk() for block in module.blocks for text in templates_in(block.body))
         if not any("terraform.workspace" in text for text in texts):
             return found
         declared = example.configuration.variables
@@ -50,7 +50,7 @@ class Workspaces:
         known = {name: one for name, one in known.items() if not declared[name].sensitive}
         for scope in Scope(root, Inputs(known, {})).scopes():
             places = {"module": str(scope.module.folder.absolute()), "root": ".", "cwd": "."}
-            for text in (text for block in scope.module.blocks for text in _texts(block.body)):
+            for text in (text for block in scope.module.blocks for text in templates_in(block.body)):
                 found._search(scope.binding(path=places), text, example.folder)
         return found
 
@@ -142,12 +142,3 @@ def _names_of_files(path: str) -> list[str]:
     pattern = re.compile(re.escape(path).replace(_MARK, "([^/]+)"))
     files = sorted(glob.glob(glob.escape(path).replace(_MARK, "*")))  # noqa: PTH207 - the pattern is absolute
     return [match[1] for match in map(pattern.fullmatch, files) if match]
-
-
-def _texts(value: Any) -> Iterator[str]:
-    """Yield the expressions in a part of a block."""
-    if isinstance(value, Mapping | list):
-        for item in value.values() if isinstance(value, Mapping) else value:
-            yield from _texts(item)
-    elif isinstance(value, str) and "${" in value:
-        yield value

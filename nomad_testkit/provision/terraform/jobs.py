@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import os
 import tempfile
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.provision.terraform.environment import variable_text
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
@@ -126,12 +126,8 @@ def _rendered(address: str, values: Mapping[str, Any], workspace: Workspace, obs
         text = inline_files(JobSource(address, str(text), workspace.directory))
     except UsageError as error:
         return RenderedJob(address, "", {}, template, redact(str(error)))
-    texts = {name: _as_text(value) for name, value in variables.items() if value is not None}
+    texts = {name: variable_text(value) for name, value in variables.items() if value is not None}
     return RenderedJob(address, text, texts, template, "")
-
-
-def _as_text(value: Any) -> str:
-    return value if isinstance(value, str) else json.dumps(value)
 
 
 def _users_file(path: object, workspace: Workspace) -> Path | None:

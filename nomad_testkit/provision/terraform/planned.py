@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from nomad_testkit.hcl.nested import leaves
 from nomad_testkit.hcl.syntax import unquoted
 
 UNKNOWN = object()
@@ -74,7 +75,7 @@ class Planned:
 
     def knows(self, attribute: str) -> bool:
         """Return whether the plan has the whole value of an attribute."""
-        return not _has_mark((self.change.get("after_unknown") or {}).get(attribute))
+        return not has_mark((self.change.get("after_unknown") or {}).get(attribute))
 
     def keeps(self, attribute: str) -> bool:
         """Return whether an earlier apply of the run has already given it this attribute's value."""
@@ -121,10 +122,9 @@ def values_at(values: Mapping[str, Any], path: str) -> list[Any]:
     return list(_values(values, None, path.split(".")))
 
 
-def _has_mark(marks: Any) -> bool:
-    if isinstance(marks, dict | list):
-        return any(map(_has_mark, marks.values() if isinstance(marks, dict) else marks))
-    return marks is True
+def has_mark(marks: Any) -> bool:
+    """Return whether a plan marks any part of a value, as in its ``after_unknown``."""
+    return any(mark is True for mark in leaves(marks))
 
 
 def _values(value: Any, unknown: Any, path: list[str]) -> Iterator[Any]:
@@ -142,8 +142,4 @@ def _values(value: Any, unknown: Any, path: list[str]) -> Iterator[Any]:
 
 def strings_in(value: Any) -> Iterator[str]:
     """Yield every string in a part of a plan, without the keys of its maps."""
-    if isinstance(value, str):
-        yield value
-    elif isinstance(value, dict | list):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from strings_in(item)
+    return (leaf for leaf in leaves(value) if isinstance(leaf, str))

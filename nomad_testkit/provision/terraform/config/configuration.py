@@ -10,7 +10,7 @@ import json
 import logging
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -19,6 +19,7 @@ from typing import Any
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.examples.tables import example_error, toml_type
 from nomad_testkit.examples.variables import TYPES, Variable
+from nomad_testkit.hcl.nested import scalar_texts
 from nomad_testkit.hcl.var_files import Assignment, expression, in_file
 from nomad_testkit.hcl.variables import Declaration, declarations, names_in
 from nomad_testkit.provision.terraform.config.module_tree import LOCAL_SOURCE, Module, source_files
@@ -171,7 +172,9 @@ class Configuration:
         given = {name: value for name, value in values.items() if name in sensitive}
         texts = {name: value for name, value in given.items() if isinstance(value, str)}
         assigned = [one.value for one in (*self._in_texts(texts), *self.tfvars) if one.name in sensitive]
-        plain = list(filter(None, _texts([given, assigned, [variable.default for variable in sensitive.values()]])))
+        plain = list(
+            filter(None, scalar_texts([given, assigned, [variable.default for variable in sensitive.values()]]))
+        )
         # Terraform prints commands and values as quoted strings.
         return list(dict.fromkeys([*plain, *(json.dumps(text, ensure_ascii=False)[1:-1] for text in plain)]))
 
@@ -259,11 +262,3 @@ def _text(file: Path) -> str:
 def _declared(one: Declaration) -> Declared:
     validated = "validation" in one.body
     return Declared(one.name, one.type, one.default, one.required, one.sensitive, one.description, validated)
-
-
-def _texts(value: Any) -> Iterable[str]:
-    if isinstance(value, Mapping):
-        return [text for item in value.values() for text in _texts(item)]
-    if isinstance(value, list | tuple):
-        return [text for item in value for text in _texts(item)]
-    return [] if value is None or isinstance(value, bool) else [str(value)]

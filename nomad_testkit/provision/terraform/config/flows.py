@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Any
 
 from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.nested import templates_in
 from nomad_testkit.hcl.syntax import (
     expression_tree,
     heredoc,
@@ -144,12 +145,9 @@ def _flows(found: Iterable[Origin], sink: str, module: Module, block: Block, col
 
 
 def _trees(value: Any) -> Iterator[Any]:
-    if isinstance(value, dict | list):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _trees(item)
-    elif isinstance(value, str) and "${" in value:
+    for text in templates_in(value):
         with suppress(ValueError):
-            yield expression_tree(value[2:-1] if value.startswith("${") else value)
+            yield expression_tree(text[2:-1] if text.startswith("${") else text)
 
 
 def _marked(origin: Origin, share: Share = Share.WHOLE, name: str = "", after: str = "") -> Trace:
