@@ -20,7 +20,7 @@ from nomad_testkit.provision.terraform.config.job_resources import PREFIX, STAND
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.guards.preflight import outside
 from nomad_testkit.provision.terraform.job_stand_ins import blocks_of, module_folders, rewrite_files, stand_in_for_jobs
-from nomad_testkit.provision.terraform.planned import without_indices
+from nomad_testkit.provision.terraform.planned import has_mark, without_indices
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.provision.terraform.workspace import Workspace, partial_plan
@@ -70,7 +70,7 @@ def plan_jobs(folder: Path, tool: Tool, selected: str, scratch: Path) -> tuple[W
         if planned["type"] == STAND_IN:
             address, change = job_address(planned["address"]), planned["change"]
             unknown = [change["after_unknown"].get(name) for name in ("input", "triggers_replace")]
-            obstacle = _lacking(folder, sources.get(without_indices(address), []), unset) if _any(unknown) else ""
+            obstacle = _lacking(folder, sources.get(without_indices(address), []), unset) if has_mark(unknown) else ""
             jobs.append(PlannedJob(address, change["after"], obstacle))
     if errors:
         planned_blocks = {without_indices(job.address) for job in jobs}
@@ -194,12 +194,6 @@ def _require_isolated(workspace: Workspace) -> None:
     left = {*outside(root, {}), *(installed - {*_READERS.values()})}
     if left:
         raise ExampleError(f"{workspace.origin}: {', '.join(sorted(left))} could not be removed from the run's copy")
-
-
-def _any(marks: Any) -> bool:
-    if isinstance(marks, dict):
-        return any(map(_any, marks.values()))
-    return any(map(_any, marks)) if isinstance(marks, list) else marks is True
 
 
 def _lacking(folder: Path, sources: list[str], unset: set[str]) -> str:

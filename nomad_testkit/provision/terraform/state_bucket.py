@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import io
 import json
-import logging
 import os
 import threading
 import zipfile
@@ -27,8 +26,6 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.base import Target, is_real_account
-
-logger = logging.getLogger(__name__)
 
 INTERVAL = 0.5
 """Seconds between two looks at the state file. The sweep finds by tag what a lost machine had not uploaded yet."""

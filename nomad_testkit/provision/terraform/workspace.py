@@ -16,7 +16,7 @@ from typing import Any
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ExampleError, TeardownError, TerraformError, TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import numbered, read_facts
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.hcl.var_files import in_file, is_json, read_text
@@ -150,10 +150,9 @@ class Workspace:
         """
         folder = run_folder / FOLDER
         try:
-            note = json.loads((folder / NOTE).read_text())
+            note = read_facts(folder / NOTE)
         except FileNotFoundError:
             return None
-        require_format(folder / NOTE, note)
         directory, origin = folder / note["directory"], Path(note["origin"])
         own, variables, choices = folder / note.get("folder", ""), note.get("variables", {}), note.get("choices", {})
         return cls(own, directory, origin, Path(note["tool"]), variables, remember_secrets(run_folder), choices)
