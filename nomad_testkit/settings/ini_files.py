@@ -17,6 +17,7 @@ from nomad_testkit.settings import Setting, Settings, every_spelling, one_spelli
 logger = logging.getLogger(__name__)
 
 WAIVERS = "nomad_audit_waivers"
+REVIEW_IGNORE = "nomad_review_ignore"
 _LINE = re.compile(r"""^[ \t]*\[(?P<section>[^\n"']+)\][ \t]*(?:[#;].*)?$|^(?P<key>[\w-]+)\s*[=:]""", re.MULTILINE)
 _WAIVER_KEY = re.compile(r"(nomad|audit)[\w-]*waivers?|waivers")
 _OWN_SECTION = re.compile(r"(tool[.:])?nomad[-_]testkit")
@@ -49,6 +50,7 @@ INI_ONLY = {
         Setting(
             "audit_waivers", None, str, "TEXT", f"accepted audit findings, one per line: {_WAIVER}", repeatable=True
         ),
+        Setting("review_ignore", None, str, "GLOB", "paths that a review ignores, one per line", repeatable=True),
     )
 }
 """The keys that are no fields of `Settings` and have no environment variable; see also `template_options`."""

@@ -8,10 +8,10 @@ from typing import Any
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.settings import empty_subject, has_empty
-from nomad_testkit.settings.ini_files import INI_ONLY, WAIVERS, IniFiles
+from nomad_testkit.settings.ini_files import INI_ONLY, REVIEW_IGNORE, WAIVERS, IniFiles
 
-TEMPLATE_SETTINGS = tuple(setting for key, setting in INI_ONLY.items() if key != WAIVERS)
-"""Waivers have no option: they are reviewed with the project's code."""
+TEMPLATE_SETTINGS = tuple(setting for key, setting in INI_ONLY.items() if key not in (WAIVERS, REVIEW_IGNORE))
+"""Waivers and ignored paths have no option: they are reviewed with the project's code."""
 _TEMPLATE, _BUILDS = "nomad_template", "nomad_builds"
 
 

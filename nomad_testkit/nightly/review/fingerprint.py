@@ -7,26 +7,29 @@ import os
 import re
 import secrets
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from itertools import chain, islice
 
 from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.files.formats import this_release
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS, Reach
-from nomad_testkit.nightly.review.tree import Repository, Tree
+from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS
+from nomad_testkit.nightly.review.rule import BASELINE
+from nomad_testkit.nightly.review.tree import LITTER, Repository, Tree
 from nomad_testkit.nightly.revisions.untracked import files_in
+from nomad_testkit.report.closing import listed
 from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.values import digest
 from nomad_testkit.settings import JOBS, STARTS, every_spelling
 from nomad_testkit.settings.ini_files import KEYS
 
-__all__ = ["ACCEPTANCES", "TEMPLATE", "TESTS", "Fingerprint", "fingerprint"]
+__all__ = ["ACCEPTANCES", "BASELINE", "TEMPLATE", "TESTS", "Fingerprint", "fingerprint", "needs_build", "not_compared"]
 
 Fingerprint = Mapping[str, str]
 ACCEPTANCES = "acceptances"
 """One more part, besides those of `reach`."""
-_NO_INPUTS = ("artifacts", "report", "record", "accept_losses", *STARTS)
+_NO_INPUTS = ("artifacts", "report", "record", "accept_losses", "target", *STARTS)  # each target has its own store
 _NOT_FOR_BUILDS = (
     *("servers", "clients", "var", "var_file", "provider_version", "terraform", "more_examples"),
     *("tests", "baseline", "audit_strict", "audit_waivers", *JOBS),
@@ -34,43 +37,76 @@ _NOT_FOR_BUILDS = (
 _MOST_FILES, _MOST_BYTES = 5000, 2**30
 _THIS_PROCESS = secrets.token_hex()
 """Stands for more than that, such as all of /tmp around a template, so that nothing is reused."""
-_VALUES = re.compile(r"\.(tfvars|pkrvars|tf|tofu|pkr)\b")
-"""The ignored files that count although nothing names them. Others, such as logs, would only prevent any reuse."""
+_OF_TOOLS = {"PKR_VAR_": TEMPLATE, "ANSIBLE_": TEMPLATE, "TF_VAR_": TESTS, "NOMAD_VAR_": TESTS}
+_OF_ANY_SHELL = re.compile(r"_|HOME|PATH|(OLD)?PWD|USER|SHELL|TERM|LANG|HOSTNAME|TMPDIR|AWS_(ACCESS|SECRET|SESSION)_.*")
 
 
 def fingerprint(repository: Repository, tree: Tree, request: Request) -> Fingerprint:
-    """Return that of a version, as a request would test it on this machine. Raise TestkitError and OSError."""
-    inputs = {part: [this_release(), *_beyond_git(repository, reach)] for part, reach in repository.reaches.items()}
+    """Return the checksums of a tree's inputs and the request's options. Raise TestkitError and OSError."""
+    inputs = {part: [this_release(), *_beyond_git(repository, part)] for part in repository.rule.reaches}
+    inputs[BASELINE] = []
     for name, entry in tree.files.items():
         for part in repository.parts_with(name, entry):
             inputs[part].append(f"{name} {entry}")
 
-    of_files = [(KEYS[key].name if key in KEYS else key, repr(value)) for key, value in tree.keys.items()]
+    of_files = [(key, repr(value)) for key, value in tree.keys.items()]
     for name, value in (*of_files, *_of_the_caller(repository.project, request)):
-        for part in (TESTS,) if name in _NOT_FOR_BUILDS else (TESTS, TEMPLATE):
+        for part in (TESTS, TEMPLATE) if needs_build(name) else (TESTS,):
             inputs[part].append(f"{name}={value}")
     chosen = [*request.suites, *request.pytest_options, os.environ.get("PYTEST_ADDOPTS", "")]
     inputs[TESTS] += [*map(digest, chosen), f"own settings: {tree.has_own_settings}"]
-    inputs[ACCEPTANCES] = [repr(one) for one in tree.acceptances if not one.is_expired(utc_today())]
+    inputs[ACCEPTANCES] = [repr(replace(one, file=None)) for one in tree.acceptances if not one.is_expired(utc_today())]
     return {part: checksum("\n".join(sorted(texts)), 16) for part, texts in inputs.items()}
 
 
-def _beyond_git(repository: Repository, reach: Reach) -> Iterator[str]:
+def needs_build(setting: str) -> bool:
+    """Return whether a build may use a setting, given by its name or its key."""
+    return (KEYS[setting].name if setting in KEYS else setting) not in _NOT_FOR_BUILDS
+
+
+def not_compared(repository: Repository) -> Iterator[str]:
+    """Yield a line for each kind of input of which the base gets today's value."""
+    reaches = repository.rule.reaches
+    outside = {path for reach in reaches.values() for path in reach.outside if any(files_in(path))}
+    variables = {name for part in reaches for name in _variables(repository, part)}
+    variables |= {
+        one.variable for one in every_spelling() if os.environ.get(one.variable) and one.name not in _NO_INPUTS
+    }
+    kinds = {
+        "ignored by git": {name for name, parts in repository.ignored.items() if parts and not LITTER.search(name)},
+        "outside the repository": {os.path.relpath(path, repository.top) for path in outside},
+        "from the environment": variables,
+    }
+    for kind, names in kinds.items():
+        if names:
+            yield f"{listed(sorted(names), 200)} ({kind}); the base gets today's"
+
+
+def _variables(repository: Repository, part: str) -> list[str]:
+    """List the variables of the environment that a part may read."""
+    prefixes = tuple(prefix for prefix, reader in _OF_TOOLS.items() if reader == part)
+    mentioned = {name for name in repository.rule.reaches[part].variables if not _OF_ANY_SHELL.fullmatch(name)}
+    return [name for name in os.environ if name.startswith(prefixes) or name in mentioned]
+
+
+def _beyond_git(repository: Repository, part: str) -> Iterator[str]:
     """These may be secret, so each adds only a short digest."""
-    ignored = [name for name in repository.ignored if reach.names(name) or (reach.has(name) and _VALUES.search(name))]
-    paths = [*(repository.top / name for name in ignored), *reach.outside]
+    yield from (f"{name}={digest(os.environ[name])}" for name in _variables(repository, part))
+    ignored = [repository.top / name for name, parts in repository.ignored.items() if part in parts]
+    paths = [*ignored, *repository.rule.reaches[part].outside]
     files = list(islice(chain.from_iterable(map(files_in, paths)), _MOST_FILES))
     if len(files) == _MOST_FILES or sum(file.stat().st_size for file in files) > _MOST_BYTES:
         yield _THIS_PROCESS
         return
     for file in files:
         with file.open("rb") as content:
-            yield digest(hashlib.file_digest(content, "sha256").hexdigest())
+            short = digest(hashlib.file_digest(content, "sha256").hexdigest())
+        yield f"{os.path.relpath(file, repository.top)} {os.access(file, os.X_OK)} {short}"
 
 
 def _of_the_caller(project: Project, request: Request) -> Iterator[tuple[str, str]]:
     """Yield a digest of each setting from the command line and the environment."""
-    ignored = {*_NO_INPUTS, "target"}  # each target has its own store
+    ignored = set(_NO_INPUTS)
     if project.has_template:  # whose base is then built, whichever AMI is given
         ignored |= {"ami", "amis"}
     given = {
@@ -79,9 +115,6 @@ def _of_the_caller(project: Project, request: Request) -> Iterator[tuple[str, st
     for name, value in (*given.items(), *request.settings.items()):
         if value and name not in ignored:
             yield name, digest(str(value))
-    for name, value in os.environ.items():
-        if name.startswith(("TF_VAR_", "PKR_VAR_")):
-            yield "var" if name.startswith("TF_") else name, digest(f"{name}={value}")
     for option in request.pytest_options:
         if "nomad" in option:
             yield "option", digest(option)

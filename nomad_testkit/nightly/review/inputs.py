@@ -9,8 +9,9 @@ from pathlib import Path
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, TEMPLATE, TESTS, Fingerprint, fingerprint
-from nomad_testkit.nightly.review.reach import configuration_of, reaches
+from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, Fingerprint, fingerprint, needs_build, not_compared
+from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS, configuration_of
+from nomad_testkit.nightly.review.rule import BASELINE
 from nomad_testkit.nightly.review.tree import Repository, Tree
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.settings.ini_files import WAIVERS
@@ -20,7 +21,7 @@ __all__ = ["Change", "Repository", "repository_for", "working_fingerprint"]
 
 def repository_for(top: Path, examples: Sequence[tuple[Project, Plan]]) -> Repository:
     """Return the checkout of a project. It reads the working tree once. Raise TestkitError and OSError."""
-    return Repository(top, examples[0][0], reaches(top, examples))
+    return Repository(top, examples[0][0], examples)
 
 
 def working_fingerprint(repository: Repository, request: Request) -> Fingerprint:
@@ -57,14 +58,19 @@ class Change:
         project = repository.project
         if project.has_template and (project.settings.ami or project.settings.amis):
             parts.add(TEMPLATE)
-        files = {name: set(repository.parts_with(name, entry)) for name, entry in old.files.items() ^ new.files.items()}
+        if BASELINE in parts:
+            parts = parts - {BASELINE} | {TESTS}
+        files = [(name, repository.parts_with(name, entry)) for name, entry in old.files.items() ^ new.files.items()]
+        reasons = sorted({name for name, affected in files if TEMPLATE in affected})
+        reasons.sort(key=lambda name: TEMPLATE not in repository.rule.readers_of(name))  # the template's own first
+        keys = sorted(key for key in {*old.keys, *new.keys} if old.keys.get(key) != new.keys.get(key))
         return cls(
             of_base=before,
             of_branch=now,
             parts=parts,
-            files=sorted(name for name in files if files[name]),
-            build_reasons=sorted(name for name in files if TEMPLATE in files[name]),
-            not_compared=[],
+            files=sorted({name for name, affected in files if affected}),
+            build_reasons=[*reasons, *(f"the setting {key}" for key in keys if needs_build(key))],
+            not_compared=list(not_compared(repository)),
             added_acceptances=[one for one in new.acceptances if one not in accepted],
             added_waivers=[line for line in _waivers(new) if line not in waived],
         )

@@ -1,41 +1,27 @@
-"""Decide which files of a repository a template, a configuration or the tests may read. In doubt, a file counts."""
+"""Follow the paths that files mention. A mention makes a file count; a missing one is no reason to skip it."""
 
 from __future__ import annotations
 
 import glob
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from fnmatch import fnmatchcase
-from pathlib import Path, PurePosixPath
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from pathlib import Path
+from typing import Any
 
-from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.hcl.syntax import unquoted
-from nomad_testkit.nightly.preflight import Plan
-from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.revisions.untracked import files_in
-from nomad_testkit.provision.terraform.config.configuration import root
-from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module, source_files
-from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.settings import Settings
+from nomad_testkit.nightly.review.mentions import paths_in, variables_in
+from nomad_testkit.nightly.revisions.untracked import is_by_product
 
 TEMPLATE, TESTS = "template", "tests"
 """With `configuration_of`, the parts of a project. The jobs and all settings are among the tests."""
-_DOCUMENT = re.compile(
-    r"\.(md|markdown|rst|adoc|png|jpe?g|gif|svg|pdf)$|/\.github/"
-    r"|/(README|LICEN[CS]E|NOTICE|CHANGELOG|CODEOWNERS)(\.txt)?$|/\.(gitignore|gitlab-ci\.yml|editorconfig)$"
+DOCUMENT = re.compile(
+    r"\.(md|markdown|rst|adoc|png|jpe?g|gif|svg|pdf)$|(^|/)(README|LICEN[CS]E|NOTICE|CHANGELOG|CODEOWNERS)(\.txt)?$"
 )
-_NOT_FOR_PACKER = re.compile(
-    rf"{_DOCUMENT.pattern}|\.(tf|tofu|tfvars|nomad)(\.json|\.hcl)?$|\.tftpl$|/\.terraform\.lock\.hcl$"
-)
-_READS_ANYTHING = re.compile(r'"(shell-local|ansible|external[\w-]*)"|\bdirname\(')
-"""What runs on this machine, or computes a path that no text shows."""
-_OWN_FOLDER = re.compile(r"\$\{(?:abspath\()?path\.(root|module|cwd)\)?\}|\{\{ *(template_dir|pwd) *\}\}")
-_BARE_FOLDER = re.compile(r"\bpath\.(root|module|cwd)\b(?!\)?\})")
-_COMPUTED = re.compile(r"\$\{[^}]*\}?|\{\{.*?\}\}|%[sdv]|\*\*/")
-_SEPARATOR = re.compile(r'(replace\([^"\n]*,|split\(|join\()\s*"\."')
-_TOP = "/repository"
-"""Stands for the repository's top, whose real name may look like a glob."""
+_RUNS_HERE = re.compile(r'"(shell-local|local-exec|ansible|external[\w-]*)"')
+_LEADS_OUT = re.compile(r"\.\./|file\(|\.(md|tf|nomad)")
+_HAS_A_NAME = re.compile(r"\w").search
+_LARGEST = 2**20
 
 
 def configuration_of(example: str) -> str:
@@ -43,145 +29,118 @@ def configuration_of(example: str) -> str:
     return f"configuration {example}".strip()
 
 
-class Reach:
-    """The files that one part of a project may read, whether or not they exist."""
+def reaches(top: Path, examples: Any) -> Any:
+    """Return the third argument of `Repository`, for callers that do not use `repository_for`."""
+    return examples
 
-    def __init__(self, top: Path, only_if_named: re.Pattern[str] = _DOCUMENT) -> None:
-        self._top, self._only_if_named = top, only_if_named
-        self._folders: set[str] = set()
-        self._named: set[str] = set()
-        self._globs: set[str] = set()
+
+class Reach:
+    """The files that one part of a project names, whether or not they exist. Fill it before the first query."""
+
+    def __init__(self, top: Path, *, runs_here: bool = False) -> None:
+        self.top = top
+        self.runs_here = runs_here
+        """Whether its scripts may run in the repository, and not only on hosts."""
         self.outside: set[Path] = set()
         """Its files beyond the repository."""
+        self.variables: set[str] = set()
+        self._paths: set[str] = set()
+        self._basenames: set[str] = set()
+        """The files whose directory is computed."""
+        self._read: set[tuple[Path, Path, bool]] = set()
 
-    def has(self, name: str) -> bool:
-        """Return whether it has a file, given by its path in the repository."""
-        path = f"{_TOP}/{name}"
-        is_in_a_folder = not self._folders.isdisjoint(_with_parents(path))
-        return (is_in_a_folder and not self._only_if_named.search(path)) or self.names(name)
-
-    def names(self, name: str) -> bool:
-        """Return whether a setting or a text names a file, or a directory above it."""
-        paths = _with_parents(f"{_TOP}/{name}")
-        if not self._named.isdisjoint(paths):
+    def names(self, name: str, *, or_above: bool = True) -> bool:
+        """Return whether it names a path of the repository, or a directory above it."""
+        paths = [f"{self.top}/{name}"]
+        if or_above:  # a mention also ends at a space
+            paths += [
+                f"{self.top}/{name}"[: len(str(self.top)) + end.start()] for end in re.finditer("[/ ]", f"/{name}")
+            ]
+        if name.rpartition("/")[2] in self._basenames or not self._paths.isdisjoint(paths):
             return True
-        return any(fnmatchcase(path, glob) for glob in self._globs for path in paths)
+        return any(map(self._globs.fullmatch, paths))
 
     def enters(self, name: str) -> bool:
-        """Return whether it may have anything of a directory."""
-        places = (*self._folders, *self._named, *self._globs)
-        return self.has(name) or any(place.startswith(f"{_TOP}/{name}/") for place in places)
+        """Return whether it names anything of a directory."""
+        return f"{self.top}/{name}" in self._parents or self.names(name)
 
-    def add(self, *paths: Path | None) -> None:
-        """Add files, globs and directories."""
-        for path in filter(None, paths):
-            if not path.resolve().is_relative_to(self._top):
-                self.outside.add(path.resolve())
-            for place in (self._place(path), self._place(path.resolve())):
-                if path.is_dir():
-                    self._folders.add(place)
-                else:
-                    self._name(place.replace("**/", "*"))
+    def add(self, paths: Iterable[Path | None], root: Path, cwd: Path, values: Iterable[str] = ()) -> None:
+        """Add files, directories, globs and the values of variables, with all that they mention in turn."""
+        given = [os.path.abspath(path) for path in paths if path]  # noqa: PTH100 - it also removes ".."
+        self.outside.update(Path(path) for path in given if not Path(path).is_relative_to(self.top))
+        todo = [*given, *self._places(paths_in("\n".join(values)), root, root, cwd)]
+        seen = set(todo)
+        for path in todo:  # which grows
+            for file, is_named in self._files(path):
+                if (file, root, is_named) not in self._read:
+                    self._read.add((file, root, is_named))
+                    found = {os.path.realpath(file), *self._places(self._words(file, is_named), file.parent, root, cwd)}
+                    todo += sorted(found - seen - {str(file)})
+                    seen |= found - {str(file)}
 
-    def add_named_in(self, text: str, folders: Mapping[str, Path]) -> None:
-        """Add each string that may be a path; `folders` has ``root``, ``cwd`` and perhaps ``module``."""
-        places = {kind: self._place(folder.resolve()) for kind, folder in folders.items()}
-        places |= {"template_dir": places["root"], "pwd": places["cwd"]}
-        text = _BARE_FOLDER.sub(r'"${\g<0>}"', _SEPARATOR.sub("", text)).replace(f'"{self._top}/', f'"{_TOP}/')
-        text = _OWN_FOLDER.sub(lambda found: places.get(found[1] or found[2], "."), text)
-        for string in set(re.findall(r'"([^"\n]+)(?=")', text)):
-            pattern = _COMPUTED.sub("*", string)
-            if _may_be_a_path(pattern):
-                for place in set(places.values()):
-                    self._name(os.path.normpath(PurePosixPath(place, pattern)))
+    def add_mentions(self, file: Path, cwd: Path) -> None:
+        """Add only what one file mentions, except for the directories that hold the whole project."""
+        text = re.sub(r"(?m)^ *(paths|paths-ignore|changes):.*(\n *- \S+$)*", "", _text_of(file))  # CI's triggers
+        places = self._places(filter(_HAS_A_NAME, paths_in(text)), file.parent, self.top, cwd)
+        self._paths.update(place for place in places if not f"{cwd}/".startswith(place.rstrip("*/") + "/"))
 
-    def _name(self, path: str) -> None:
-        self._named.add(path)
-        if glob.has_magic(path):
-            self._globs.add(path)
+    def _files(self, path: str) -> Iterator[tuple[Path, bool]]:
+        """Note a path, and yield its files and links, each with whether the path names it by itself."""
+        self._paths.update((path, os.path.realpath(path)))
+        for match in sorted(glob.glob(glob.escape(path).replace("[*]", "*"), include_hidden=True)):  # noqa: PTH207
+            self._paths.add(match)
+            yield Path(match), True
+            if not match.startswith(f"{self.top}/"):  # the top has every file already
+                continue
+            for folder, below, files in os.walk(match):
+                below[:] = [name for name in below if name != ".git" and not is_by_product(Path(folder), name)]
+                yield from ((Path(folder, name), False) for name in sorted([*files, *below]))
 
-    def _place(self, path: Path) -> str:
-        return os.path.normpath(f"{_TOP}/{os.path.relpath(path, self._top)}")
+    def _words(self, file: Path, is_named: bool) -> set[str]:
+        text = _text_of(file)
+        self.runs_here |= bool(_RUNS_HERE.search(text))
+        if re.search(r'(?m)^job\s+"', text) and not re.search(r"\bfile\w*\(", text):  # its paths are on the hosts
+            return set()
+        if not (is_named or self.runs_here or _LEADS_OUT.search(text)):  # it is only uploaded
+            return set()
+        if not self.runs_here and (not is_named or text.startswith("#!") or file.suffix == ".sh"):
+            return set(filter(_HAS_A_NAME, paths_in(text)))  # a host's "." is not the repository
+        self.variables |= variables_in(text)
+        return paths_in(text)
 
+    def _places(self, words: Iterable[str], folder: Path, root: Path, cwd: Path) -> Iterator[str]:
+        """Yield each word as seen from each directory that it may be relative to."""
+        folders = {"@module": str(folder), "@root": str(root), "@cwd": str(cwd)}
+        for word in words:
+            first, slash, rest = word.partition("/")
+            starts, path = set(folders.values()), word
+            if first in folders:
+                starts, path = {folders[first]}, rest
+            elif first == "*" and slash:
+                starts, path = {*starts, str(self.top)}, rest
+            if first not in folders and not re.search(r"\w|^\.\.?(/|$)", path):  # such as the "*/*" of two variables
+                continue
+            if found := re.search(r"\*.*/([\w-]+\.[\w.-]+)$", word):
+                self._basenames.add(found[1])
+            for start in starts:
+                place = os.path.normpath(os.path.join(start, re.sub(r"(^|/)\*\*.*", "", path)))  # noqa: PTH118
+                if f"{place}/".startswith(f"{self.top}/"):
+                    yield place
+                elif path.startswith("../") and os.path.isfile(place):  # noqa: PTH113 - never raises
+                    self.outside.add(Path(place))
 
-def _with_parents(path: str) -> list[str]:
-    return [path, *map(str, PurePosixPath(path).parents)]
+    @cached_property
+    def _globs(self) -> re.Pattern[str]:
+        return re.compile("|".join(re.sub(r"(\\\*)+", "[^/]*", re.escape(path)) for path in self._paths if "*" in path))
 
-
-def _may_be_a_path(pattern: str) -> bool:
-    if pattern.startswith("/"):  # others are on the hosts
-        return pattern.startswith(_TOP)
-    if "*" in pattern:  # unlike the name "nomad-*", or the "*/*" of two variables
-        return bool(re.search(r"[./]", pattern) and re.search(r"\w|^\.", pattern))
-    return True
-
-
-def reaches(top: Path, examples: Sequence[tuple[Project, Plan]]) -> dict[str, Reach]:
-    """Return the reach of each part of a project. Raise OSError and UsageError."""
-    found = {TEMPLATE: Reach(top, _NOT_FOR_PACKER), TESTS: Reach(top)}
-    for recipe in examples[0][0].recipes.values():
-        _add_template(found[TEMPLATE], recipe, top)
-    for project, plan in examples:
-        _add_tests(found[TESTS], project, plan, top)
-        found[configuration_of(project.row)] = reach = Reach(top)
-        if isinstance(plan.example, TerraformExample):
-            _add_root(reach, plan.example.folder, project.settings.var_file, project.settings)
-            # The published modules, which the root need not call.
-            reach.add(*source_files(top), *(top / f"modules/*{suffix}" for suffix in SUFFIXES))
-    return found
-
-
-def _add_template(reach: Reach, recipe: Recipe, top: Path) -> None:
-    reach.add(*recipe.var_files)
-    if recipe.template is None:
-        return
-    folder = recipe.template if recipe.template.is_dir() else recipe.template.parent
-    text = _text_of([recipe.template, *folder.glob("*.pkr*"), *recipe.var_files])
-    text += _quoted(value for name, value in os.environ.items() if name.startswith("PKR_VAR_"))
-    reach.add(recipe.template, top if _READS_ANYTHING.search(text) else folder)
-    reach.add_named_in(text, {"root": folder, "cwd": recipe.cwd or Path.cwd()})
-
-
-def _add_root(reach: Reach, folder: Path, var_files: Sequence[Path], settings: Settings) -> None:
-    """A run copies only `root`, so nothing else is in reach."""
-    reach.add(folder, root(folder), *var_files)
-    values = _text_of([*var_files, *folder.glob("*.tfvars*")]) + _quoted(settings.var.values())
-    reach.add_named_in(values, {"root": folder, "cwd": folder})
-    for module in Module.read(folder).walk():
-        text = _text_of(source_files(module.folder))
-        for child in module.children.values():  # a module's source does not name its README
-            text = text.replace(f'"{unquoted(str(child.call.get("source")))}"', "")
-        reach.add_named_in(text, {"root": folder, "cwd": folder, "module": module.folder})
+    @cached_property
+    def _parents(self) -> set[str]:
+        return {path[: end.start()] for path in self._paths for end in re.finditer("/", path)}
 
 
-def _add_tests(reach: Reach, project: Project, plan: Plan, top: Path) -> None:
-    """Add all that no plan and no record shows, so that a change of it calls for every suite."""
-    settings, here = project.settings, Path.cwd()
-    code = [*project.conftests, *settings.tests]
-    scripts = [*filter(None, [settings.job_pre_script]), *settings.job_check.values()]
-    jobs = [Path(name) for path in settings.jobs for name in glob.glob(str(path), recursive=True)]  # noqa: PTH207
-    reach.add(*code, *scripts, *settings.jobs, *settings.job_var_file, settings.baseline, here / "requirements*.txt")
-    reach.add(settings.consul_binary, settings.nomad_binary, *(script.parent for script in scripts))
-    reach.add(top / ("*.py" if code else "*conftest.py"))
-    readers = [file for path in (*code, *settings.jobs, *jobs, *settings.job_var_file) for file in files_in(path)]
-    if project.overrides_example:
-        reach.add(top)
-    elif isinstance(plan.example, TerraformExample):
-        reach.add(plan.example.folder / "*.nomad*")
-    elif plan.example:
-        reach.add(plan.example.folder)
-        readers.append(plan.example.file)
-    for file in readers:
-        reach.add_named_in(_text_of([file]).replace("'", '"'), {"root": file.parent, "cwd": here})
-    if settings.setup:
-        _add_root(reach, settings.setup, (), settings)
-    for line in settings.remote_states:
-        _add_root(reach, line.directory, line.var_files, settings)
-
-
-def _text_of(files: Iterable[Path]) -> str:
-    return "\n".join(file.read_text(errors="replace") for file in files if file.is_file())
-
-
-def _quoted(values: Iterable[str]) -> str:
-    return "".join(f'\n"{value}"' for value in values)
+def _text_of(file: Path) -> str:
+    """Return the text of a file that may read others; empty for any other."""
+    if DOCUMENT.search(file.name) or not os.access(file, os.R_OK) or not file.is_file():
+        return ""
+    text = file.read_text(errors="replace") if file.stat().st_size <= _LARGEST else ""
+    return "" if "\0" in text else text

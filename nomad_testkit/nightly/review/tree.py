@@ -15,17 +15,26 @@ from pathlib import Path
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.git import check_out, git
+from nomad_testkit.files.git.command import SUBMODULE, answer
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
+from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.review.reach import Reach
-from nomad_testkit.nightly.revisions.untracked import files_in, is_by_product
+from nomad_testkit.nightly.review.reach import TEMPLATE
+from nomad_testkit.nightly.review.rule import Rule
+from nomad_testkit.nightly.revisions.untracked import is_by_product
+from nomad_testkit.provision.terraform.workspace import _left_out
 from nomad_testkit.results.acceptances import Accepted
-from nomad_testkit.results.accepted_file import accepted_file, read_accepted
+from nomad_testkit.results.accepted_file import FOLDER, MOST_BYTES, accepted_file, parse_accepted, read_accepted
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.settings.ini_files import KEYS, OWN_INI, read_keys
+from nomad_testkit.settings.ini_files import KEYS, OWN_INI, REVIEW_IGNORE, read_keys
 
-_LINK, _SUBMODULE = "120000", "160000"
+LITTER = re.compile(
+    r"(^|/)(node_modules|nomad-artifacts|[^/]*[._-]cache|\.(tox|nox|idea|vscode)|[^/]*\.egg-info)(/|$)"
+    r"|(^|[/.])(log|DS_Store|coverage|nohup\.out|pyc|sw[op]|retry|tfplan|tfstate(\.backup)?)$|~$"
+)
+"""The untracked caches, logs and files of editors, which count only if the project names them."""
+_SHARED_INI = ("pyproject.toml", "tox.ini", "setup.cfg")
 
 
 @dataclass(frozen=True)
@@ -47,21 +56,32 @@ class Repository:
 
     top: Path
     project: Project
-    reaches: Mapping[str, Reach]
+    examples: Sequence[tuple[Project, Plan]]
     unavailable: dict[str, str] = field(default_factory=dict)
     """The files and submodules in reach that `check_out` could not write as the working tree has them, and why."""
 
+    @cached_property
+    def rule(self) -> Rule:
+        """What each file calls for."""
+        return Rule(self.top, self.examples, self._index)
+
     def working_tree(self) -> Tree:
-        """Return what a commit of all changes and untracked files would have, as far as it is in reach."""
-        names = [name for name, mode in self._present.items() if any(self.parts_with(name, mode))]
+        """Return what a commit of all changed and untracked inputs would have."""
+        files, names = dict(self._index), []
+        for name in filter(self.parts_with, self._may_differ()):
+            path = self.top / name
+            if path.is_symlink() or path.is_file():
+                names.append(name)
+            elif (path / ".git").exists():
+                edits = secrets.token_hex() if git(path, "status", "--porcelain") else ""  # it equals no other version
+                files[name] = f"{SUBMODULE} {answer(path, 'rev-parse', 'HEAD')}{edits}"
+            elif not (path.is_dir() and files.get(name, "").startswith(SUBMODULE)):
+                files.pop(name, None)
         with scratch_folder() as scratch:
             # It computes the ids as `git add` would, but stores no object.
             options = ["-c", "core.splitIndex=false", "update-index", "--add", "--remove", "--info-only", "-z"]
             git(self.top, *options, "--stdin", stdin="".join(f"{name}\0" for name in names), index=scratch / "index")
-            files = _entries(git(self.top, "ls-files", "--stage", "-z", index=scratch / "index"))
-        for name in (name for name in files if files[name].startswith(_SUBMODULE)):
-            if git(self.top / name, "status", "--porcelain"):
-                files[name] += secrets.token_hex()  # it equals no other version
+            files |= _entries(git(self.top, "ls-files", "--stage", "-z", index=scratch / "index"))
         return Tree(files, _keys_of(self.project.ini_files), read_accepted(accepted_file(Path.cwd())))
 
     def at(self, commit: str) -> Tree:
@@ -77,36 +97,40 @@ class Repository:
                     (scratch / file.name).write_text(git(self.top, "cat-file", "blob", f"{commit}:{name}"))
                 return scratch / file.name
 
-            # The branch may repair what cannot be read.
             keys: dict[str, object] = {}
-            acceptances: list[Accepted] = []
-            with suppress(UsageError):
+            with suppress(UsageError):  # the branch may repair what cannot be read
                 keys = _keys_of(map(earlier, self._ini_files))
-            with suppress(UsageError):
-                acceptances = read_accepted(earlier(accepted_file(Path.cwd())))
+        acceptances = list(self._acceptances_among(files))
         today = _keys_of(self.project.ini_files)
         if KEYS.keys().isdisjoint(keys) and not KEYS.keys().isdisjoint(today):
+            today.pop(REVIEW_IGNORE, None)  # a branch cannot exempt its own files
             return Tree(files, today, acceptances, has_own_settings=False)
         return Tree(files, keys, acceptances)
 
-    def parts_with(self, name: str, entry: str = "") -> Iterator[str]:
-        """Yield the parts of the project that may read a file; `entry` begins with its mode."""
-        if name in self._read_apart:
-            return
-        path = self.top / name
-        # A link gives its target a second name.
-        aliases = [str(link / path.relative_to(to)) for link, to in self._links.items() if path.is_relative_to(to)]
-        for part, reach in self.reaches.items():
-            if any(map(reach.enters if entry.startswith((_LINK, _SUBMODULE)) else reach.has, (name, *aliases))):
-                yield part
+    def parts_with(self, name: str, entry: str = "") -> set[str]:
+        """Return the parts of the project that a file may affect; `entry` begins with its mode."""
+        if name in self._only_settings or self._accepted.fullmatch(name):  # their meaning is compared instead
+            return self.rule.readers_of(name)
+        return self.rule.parts_with(name, entry)
 
     @cached_property
-    def ignored(self) -> list[str]:
-        """The files in reach that git ignores, such as secret var files. Both sides of a review get today's."""
-        names = self._others("--ignored", "--directory")  # which may be as large as node_modules
-        entered = [name for name in names if any(reach.enters(name) for reach in self.reaches.values())]
-        files = sorted({file for name in entered for file in files_in(self.top / name)})
-        return [name for file in files if any(self.parts_with(name := str(file.relative_to(self.top))))]
+    def ignored(self) -> dict[str, set[str]]:
+        """The project's files that git ignores, each with the parts that it affects. Both sides get today's."""
+        rule, found = self.rule, {}
+        todo = list(self._others("--ignored", "--directory"))
+        for name in todo:  # which grows by the directories that matter; others may be as large as node_modules
+            path, parts = self.top / name, rule.readers_of(name)
+            is_litter = LITTER.search(name) or rule.ignores(name)
+            if not (is_litter or rule.build_folders.isdisjoint(path.parents)) and self.parts_with(name) >= {TEMPLATE}:
+                parts.add(TEMPLATE)
+            if not parts and (is_litter or rule.run_folders.isdisjoint(path.parents)):
+                continue
+            if path.is_file():
+                found[name] = parts
+            elif path.is_dir() and path.resolve() not in self._own:
+                names = [one.name for one in path.iterdir()]
+                todo += [f"{name}/{one}" for one in set(names) - _left_out(str(path), names)]
+        return found
 
     def check_out(self, commit: str, folder: Path) -> Path:
         """Write a commit with all that git does not have for it into a directory, and return its top."""
@@ -115,7 +139,7 @@ class Repository:
         list_decrypted(top, written.decrypted)  # it also marks the top, with a directory .git
         for path, why in written.unavailable.items():
             name = str(path.relative_to(top))
-            if any(self.parts_with(name, _SUBMODULE if path.is_dir() else "")):
+            if self.parts_with(name):
                 self.unavailable[name] = why
         borrowed = [self.top / name for name in self.ignored if not os.path.lexists(top / name)]
         if not self.at(commit).has_own_settings:
@@ -136,36 +160,56 @@ class Repository:
         return [*self.project.ini_files, Path.cwd() / OWN_INI]
 
     @cached_property
-    def _read_apart(self) -> set[str]:
-        """The files whose meaning is compared instead of their text."""
-        return {os.path.relpath(file, self.top) for file in (*self._ini_files, accepted_file(Path.cwd()))}
+    def _only_settings(self) -> set[str]:
+        return {os.path.relpath(file, self.top) for file in self._ini_files if file.name not in _SHARED_INI}
 
     @cached_property
-    def _present(self) -> dict[str, str]:
-        tracked = _entries(git(self.top, "ls-files", "--stage", "-z"))
-        untracked = {name: _LINK if (self.top / name).is_symlink() else "" for name in self._others()}
-        return {name: entry for name, entry in (tracked | untracked).items() if _is_entry(self.top / name)}
+    def _accepted(self) -> re.Pattern[str]:
+        paths = (file := accepted_file(Path.cwd()), file.with_name(FOLDER))
+        name, folder = (re.escape(os.path.relpath(path.resolve(), self.top)) for path in paths)
+        return re.compile(rf"{name}|{folder}/[^./][^/]*\.toml")
+
+    def _acceptances_among(self, files: Mapping[str, str]) -> Iterator[Accepted]:
+        """Read a commit's acceptances with two calls of git, however many files they have."""
+        file, separator = accepted_file(Path.cwd()), secrets.token_hex()
+        if not file.is_relative_to(self.top):
+            yield from read_accepted(file)
+        ids = [f"{entry.split()[1]}\n" for name, entry in files.items() if self._accepted.fullmatch(name)]
+        sizes = git(self.top, "cat-file", "--batch-check=%(objectsize)", stdin="".join(ids)).splitlines()
+        small = [id for id, size in zip(ids, sizes, strict=True) if size.isdigit() and int(size) <= MOST_BYTES]
+        for text in git(self.top, "cat-file", f"--batch={separator}", stdin="".join(small)).split(f"{separator}\n"):
+            with suppress(UsageError):  # the branch may repair it
+                yield from parse_accepted(text.removesuffix("\n").encode(), file)
 
     @cached_property
-    def _links(self) -> dict[Path, Path]:
-        links = [name for name in self._present if (self.top / name).is_symlink()]
-        return {Path(name): Path(os.path.realpath(self.top / name)) for name in links}  # `resolve` raises for a loop
+    def _index(self) -> dict[str, str]:
+        return _entries(git(self.top, "ls-files", "--stage", "-z"))
+
+    def _may_differ(self) -> set[str]:
+        """Return the files for which git's index cannot vouch."""
+        names = set(git(self.top, "diff-files", "--name-only", "--ignore-submodules=none", "-z").split("\0")[:-1])
+        for line in git(self.top, "ls-files", "-v", "-z").split("\0"):
+            # Git was told to assume that it is unchanged, or to skip it.
+            if line.startswith("h") or (line.startswith(("S", "s")) and os.path.lexists(self.top / line[2:])):
+                names.add(line[2:])
+        return names | {name for name in self._others() if not LITTER.search(name) or self.rule.readers_of(name)}
+
+    @cached_property
+    def _own(self) -> list[Path]:
+        """What this run writes, also through a redirection of its output."""
+        places, outputs = self.project.places, (Path("/dev/stdout"), Path("/dev/stderr"))
+        paths = (self.project.settings.artifacts, places.artifacts, places.report, places.junit, *outputs)
+        return [path.resolve() for path in (*paths, self.project.settings.record, state_path(), Cache().root) if path]
 
     def _others(self, *options: str) -> Iterator[str]:
         """Yield the untracked files, without what tools and nights leave."""
-        places = self.project.places
-        own = [path.resolve() for path in (places.artifacts, places.report, places.junit, state_path(), Cache().root)]
+        own = tuple(f"{path}/" for path in self._own if not Path.cwd().is_relative_to(path))
         is_left_over = cache(lambda folder: is_by_product(self.top, folder))
         for name in git(self.top, "ls-files", "--others", "--exclude-standard", "-z", *options).split("\0")[:-1]:
-            path = self.top / name
-            if is_left_over(str(Path(name).parent)) or any(map(path.is_relative_to, own)):
+            if is_left_over(name.rpartition("/")[0] or name) or f"{self.top}/{name}/".startswith(own):
                 continue
-            if not is_by_product(self.top, name):
+            if self._accepted.fullmatch(name) or not is_by_product(self.top, name):
                 yield name.removesuffix("/")
-
-
-def _is_entry(path: Path) -> bool:
-    return path.is_symlink() or path.is_file() or (path / ".git").exists()
 
 
 def _entries(listing: str) -> dict[str, str]:

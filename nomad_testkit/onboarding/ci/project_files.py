@@ -28,12 +28,16 @@ class ProjectFiles:
 
     def may_enter(self, name: str) -> bool:
         """Return whether it may read anything of a directory, given by its path in the repository."""
-        return (self._top / name).is_relative_to(self._folder) or self._reach.enters(name)
+        return (self._top / name).is_relative_to(self._folder) or self.mentions(name)
+
+    def mentions(self, name: str) -> bool:
+        """Return whether a directory has one of its descriptions, or anything that they refer to."""
+        return self._reach.enters(name)
 
     def may_read(self, name: str) -> bool:
         """Return whether it may read a file, given by its path in the repository."""
         file = self._top / name
-        if self._reach.has(name):
+        if self._reach.names(name):
             return True
         if not file.is_relative_to(self._folder):
             return False
@@ -46,13 +50,10 @@ class ProjectFiles:
 
         reach = Reach(self._top)
         for file, text in self._texts.items():
-            places = {"root": file.parent, "module": file.parent, "cwd": self._folder}
             if _DESCRIPTION.search(file.name) or '"builders"' in text:
-                reach.add_named_in(text, places)
-                if file.parent != self._folder:
-                    reach.add(file.parent)
+                reach.add([file, None if file.parent == self._folder else file.parent], file.parent, self._folder)
             else:
-                reach.add_named_in("\n".join(f'"{path}"' for path in _RELATIVE.findall(text)), places)
+                reach.add([], file.parent, self._folder, _RELATIVE.findall(text))
         return reach
 
     @cached_property

@@ -12,11 +12,13 @@ from pathlib import Path
 import iniconfig
 
 from nomad_testkit.amis.recipe import BUILDS
+from nomad_testkit.files.git import repository_of
 from nomad_testkit.jobs.templates import TERRAFORM
+from nomad_testkit.onboarding.ci.project_files import ProjectFiles
 from nomad_testkit.onboarding.repository import var_files
 from nomad_testkit.onboarding.repository.clusters import environment_of_cluster, find_clusters
 from nomad_testkit.onboarding.repository.environments import Environment
-from nomad_testkit.onboarding.repository.files import ini_path
+from nomad_testkit.onboarding.repository.files import folders, ini_path
 from nomad_testkit.onboarding.repository.jobs import FoundJobs
 from nomad_testkit.onboarding.repository.roles import RoleBuild, find_roles
 from nomad_testkit.onboarding.repository.roots import FoundRoot, more_examples
@@ -25,10 +27,11 @@ from nomad_testkit.onboarding.repository.templates import FoundTemplate, find_te
 from nomad_testkit.provision.terraform.ami_sets.words import named_in
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 from nomad_testkit.settings import Settings
-from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, read_keys
+from nomad_testkit.settings.ini_files import OWN_INI, REVIEW_IGNORE, IniFiles, read_keys
 
 _OTHERS = 5
 """The most alternatives that are listed."""
+_MANIFESTS = ("package.json", "go.mod", "Cargo.toml", "pyproject.toml", "pom.xml", "*.gradle*", "Gemfile", "Dockerfile")
 
 
 @dataclass
@@ -66,6 +69,7 @@ class RepositorySettings:
         else:
             found._add_template(templates)
         found.add_jobs()
+        found._suggest_ignored()
         found.lines += [
             "# Hosts may download packages while they are built and while they boot.",
             "nomad_egress = true",
@@ -204,6 +208,21 @@ class RepositorySettings:
             note = f"{self._path(file)} is an example, and not used; copy the values that a night needs into a var file"
             if var_files.values_in(file, declared) and note not in self.notes:
                 self.notes.append(note)
+
+    def _suggest_ignored(self) -> None:
+        """Propose the other projects of a monorepo. Only the user knows whether CI builds them into the AMI."""
+        top = repository_of(self.root) or self.root
+        projects = {
+            file.parent for name in _MANIFESTS for depth in ("*", "*/*") for file in top.glob(f"{depth}/{name}")
+        }
+        own = ProjectFiles(top, self.root)
+        others = [
+            one for one in folders(top) if one in projects and one.parent not in projects and str(one).isprintable()
+        ]
+        if paths := [self._path(one) for one in others if not own.mentions(str(one.relative_to(top)))]:
+            self.lines += ["# Paths that cannot affect a night, so that a review skips them.", f"# {REVIEW_IGNORE} ="]
+            self.lines += [f"#     {path}" for path in paths]
+            self.notes.append(f"a change in {_some(paths)} costs a whole review; {REVIEW_IGNORE} is left as a comment")
 
     def _suggest(self, key: str, paths: Sequence[Path]) -> None:
         """Add alternatives as comments."""

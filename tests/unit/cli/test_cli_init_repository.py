@@ -206,3 +206,10 @@ def test_gitlabs_include_is_asked_for_until_it_is_there(tmp_path: Path) -> None:
     write(tmp_path, {".gitlab-ci.yml": NIGHTS + include})
     assert [include in text for text in (first, second, call("init", str(tmp_path)).stdout)] == [True, True, False]
     assert "Pipelines must succeed" in first
+
+
+def test_the_other_projects_of_a_monorepo_are_proposed_for_reviews_to_ignore(tmp_path: Path) -> None:
+    write(tmp_path, {"infra/main.tf": HOSTS, "ami/a.pkr.hcl": PACKER.replace("install.sh", "../apps/agent/a.sh")})
+    write(tmp_path, dict.fromkeys(["infra/go.mod", "apps/agent/go.mod", "apps/api/go.mod", "web/package.json"], ""))
+    call("init", str(tmp_path))
+    assert "# nomad_review_ignore =\n#     ./apps/api\n#     ./web\n" in (tmp_path / "pytest.ini").read_text()

@@ -1,24 +1,26 @@
 # mypy: allow-untyped-defs, allow-untyped-calls
 """Which parts of a project a changed file belongs to."""
 
+import os
 from pathlib import Path
 
 import pytest
 from commits import commit_all, save
 
+from nomad_testkit.errors import SettingsError
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.review.change import Review
-from nomad_testkit.nightly.review.merge_base import merge_base
-from nomad_testkit.nightly.review.reach import reaches
-from nomad_testkit.nightly.review.tree import Repository
+from nomad_testkit.nightly.review import tree
+from nomad_testkit.nightly.review.inputs import Change, repository_for
+from nomad_testkit.results.result import id_of
 
 INI = "[pytest]\nnomad_infrastructure = infra\nnomad_template = packer/a.pkr.hcl\nnomad_jobs = jobs\n"
 TEMPLATE, MAIN, JOB = "packer/a.pkr.hcl", "infra/main.tf", "jobs/a.nomad"
-WITH_MODULE = {MAIN: 'module "a" { source = "../lib" }', "lib/main.tf": ""}
+WITH_MODULE = {MAIN: 'module "a" { source = "../lib" }', "lib/main.tf": 'locals { a = file("${path.module}/boot.sh") }'}
+ALL = "configuration template tests"
 
 
 @pytest.fixture(autouse=True)
@@ -28,45 +30,179 @@ def _repository(tmp_path, monkeypatch):
     save({"pytest.ini": INI, TEMPLATE: "", MAIN: "", JOB: 'job "a" { path = "/" }'})
 
 
+def repository():
+    project = read_project(Request())
+    plan = Plan(Example.load(str(project.settings.example)), [], project.recipes, {})
+    return repository_for(Path.cwd(), [(project, plan)])
+
+
+def change():
+    return Change.since("HEAD", repository(), Request())
+
+
 def changed():
-    project, top = read_project(Request()), Path.cwd()
-    plan = Plan(Example.load("infra"), [], project.recipes, {})
-    repository = Repository(top, project, reaches(top, [(project, plan)]))
-    return " ".join(sorted(Review.of(merge_base(top, ""), repository, Request(), top).changed))
+    return " ".join(sorted(change().parts))
 
 
-@pytest.mark.parametrize(
-    ("files", "name", "parts"),
-    [
-        ({}, "app/main.go", ""),
-        ({}, "packer/README.md", ""),
-        ({}, "packer/files/ü nit", "template"),
-        ({}, "infra/boot.sh", "configuration"),
-        ({}, "modules/uncalled/main.tf", "configuration"),
-        ({}, "jobs/b.nomad", "tests"),
-        ({}, "requirements.txt", "tests"),
-        ({TEMPLATE: 'source = "${path.root}/files"'}, "packer/files/motd.md", "template"),
-        ({TEMPLATE: 'source = "{{template_dir}}/../shared"'}, "shared/a", "template"),
-        ({TEMPLATE: 'script = "scripts/${var.os}.sh"'}, "scripts/debian.sh", "template"),
-        ({TEMPLATE: 'script = "scripts/${var.os}.sh"'}, "scripts/release.rb", ""),
-        ({TEMPLATE: "source = path.cwd"}, "README.md", "template"),
-        ({TEMPLATE: 'provisioner "ansible" {}'}, "roles/a.yml", "template"),
-        ({TEMPLATE: 'provisioner "ansible" {}'}, "infra/b.tf", "configuration"),
-        ({TEMPLATE: 'a = "infra${replace(var.v, ".", "-")}"'}, "infra/b.tf", "configuration"),
-        ({MAIN: 'locals { a = fileset("doc", "*.md") }'}, "infra/doc/a.md", "configuration"),
-        (WITH_MODULE, "lib/boot.sh", "configuration"),
-        (WITH_MODULE, "lib/README.md", ""),
-        ({JOB: 'job "a" { data = file("../conf/a.yml") }'}, "conf/a.yml", "tests"),
-    ],
-)
-def test_a_file_counts_for_what_may_read_it(files, name, parts):
+def on_main(files):
     save(files)
     commit_all(Path())
-    save({name: "# new"})
-    assert changed() == parts
-    commit_all(Path())
-    save({name: None})
-    assert changed() == parts
+
+
+LAYOUTS = {
+    "plain": (
+        {**WITH_MODULE, TEMPLATE: '# See README.md\na = "infra${replace(var.v, ".", "-")}"\nscript = "install.sh"'}
+        | {
+            "packer/install.sh": "cd ..\ncp /a .\n. ./$lib\napt install infra jobs",
+            "Makefile": "a: ; tofu -chdir=infra",
+        }
+        | {".github/workflows/a.yml": "paths-ignore:\n  - '*.md'\nrun: cd ."},
+        {
+            "": "README.md packer/README.md lib/README.md jobs/README.md docs/a.png LICENSE",
+            "configuration": "infra/b.tf infra/a.tfvars infra/.terraform.lock.hcl lib/boot.sh modules/uncalled/a.tf",
+            "tests": "jobs/b.nomad infra/a.nomad.hcl",
+            ALL: "app/a.go infra/make.sh a.tftpl roles/a.nomad.hcl requirements.txt .gitignore .github/workflows/b.yml",
+        },
+    ),
+    "uploads and globs": (
+        {
+            TEMPLATE: """source = "${path.root}/files"
+            a = "{{template_dir}}/../shared"
+            b = fileset(abspath(path.root), "../{x,y}/motd?.md")
+            c = fileset(path.cwd, "deep/**/*.md")
+            d = "${var.folder}/banner.md"
+            e = ["manual", "LICENSE", "${dirname(path.root)}/infra/b.tf"]
+            f = format("%s/../help/%s.md", path.root, "a")"""
+        },
+        {
+            ALL: "packer/files/a.md shared/a.tf x/motd1.md deep/a/b/c.md p/q/banner.md manual/a.md LICENSE infra/b.tf"
+            " help/a.md",
+            "": "README.md x/other.md",
+        },
+    ),
+    "through other files": (
+        {**WITH_MODULE, TEMPLATE: 'a = templatefile("a.tpl", {})', "packer/a.tpl": '# ${file("steps.yml")}'}
+        | {"packer/steps.yml": "- ../lib/boot.sh\n- ../jobs/b.nomad\n- ../docs"},
+        {ALL: "lib/boot.sh jobs/b.nomad docs/a.md"},
+    ),
+    "the whole repository": ({TEMPLATE: "source = path.cwd"}, {ALL: "README.md infra/b.tf"}),
+    "a local archive": ({TEMPLATE: '"shell-local" { script = "a.sh" }', "a.sh": "tar cf /a ."}, {ALL: "README.md"}),
+    "ansible": (
+        {TEMPLATE: '"ansible" { playbook_file = "play/site.yml" }', "play/site.yml": "- hosts: all"}
+        | {"play/roles/a/tasks/main.yml": 'src: "{{ playbook_dir }}/../NOTES.md"'},
+        {ALL: "play/roles/a/files/a.md NOTES.md", "configuration": "infra/b.tf", "": "README.md"},
+    ),
+    "what CI may run": (
+        {"Makefile": "a: help/*.md\n\tcp -r docs out", "ci/a.sh": 'cat "$(dirname "$0")"/../infra/b.tf'},
+        {ALL: "help/a.md docs/a.md infra/b.tf", "": "README.md"},
+    ),
+    "jobs, tests and Terraform": (
+        {MAIN: 'locals { a = fileset("doc", "*.md") }', JOB: 'job "a" { data = file("../a.md") }'}
+        | {"pytest.ini": f"{INI}nomad_tests = t", "t/test_a.py": "import lib.a", "lib/a.py": "TOP / 'infra' / name"},
+        {ALL: "infra/doc/a.md a.md t/test_b.py", "configuration tests": "infra/b.tf", "": "t/README.md"},
+    ),
+    "all at the top": (
+        {"pytest.ini": "[pytest]\nnomad_infrastructure = .\nnomad_template = .", "a.pkr.hcl": ""}
+        | {"main.tf": 'locals { a = [file("a.tftpl"), file("a.sh")] }'},
+        {"": "README.md", "configuration": "b.tf a.tftpl", ALL: "a.sh b.pkr.hcl"},
+    ),
+    "ignored paths": (
+        {"pytest.ini": f"{INI}nomad_review_ignore =\n app/\n *.go\n infra\n packer\n jobs", TEMPLATE: 'a = "app/a.sh"'},
+        {
+            "": "app/b/c.js app/a.tf x/a.go",
+            ALL: "app/a.sh apple packer/b.pkr.hcl",
+            "configuration": "infra/b.tf",
+            "tests": "jobs/b.nomad",
+        },
+    ),
+}
+
+
+@pytest.mark.parametrize(("files", "names"), LAYOUTS.values(), ids=LAYOUTS)
+def test_a_file_calls_for_everything_unless_it_is_known_not_to(files, names):
+    expected = {name: parts for parts in names for name in names[parts].split()}
+    on_main(files)
+    deleted = repository().rule
+    save(dict.fromkeys(expected, "# new"))
+    for rule in (deleted, repository().rule):
+        assert {name: " ".join(sorted(rule.parts_with(name))) for name in expected} == expected
+
+
+def test_the_files_and_settings_that_call_for_a_build_are_listed():
+    on_main({"gone": "", "hidden": "", TEMPLATE: 'a = "ü docs/a b.md"'})
+    git(Path(), "update-index", "--assume-unchanged", "hidden")
+    save({"gone": None, "hidden": "a", "ü docs/a b.md": "", "NOTES.md": "", MAIN: "# a"})
+    save({"pytest.ini": f"{INI}nomad_clients = 2\nnomad_egress = on"})
+    found = change()
+    assert found.files == ["gone", "hidden", MAIN, "ü docs/a b.md"]
+    assert found.build_reasons == ["ü docs/a b.md", "gone", "hidden", "the setting nomad_egress"]
+
+
+@pytest.mark.parametrize("earlier", [INI, None])
+def test_a_branch_cannot_exempt_its_own_file(earlier):
+    on_main({"pytest.ini": earlier})
+    save({"pytest.ini": f"{INI}nomad_review_ignore = app", "app/a": ""})
+    assert changed() == "template tests"
+
+
+@pytest.mark.parametrize("text", ["!app/agent", "/app", "."])
+def test_a_pattern_that_cannot_work_is_refused(text):
+    on_main({"pytest.ini": f"{INI}nomad_review_ignore = {text}"})
+    with pytest.raises(SettingsError, match=f"nomad_review_ignore in pytest.ini: found '{text}', expected a path"):
+        change()
+
+
+def test_the_rest_of_a_shared_ini_file_counts():
+    on_main({"pytest.ini": None, "tox.ini": INI})
+    save({"tox.ini": f"{INI}[testenv]\nsetenv = A=1"})
+    assert change().build_reasons == ["tox.ini"]
+
+
+def test_what_git_does_not_have_is_named_and_prevents_the_reuse_of_an_ami(monkeypatch):
+    on_main({".gitignore": "dist\n*.log\n*_cache\n*.tfvars", TEMPLATE: 'a = ["dist/agent", env("TAG"), env("HOME")]'})
+    save(dict.fromkeys(["dist/agent", "dist/other", "packer/a.log", "packer/packer_cache/a", "infra/a.tfvars"], ""))
+    amis = {change().of_branch["template"]}
+    save({"dist/agent": "new"})
+    for name in ("UNREAD", "TAG", "PKR_VAR_a"):
+        monkeypatch.setenv(name, "swordfish")
+        amis.add((found := change()).of_branch["template"])
+    assert (len(amis), found.parts) == (4, set())
+    assert found.not_compared == [
+        "dist/agent, infra/a.tfvars (ignored by git); the base gets today's",
+        "PKR_VAR_a, TAG (from the environment); the base gets today's",
+    ]
+
+
+def test_the_output_of_a_run_is_no_input():
+    on_main({})
+    save({"log": "", "night.log": ""})
+    stdout = os.dup(1)
+    with Path("verdict.json").open("w") as file:
+        os.dup2(file.fileno(), 1)
+        try:
+            assert changed() == ""
+        finally:
+            os.dup2(stdout, 1)
+            os.close(stdout)
+
+
+def test_the_baseline_has_its_own_checksum():
+    on_main({"pytest.ini": f"{INI}nomad_baseline = a.json", "a.json": ""})
+    save({"a.json": None})
+    found = change()
+    assert (found.parts, dict(found.of_base.items() - found.of_branch.items()).keys()) == ({"tests"}, {"baseline"})
+
+
+def test_acceptances_are_compared_by_meaning(monkeypatch):
+    a, b = (f'[[accepted]]\nid="{id_of("fact", one)}"\nsubject="{one}"\nvalues=["1"]\nreason="r"\n' for one in "ab")
+    monkeypatch.setattr(tree, "MOST_BYTES", 200)
+    on_main({"nomad-accepted.toml": a, "nomad-accepted/b.toml": b + "#" * 200})
+    save({"nomad-accepted.toml": None, "nomad-accepted/a.toml": a})
+    found = change()
+    assert (found.parts, [one.subject for one in found.added_acceptances]) == (set(), ["b"])
+    on_main({})
+    save({"nomad-accepted/a.toml": None})
+    assert changed() == "acceptances"
 
 
 def test_what_tools_leave_is_no_change():
@@ -84,22 +220,23 @@ def test_a_setting_needs_a_build_unless_it_is_known_not_to(line, parts):
 
 
 def test_modes_and_the_targets_of_links_count():
-    save({"shared/a.sh": ""})
-    Path("packer/scripts").symlink_to("../shared")
+    save({"shared/a.md": "", TEMPLATE: 'source = "files"', "packer/files/a": ""})
+    Path("packer/files/help").symlink_to("../../shared")
     Path("loop").symlink_to("loop")
     commit_all(Path())
     assert changed() == ""
-    Path("shared/a.sh").chmod(0o755)
-    assert changed() == "template"
+    Path("shared/a.md").chmod(0o755)
+    assert changed() == ALL
 
 
 def test_a_submodule_counts_with_its_uncommitted_files():
     save({TEMPLATE: 'script = "vendor/install.sh"', "vendor/install.sh": ""})
+    save({"pytest.ini": f"{INI}nomad_review_ignore = vendor"})
     commit_all(Path("vendor"))
     commit_all(Path())
     assert changed() == ""
     save({"vendor/install.sh": "new"})
-    assert changed() == "template"
+    assert changed() == ALL
 
 
 def test_line_ends_that_git_converts_are_no_change():

@@ -1,0 +1,57 @@
+"""Find the paths and environment variables that a text in any language mentions."""
+
+from __future__ import annotations
+
+import re
+
+_REWRITES = (
+    (r"(?m)^[ \t]*(#|//)(?!.*file\().*", ""),  # comments, unless a template reads a file there
+    (r"""(replace\([^"\n]*,|split\(|join\()\s*["']\.["']|["']\.["']\.join""", ""),  # a dot that separates
+    (r'(?m)^(module\b.*\{(?:.*\n(?!\}))*?\s*source\s*=\s*")([^"]*)', r"\1@module/\2/*.tf"),  # and not its README
+    (r"\bpath\.(root|module|cwd)\b", r"@\1"),
+    (r"\{\{ *template_dir *\}\}", "@root"),
+    (r"\{\{ *pwd *\}\}|\$[({]?(PWD|pwd|CURDIR)\b[)}]?", "@cwd"),
+    (r"abspath\((@\w+)\)", r"\1"),
+    (r"dirname\((@\w+)\)", r"\1/.."),
+    (r"\$\{(@[\w/.]+)\}", r"\1"),
+    (r'fileset\(\s*"?([@\w./-]+)"?,\s*"', r'"\1/'),
+)
+_COMPUTED = re.compile(r'(\$\{[^{}\n]*\}|\$\([^()\n]*\)|\$\w+|\{\{[^{}\n]*\}\}|\{[\w,./*-]*\}|%[sdv]?)("(?=/))?')
+_WILDCARD = re.compile(r"\?|\[[\w!^-]+\]")
+_WORD = re.compile(r"[\w@*./+-]+")
+_VALUE = re.compile(
+    r"""(?m)(?:^|[=:(\[,]|[/-] )[ \t]*["']?([\w-]+|\.)["']?[ \t]*(?=[,)\]}#]| /|$)|"([\w-]+) [\w ]*[./]"""
+)
+_COMMAND = re.compile(r"\b(?:cp|scp|rsync|tar|zip|cat|cd|find|grep|for|make|COPY|ADD|docker build) (.*)")
+_IMPLIED = {
+    r"(?m)^[ -]*hosts:": ("roles", "files", "templates", "vars", "group_vars", "host_vars", "ansible.cfg"),
+    r"\bmake\b": ("Makefile",),
+    r"\bgit (archive|bundle|ls-files)": (".",),
+}
+"""What Ansible, make and git read without being told."""
+_IMPORT = re.compile(r"(?m)^[ \t]*(?:from|import) \.*([\w.]+)")
+_VARIABLE = re.compile(r"""(?:\$\{?|env(?:iron(?:\.get)?)?[ (\[,"'`]+)([A-Za-z_]\w*)""")
+
+
+def paths_in(text: str) -> set[str]:
+    """Return the words that may be paths, with ``*`` for a computed part and ``@root`` for ``path.root``.
+
+    >>> sorted(paths_in('script = "${path.root}/{a,b}/$OS.sh"'))
+    ['@root/*/*.sh']
+    """
+    for pattern, replacement in _REWRITES:
+        text = re.sub(pattern, replacement, text)
+    inner = [found[1] for found in _COMPUTED.finditer(text) if re.search("""["' ]""", found[1])]
+    text = _COMPUTED.sub("*", text) + "\n" + "\n".join(inner)
+    words = {word for word in set(_WORD.findall(_WILDCARD.sub("*", text))) if re.search("[./@]", word)} - {"."}
+    # A bare word, such as docs, counts only as a whole value or as the argument of a command that takes files.
+    words.update(map("".join, _VALUE.findall(text)))
+    words.update(word for word in _WORD.findall(" ".join(_COMMAND.findall(text))) if "*" not in word)
+    words.update(name.replace(".", "/") + suffix for name in _IMPORT.findall(text) for suffix in ("", ".py"))
+    words.update(name for pattern, names in _IMPLIED.items() if re.search(pattern, text) for name in names)
+    return words
+
+
+def variables_in(text: str) -> set[str]:
+    """Return the names that may be those of environment variables."""
+    return set(_VARIABLE.findall(text))
