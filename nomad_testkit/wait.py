@@ -210,20 +210,27 @@ def wait_until(
         interval = max(interval, min(interval * 1.5, longest))
 
 
-def pending_if_transient(
-    probe: Callable[P, T], *, until: Deadline | None = None, errors: tuple[type[Any], ...] = (AgentApiError,)
-) -> Callable[P, T | Pending]:
-    """Make a probe return Pending for a transient error, as during an election. After `until`, it raises the error."""
+def pending_on(
+    *errors: type[Exception], when: Callable[[Any], bool] = lambda error: True
+) -> Callable[[Callable[P, T]], Callable[P, T | Pending]]:
+    """Decorate a probe, so that it returns Pending for these errors. It still raises one for which `when` is false."""
 
-    def patient(*args: P.args, **kwargs: P.kwargs) -> T | Pending:
-        try:
-            return probe(*args, **kwargs)
-        except errors as error:
-            if not error.is_transient or (until and until.passed):
-                raise
-            return Pending(str(error))
+    def decorate(probe: Callable[P, T]) -> Callable[P, T | Pending]:
+        def patient(*args: P.args, **kwargs: P.kwargs) -> T | Pending:
+            try:
+                return probe(*args, **kwargs)
+            except errors as error:
+                if not when(error):
+                    raise
+                return Pending(str(error))
 
-    return patient
+        return patient
+
+    return decorate
+
+
+pending_if_transient = pending_on(AgentApiError, when=lambda error: error.is_transient)
+"""Decorates a probe that outlasts an election or a restart, but not a refusal."""
 
 
 def is_seconds(value: object) -> bool:

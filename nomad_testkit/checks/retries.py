@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
-from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 
 T = TypeVar("T")
 
@@ -20,7 +20,12 @@ PATIENCE = 60.0
 def once_started(request: Callable[[], T]) -> T:
     """Retry a read while agents do not answer, for START_SECONDS at most. Raises its last error."""
     deadline = Deadline.after(START_SECONDS)
-    probe = pending_if_transient(lambda: Ok(request()), until=deadline, errors=(AgentApiError, Unanswered))
+
+    def may_retry(error: AgentApiError | Unanswered) -> bool:
+        is_transient = not error.refused if isinstance(error, Unanswered) else error.is_transient
+        return is_transient and not deadline.passed
+
+    probe = pending_on(AgentApiError, Unanswered, when=may_retry)(lambda: Ok(request()))
     return wait_until("the agents to answer", probe, deadline=deadline)
 
 
@@ -30,10 +35,7 @@ def settled(look: Callable[[], T | Pending], within: float | Deadline = PATIENCE
 
     def probe() -> Ok[T] | Pending:
         nonlocal last
-        try:
-            seen = look()
-        except (AgentApiError, HostError) as error:
-            seen = Pending(str(error))
+        seen = pending_on(AgentApiError, HostError)(look)()
         if not isinstance(seen, Pending):
             return Ok(seen)
         last = seen

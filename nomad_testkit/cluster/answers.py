@@ -96,11 +96,6 @@ class Unanswered(TestkitError):
     host = ""
     """The instance id of the first of them."""
 
-    @property
-    def is_transient(self) -> bool:
-        """Whether another try may succeed."""
-        return not self.refused
-
 
 def host_refs(hosts: Iterable[Host]) -> tuple[HostRef, ...]:
     """Return references to some hosts."""

@@ -10,7 +10,7 @@ from nomad_testkit.cluster.secrets import RunSecrets, archive
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import SECRETS_FOLDER as FOLDER
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, pending_on, wait_until
 
 SECONDS = 120.0
 """For one host, from the moment its sshd answers."""
@@ -29,12 +29,10 @@ def deliver(secrets: RunSecrets, roles: Roles, deadline: Deadline, host: Host) -
     """
     packed = archive(secrets.for_host(host.instance, host.address, roles))
 
-    def probe() -> Ok[None] | Pending:
-        try:
-            host.put(packed, _ARCHIVE, mode=0o600, sudo=True)
-            host.run(_UNPACK, sudo=True)
-        except HostError as error:
-            return Pending(str(error))
+    @pending_on(HostError)
+    def probe() -> Ok[None]:
+        host.put(packed, _ARCHIVE, mode=0o600, sudo=True)
+        host.run(_UNPACK, sudo=True)
         return Ok(None)
 
     wait_until("the delivery of the run's secrets", probe, deadline=deadline.child(SECONDS), where=str(host))

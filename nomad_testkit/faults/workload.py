@@ -22,7 +22,7 @@ from nomad_testkit.errors import AgentApiError, CheckFailed, Lacking, UsageError
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, pending_on, wait_until
 
 INTERVAL = 0.05
 """Seconds between two writes to a register."""
@@ -144,14 +144,12 @@ class Register:
     def read_back(self, deadline: Deadline, *, for_the_last_time: bool = False) -> None:
         """Read the register through every server, unless it is deleted. Raises WaitTimeout if one is silent."""
 
+        @pending_on(AgentApiError)
         def probe() -> Ok[None] | Pending:
             if not (servers := self.servers()):
                 return Pending("no server runs")
-            try:
-                for server in servers:
-                    self._look(*self.store.read(server))
-            except AgentApiError as error:
-                return Pending(str(error))
+            for server in servers:
+                self._look(*self.store.read(server))
             return Ok(None)
 
         if not self._deleted:

@@ -10,7 +10,7 @@ from nomad_testkit.jobs.base import BaseJob, has_due_evaluation
 from nomad_testkit.jobs.crashes import CrashWatch
 from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
 from nomad_testkit.jobs.failures import explaining, job_error
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, pending_if_transient, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, pending_on, wait_until
 
 T = TypeVar("T")
 
@@ -112,7 +112,7 @@ def _when_ready(
     """Repeat an idempotent attempt while the job or Nomad is not ready for it. Raises JobError."""
     __tracebackhide__ = True
     deadline = deadline_of(within)
-    probe = pending_if_transient(attempt, until=deadline)
+    probe = pending_on(AgentApiError, when=lambda error: error.is_transient and not deadline.passed)(attempt)
     with explaining(job, what):
         try:
             return wait_until(f"a moment to {what}", probe, deadline=deadline)

@@ -20,7 +20,7 @@ from nomad_testkit.errors import AgentApiError, UsageError, near_miss
 from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs import probe_image
 from nomad_testkit.jobs.job import STOP_WITHIN, Job
-from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, pending_on, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
@@ -211,11 +211,9 @@ def probe_clients(cluster: JobCluster, *, driver: str | None = None, within: flo
 def _await_consul(cluster: JobCluster, clients: Sequence[Json]) -> None:
     """Wait until clients that have started before their Consul agents find them; the others would get all tasks."""
 
+    @pending_on(AgentApiError)
     def look() -> Ok[None] | Pending:
-        try:
-            nodes = [cluster.nomad.node(client["ID"]) for client in clients]
-        except AgentApiError as error:
-            return Pending(str(error))
+        nodes = [cluster.nomad.node(client["ID"]) for client in clients]
         blind = [node["Name"] for node in nodes if "consul.version" not in node["Attributes"]]
         return Pending(f"no attribute consul.version on {', '.join(blind)}") if blind else Ok(None)
 

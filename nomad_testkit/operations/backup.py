@@ -20,7 +20,7 @@ from nomad_testkit.cluster.matching import Listed
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.operations.drain import node_ids_of
 from nomad_testkit.operations.health import WITHIN, await_leader, require_healthy
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 
 logger = logging.getLogger(__name__)
 
@@ -144,32 +144,28 @@ def _bring_keys(cluster: Cluster, backup: Backup) -> None:
         require_healthy(cluster)
 
 
+@pending_on(AgentApiError)  # an election may be under way
 def _purge(cluster: Cluster, own: Set[str]) -> Ok[None] | Pending:
-    try:
-        nodes = {str(node["ID"]): Listed.of(node) for node in cluster.nomad.nodes()}
-        for node in nodes.keys() - own:
-            cluster.nomad.put(f"/v1/node/{node}/purge", None)
-    except AgentApiError as error:  # an election may be under way
-        return Pending(str(error))
+    nodes = {str(node["ID"]): Listed.of(node) for node in cluster.nomad.nodes()}
+    for node in nodes.keys() - own:
+        cluster.nomad.put(f"/v1/node/{node}/purge", None)
     return Ok(None) if nodes.keys() == own else Pending(f"it knows {', '.join(map(str, nodes.values())) or 'none'}")
 
 
+@pending_on(AgentApiError)
 def _agents(cluster: Cluster) -> Ok[None] | Pending:
     """Compare the agents in Consul's catalog with its members, and remove old nodes that have a member's name.
 
     Consul takes such a node for the member's, and refuses to register the member under its name.
     """
-    try:
-        consul = cluster.consul
-        members = {member.name: member for member in map(Listed.of, consul.members())}
-        checks: list[dict[str, Any]] = consul.get("/v1/health/state/any")
-        names = {str(check["Node"]) for check in checks if check["CheckID"] == _SERF_CHECK}
-        nodes = [node for node in map(Listed.of, consul.nodes()) if node.name in names]
-        namesakes = [node for node in nodes if node.name in members and node.id != members[node.name].id]
-        for node in namesakes:
-            consul.put("/v1/catalog/deregister", {"Node": node.name})
-    except AgentApiError as error:
-        return Pending(str(error))
+    consul = cluster.consul
+    members = {member.name: member for member in map(Listed.of, consul.members())}
+    checks: list[dict[str, Any]] = consul.get("/v1/health/state/any")
+    names = {str(check["Node"]) for check in checks if check["CheckID"] == _SERF_CHECK}
+    nodes = [node for node in map(Listed.of, consul.nodes()) if node.name in names]
+    namesakes = [node for node in nodes if node.name in members and node.id != members[node.name].id]
+    for node in namesakes:
+        consul.put("/v1/catalog/deregister", {"Node": node.name})
     if not namesakes and {name for name, member in members.items() if member.live} <= names <= members.keys():
         return Ok(None)
     return Pending(f"its catalog has {', '.join(map(str, nodes)) or 'none'}")

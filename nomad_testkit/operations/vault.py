@@ -25,7 +25,7 @@ from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.drain import node_id, node_ids_of
 from nomad_testkit.operations.equipment import new_hosts_equipped
 from nomad_testkit.operations.health import WITHIN, await_leader
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.targets.embedded.vault_server import VaultApi
@@ -150,11 +150,9 @@ def _trust(vault: Vault) -> None:
     )
     vault.allow(*(f"{mount}/data/{own}{below}" for mount in _MOUNTS for below in ("", "/*")))
 
-    def upgraded() -> Ok[None] | Pending:
-        try:
-            vault.request("GET", "kv/config")
-        except AgentApiError as error:  # a new mount refuses requests for a moment
-            return Pending(str(error))
+    @pending_on(AgentApiError)  # a new mount refuses requests for a moment
+    def upgraded() -> Ok[None]:
+        vault.request("GET", "kv/config")
         return Ok(None)
 
     wait_until("Vault to mount kv", upgraded, deadline=Deadline.after(WITHIN))
@@ -180,17 +178,15 @@ def _lacks(cluster: Cluster, host: Host) -> str:
 def _await_agents(cluster: Cluster, *, with_vault: bool) -> None:
     """Wait until the restarted clients are ready, and have reported whether they reach Vault."""
 
+    @pending_on(AgentApiError)
     def probe() -> Ok[None] | Pending:
-        try:
-            for host, known in zip(cluster.nomad_clients, node_ids_of(cluster, cluster.nomad_clients), strict=True):
-                host.nomad.version()
-                node = cluster.nomad.node(known)
-                if node["Status"] != "ready":
-                    return Pending(f"{host} is {node['Status']}")
-                if with_vault and "vault.version" not in node["Attributes"]:
-                    return Pending(f"{host}: {_UNREACHED}")
-        except AgentApiError as error:
-            return Pending(str(error))
+        for host, known in zip(cluster.nomad_clients, node_ids_of(cluster, cluster.nomad_clients), strict=True):
+            host.nomad.version()
+            node = cluster.nomad.node(known)
+            if node["Status"] != "ready":
+                return Pending(f"{host} is {node['Status']}")
+            if with_vault and "vault.version" not in node["Attributes"]:
+                return Pending(f"{host}: {_UNREACHED}")
         return Ok(None)
 
     await_leader(cluster, "nomad")

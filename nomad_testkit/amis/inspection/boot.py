@@ -12,7 +12,7 @@ from nomad_testkit.cluster.container_units import excused_on
 from nomad_testkit.cluster.host import Host, UnitState
 from nomad_testkit.errors import HostError
 from nomad_testkit.files.scripts import parse_properties
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 
 if TYPE_CHECKING:
     from mypy_boto3_ec2 import EC2Client
@@ -67,11 +67,9 @@ def reboot(host: Host, ec2: EC2Client, deadline: Deadline) -> Booted:
     """Reboot an instance, and wait until SSH works and the boot has finished. Raise WaitTimeout and HostError."""
     before = host.run(_BOOT_ID).stdout
 
+    @pending_on(HostError)
     def probe() -> Ok[None] | Pending:
-        try:
-            return Pending("the old boot still runs") if host.run(_BOOT_ID, timeout=10).stdout == before else Ok(None)
-        except HostError as error:
-            return Pending(str(error))
+        return Pending("the old boot still runs") if host.run(_BOOT_ID, timeout=10).stdout == before else Ok(None)
 
     ec2.reboot_instances(InstanceIds=[host.instance_id])
     wait_until("SSH after a reboot", probe, deadline=deadline, where=str(host), interval=0.5)

@@ -24,7 +24,7 @@ from nomad_testkit.errors import AgentApiError, TestkitError
 from nomad_testkit.jobs.demands import ready_clients
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.programs import complete, run
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 
 CONSUL_LEADER = "Consul leader"
 NOMAD_LEADER = "Nomad leader"
@@ -96,11 +96,9 @@ def _run(hosts: Sequence[FloorHost], consul: Path, nomad: Path, folder: Path) ->
         (CLIENTS_READY, lambda: _all_ready(nomads, clients)),
     ):
 
+        @pending_on(AgentApiError)
         def probe(look: Callable[[], bool] = look) -> Ok[None] | Pending:
-            try:
-                return Ok(None) if look() else Pending("some servers do not know of it")
-            except AgentApiError as error:
-                return Pending(str(error))
+            return Ok(None) if look() else Pending("some servers do not know of it")
 
         wait_until(phase, probe, deadline=deadline, interval=0.05)
         phases[phase] = time.monotonic() - started

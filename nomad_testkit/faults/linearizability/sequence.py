@@ -15,7 +15,7 @@ from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.faults.injector import Faults
 from nomad_testkit.old_names import OldDone
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, pending_on, wait_until
 
 LEADER_WITHIN = 60.0
 """Seconds after a fault until the servers agree on a leader again."""
@@ -129,11 +129,9 @@ def carry_out(
 def servers_by_role(cluster: Cluster) -> list[Host]:
     """List the Consul servers: the leader, then the followers in the order of their addresses. Raises WaitTimeout."""
 
-    def probe() -> Ok[Host] | Pending:
-        try:
-            return Ok(leader_of(cluster, "consul"))
-        except AgentApiError as error:
-            return Pending(str(error))
+    @pending_on(AgentApiError)
+    def probe() -> Ok[Host]:
+        return Ok(leader_of(cluster, "consul"))
 
     leader = wait_until("the servers to agree on a leader", probe, deadline=Deadline.after(LEADER_WITHIN))
     followers = [host for host in cluster.consul_servers if host.instance_id != leader.instance_id]

@@ -38,7 +38,7 @@ from nomad_testkit.operations.rollout.gossip import Gossip
 from nomad_testkit.operations.rollout.new_hosts import await_new_hosts
 from nomad_testkit.operations.rollout.zones import launch_successors
 from nomad_testkit.operations.upgrades import warn_of_skipped_versions
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, pending_on, wait_until
 
 UNDO_DRAIN_SECONDS = 30.0
 """The deadline of the drain of new hosts that are given up; someone who has pressed Ctrl-C waits for it."""
@@ -246,6 +246,7 @@ def _drivers(alloc: Mapping[str, Any]) -> list[str]:
     return [task["Driver"] for group in groups for task in group["Tasks"]]
 
 
+@pending_on(AgentApiError)
 def _remove_dead_servers(cluster: Cluster, agent: AgentName) -> Ok[None] | Pending:
     """Remove terminated servers from gossip and Raft, as autopilot would once gossip had noticed: Nomad takes 40 s.
 
@@ -254,26 +255,23 @@ def _remove_dead_servers(cluster: Cluster, agent: AgentName) -> Ok[None] | Pendi
     running = {host.instance_id for host in cluster.hosts}
     addresses = {host.rpc_address(agent) for host in servers_of(cluster, agent)}
     former = {host.rpc_address(agent): host for host in cluster.former_hosts.values()}
-    try:
-        api = getattr(cluster, agent)
-        # Any other request would be forwarded to a terminated leader, and wait for a time-out of 10 s.
-        if (leader := api.leader()) in former.keys() - addresses:
-            return Pending(f"{former[leader]} is still taken for the leader")
-        peers = api.get("/v1/operator/raft/configuration")["Servers"]
-        dead = [peer for peer in peers if peer["Address"] in former.keys() - addresses]
-        if not dead:
-            return Ok(None)
-        if not api.get("/v1/operator/autopilot/configuration")["CleanupDeadServers"]:
-            return Pending(f"{former[dead[0]['Address']]} has not left, and autopilot's cleanup_dead_servers is off")
-        listed = HostIndex.of(cluster).current(api.members())
-        for peer in dead:
-            instance_id = former[peer["Address"]].instance_id
-            member = listed.get(instance_id)
-            # First gossip: the leader adds a member that is alive to Raft again.
-            if member and instance_id not in running and serf_status(member) != "left":
-                name = quote(member["Name"], safe="")
-                api.put(f"/v1/agent/force-leave{'/' if agent == 'consul' else '?node='}{name}", None)
-            api.delete("/v1/operator/raft/peer", id=peer["ID"])
-    except AgentApiError as error:
-        return Pending(str(error))
+    api = getattr(cluster, agent)
+    # Any other request would be forwarded to a terminated leader, and wait for a time-out of 10 s.
+    if (leader := api.leader()) in former.keys() - addresses:
+        return Pending(f"{former[leader]} is still taken for the leader")
+    peers = api.get("/v1/operator/raft/configuration")["Servers"]
+    dead = [peer for peer in peers if peer["Address"] in former.keys() - addresses]
+    if not dead:
+        return Ok(None)
+    if not api.get("/v1/operator/autopilot/configuration")["CleanupDeadServers"]:
+        return Pending(f"{former[dead[0]['Address']]} has not left, and autopilot's cleanup_dead_servers is off")
+    listed = HostIndex.of(cluster).current(api.members())
+    for peer in dead:
+        instance_id = former[peer["Address"]].instance_id
+        member = listed.get(instance_id)
+        # First gossip: the leader adds a member that is alive to Raft again.
+        if member and instance_id not in running and serf_status(member) != "left":
+            name = quote(member["Name"], safe="")
+            api.put(f"/v1/agent/force-leave{'/' if agent == 'consul' else '?node='}{name}", None)
+        api.delete("/v1/operator/raft/peer", id=peer["ID"])
     return Pending(f"{len(dead)} are being removed")

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from copy import deepcopy
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from nomad_testkit.checks.per_agent import servers_of
@@ -28,10 +29,10 @@ from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, as_probe, describe_error
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target, find_image, group_of
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, wait_until
 
 _INTERFERING = ("AZRebalance", "AlarmNotification", "ScheduledActions")
 """The processes by which a group would terminate hosts that nobody has drained."""
@@ -392,14 +393,6 @@ def launching(cluster: Cluster, group: Json, data: Mapping[str, Any]) -> Iterato
 def _use_new_template(cluster: Cluster, name: str, source: Json) -> None:
     """Update a group, and retry while Auto Scaling does not know the new template yet. Raises AWS_ERRORS."""
     deadline = Deadline.after(LAUNCH_SECONDS)
-
-    def probe() -> Ok[None] | Pending:
-        try:
-            update(cluster, name, **source)
-        except AWS_ERRORS as error:
-            if deadline.passed or "The specified launch template" not in describe_error(error):
-                raise
-            return Pending(describe_error(error))
-        return Ok(None)
-
+    change = partial(update, cluster, name, **source)
+    probe = as_probe(change, deadline, lambda error: "The specified launch template" in describe_error(error))
     wait_until(f"the new launch template of {name}", probe, deadline=deadline, interval=INTERVAL)

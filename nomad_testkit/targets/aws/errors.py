@@ -112,19 +112,26 @@ def probe_aws(probe: Callable[[], Ok[T] | Pending | Broken]) -> Ok[T] | Pending 
         return Pending(said) if is_transient(error) else Broken(f"AWS refused to answer: {said}")
 
 
-def retry_transient(what: str, action: Callable[[], T], *, deadline: Deadline) -> T:
-    """Retry an idempotent call, such as a deletion, while its error is transient.
-
-    Raise the last error at the deadline, and any other at once.
-    """
+def as_probe(
+    action: Callable[[], T], deadline: Deadline, may_retry: Callable[[Exception], bool]
+) -> Callable[[], Ok[T] | Pending]:
+    """Turn a call into a probe. Before the deadline, an error of AWS counts as Pending if `may_retry` accepts it."""
 
     def probe() -> Ok[T] | Pending:
         try:
             return Ok(action())
         except AWS_ERRORS as error:
-            passes = is_transient(error) or code_of(error) in CHANGING
-            if deadline.passed or not passes:
+            if deadline.passed or not may_retry(error):
                 raise
             return Pending(describe_error(error))
 
+    return probe
+
+
+def retry_transient(what: str, action: Callable[[], T], *, deadline: Deadline) -> T:
+    """Retry an idempotent call, such as a deletion, while its error is transient.
+
+    Raise the last error at the deadline, and any other at once.
+    """
+    probe = as_probe(action, deadline, lambda error: is_transient(error) or code_of(error) in CHANGING)
     return wait_until(what, probe, deadline=deadline, interval=INTERVAL)

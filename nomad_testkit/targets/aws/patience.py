@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_in_use, is_not_found, is_transient
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.targets.aws.errors import as_probe, is_in_use, is_not_found, is_transient
+from nomad_testkit.wait import Deadline, wait_until
 
 T = TypeVar("T")
 
@@ -20,14 +20,6 @@ def patiently(call: Callable[[], T]) -> T:
     Raise boto3's last error after SECONDS, and any other at once.
     """
     deadline = Deadline.after(SECONDS)
-
-    def probe() -> Ok[T] | Pending:
-        try:
-            return Ok(call())
-        except AWS_ERRORS as error:
-            if deadline.passed or not (is_not_found(error) or is_in_use(error) or is_transient(error)):
-                raise
-            return Pending(describe_error(error))
-
+    probe = as_probe(call, deadline, lambda error: is_not_found(error) or is_in_use(error) or is_transient(error))
     # With a later deadline of its own, so that the probe's error comes first.
     return wait_until("AWS to catch up", probe, deadline=Deadline.after(2 * SECONDS + 60), interval=INTERVAL, longest=5)

@@ -16,7 +16,7 @@ from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import CommandFailed, HostError, WaitTimeout
 from nomad_testkit.programs import complete
 from nomad_testkit.ssh import ATTEMPT_TIMEOUT, SshConnection
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, pending_on, wait_until
 
 
 class OpenSsh(SshConnection):
@@ -55,11 +55,9 @@ class OpenSsh(SshConnection):
     def ensure(self, deadline: Deadline, *, interval: float = 0.2) -> None:
         """Wait until the host can be logged in to. Raise HostError at the deadline."""
 
-        def attempt() -> Ok[None] | Pending:
-            try:
-                self.run("true", timeout=max(deadline.remaining(), 1.0))
-            except HostError as error:
-                return Pending(str(error))
+        @pending_on(HostError)
+        def attempt() -> Ok[None]:
+            self.run("true", timeout=max(deadline.remaining(), 1.0))
             return Ok(None)
 
         try:

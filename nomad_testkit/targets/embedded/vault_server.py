@@ -20,7 +20,7 @@ from nomad_testkit.errors import AgentApiError, Ec2Error, Lacking
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.redaction import redact, remember
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, pending_on, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.ec2.handle import EmbeddedEc2
@@ -104,14 +104,12 @@ def dev_server(cloud: EmbeddedEc2, binary: Path) -> Iterator[VaultApi]:
         api = VaultApi(cloud.public_address(API_ADDRESS), PORT, token)
         del token  # from this frame, whose variables `pytest --showlocals` prints
 
-        def probe() -> Ok[None] | Pending | Broken:
+        @pending_on(AgentApiError)
+        def probe() -> Ok[None] | Broken:
             if process.poll() is not None:
                 errors.seek(0)
                 return Broken(f"{binary} exited with status {process.returncode}: {redact(errors.read())[-1000:]}")
-            try:
-                api.request("GET", "secret/config")  # the last thing that dev mode sets up
-            except AgentApiError as error:
-                return Pending(str(error))
+            api.request("GET", "secret/config")  # the last thing that dev mode sets up
             return Ok(None)
 
         wait_until("Vault to start", probe, deadline=Deadline.after(_SECONDS), interval=0.1)

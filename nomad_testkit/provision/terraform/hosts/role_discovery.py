@@ -26,7 +26,7 @@ from nomad_testkit.provision.base import Waiting
 from nomad_testkit.provision.terraform.hosts.adoption import adopt
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.state import Applied
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in, pending_on
 
 USER_DATA_SECONDS = 120.0
 """After that long, the agents of a host count although its user data still runs; it may never end."""
@@ -107,16 +107,14 @@ class RoleDiscovery:
             return (Broken if self._late.passed else Pending)(f"{said}; {remedy}", causes)
         return layout(self._seen, self._sizes, self._hints, self._divisible)
 
+    @pending_on(HostError)
     def _look(self, host: Host) -> Seen | Pending | Broken:
-        try:
-            state, *more = host.run(_STAGE, sudo=True, check=False).stdout.split() or ["active"]
-            if state == "failed":
-                return explain(host)
-            if state != "active" and not (self._impatience.passed and is_configured(host)):
-                return Pending("its user data still runs")
-            seen = _seen(host, "its user data starts it" if "starts-nomad" in more else "")
-        except HostError as error:
-            return Pending(str(error))
+        state, *more = host.run(_STAGE, sudo=True, check=False).stdout.split() or ["active"]
+        if state == "failed":
+            return explain(host)
+        if state != "active" and not (self._impatience.passed and is_configured(host)):
+            return Pending("its user data still runs")
+        seen = _seen(host, "its user data starts it" if "starts-nomad" in more else "")
         return seen if state == "active" or _nomad_roles(seen) else Pending("its user data still runs, without Nomad")
 
 
