@@ -103,6 +103,14 @@ def key_pair_step(run_id: str, public_key: str, tags: Mapping[str, str] | None =
     )
 
 
+def create_key_pair(context: Context, deadline: Deadline) -> None:
+    """Import the run's key pair, unless an earlier apply has done so. Raise DeployError."""
+    run = context.run
+    step = key_pair_step(run.run_id, context.public_key, context.tags)
+    if all(entry.name != step.arguments["KeyName"] for entry in run.journal.left()):
+        apply(Plan(run.run_id, (step,)), context.target.client, run.journal, deadline=deadline)
+
+
 INTERVAL = 1.0
 """Seconds between two attempts of a transient failure."""
 

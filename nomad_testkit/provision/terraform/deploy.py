@@ -23,7 +23,7 @@ from nomad_testkit.errors import DeployError, SettingsError, TeardownError, Terr
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.files.private import replace_private
-from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.apply import Context, create_key_pair
 from nomad_testkit.provision.terraform.account.first_stage import refuse_unplanned
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
 from nomad_testkit.provision.terraform.account.remote_states import answer_remote_states
@@ -113,8 +113,7 @@ def apply_terraform(
     workspace, needs_key_pair = guarded_copy(example, tool, context, deadline=deadline, progress=progress)
     with _running(workspace, tool, run.run_id, target, tags) as runner:
         if needs_key_pair:
-            key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, tags),))
-            apply(key_pair, target.client, run.journal, deadline=deadline)
+            create_key_pair(context, deadline)
         try:
             _apply_stages(workspace, runner, example, context, deadline, progress)
         except TerraformError as error:
@@ -472,17 +471,24 @@ def _replace_network(workspace: Workspace, values: Values, context: Context) -> 
     )
 
 
-def _override_images(workspace: Workspace, values: Values, context: Context) -> None:
-    """Give the chosen image to the resources that have a literal id or a lookup instead of a variable."""
+def write_image(workspace: Workspace, values: Values, image: str | None) -> list[str]:
+    """Give an image to the arguments that have a literal id or a lookup instead of a variable, and list them."""
+    places = []
     folders: dict[Path, dict[str, dict[str, Any]]] = {}
     for use in values.without_image_variable():
         # A module with an absolute source is a link to the user's own folder.
         if use.module.folder.resolve().is_relative_to(workspace.folder.resolve()):
             type_, name = use.block.labels
-            folders.setdefault(use.module.folder, {}).setdefault(type_, {})[name] = {use.argument: values.chosen_image}
-            context.progress(f"the image under test, {values.chosen_image}, goes into {use.address}.{use.argument}")
+            folders.setdefault(use.module.folder, {}).setdefault(type_, {})[name] = {use.argument: image}
+            places.append(f"{use.address}.{use.argument}")
     for folder, resources in folders.items():
         write_override(folder, "image", {"resource": resources})
+    return places
+
+
+def _override_images(workspace: Workspace, values: Values, context: Context) -> None:
+    for place in write_image(workspace, values, values.chosen_image):
+        context.progress(f"the image under test, {values.chosen_image}, goes into {place}")
     if values.chosen_image and not (values.image_uses or values.image_variables):
         context.progress(f"warning: found no instance or launch template that could take {values.chosen_image}")
 

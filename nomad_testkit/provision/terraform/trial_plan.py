@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from nomad_testkit.errors import TerraformError
-from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.apply import Context, create_key_pair
 from nomad_testkit.provision.terraform.account.lookups import MissingLookup, failed_lookups
 from nomad_testkit.provision.terraform.account.setup import with_setup
 from nomad_testkit.provision.terraform.copy.refused import without_refused
@@ -39,8 +39,7 @@ def trial_plan(example: TerraformExample, tool: Tool, context: Context, deadline
     example = with_setup(example, context, deadline, progress)
     workspace, needs_key_pair = guarded_copy(example, tool, context, deadline=deadline, progress=progress)
     if needs_key_pair:
-        key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key),))
-        apply(key_pair, target.client, run.journal, deadline=deadline)
+        create_key_pair(context, deadline)
     plan = None
     with running_again(workspace, run.run_id, target, {}) as runner:
         fetch_looked_up_images(workspace, runner, example, context, deadline)

@@ -6,7 +6,6 @@ import os
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 
 from nomad_testkit import substitutions
 from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
@@ -18,14 +17,14 @@ from nomad_testkit.provision.terraform.config.constraints import Conflict, confl
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
 from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
-from nomad_testkit.provision.terraform.deploy import choose_versions
+from nomad_testkit.provision.terraform.deploy import choose_versions, write_image
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import refused_providers
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs
 from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.messages import Output, plain
-from nomad_testkit.provision.terraform.overrides import original_names, write_override
+from nomad_testkit.provision.terraform.overrides import original_names
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.tool import Tool, find_tool
 from nomad_testkit.provision.terraform.variables.values import Values
@@ -161,14 +160,7 @@ def _override_like_a_run(workspace: Workspace, values: Values) -> None:
     key = workspace.folder / "key"
     write_key_pair(key)
     substitutions.record(give_home_keys(workspace, values.example.variables, key))
-    folders: dict[Path, dict[str, dict[str, dict[str, str]]]] = {}
-    for use in values.without_image_variable():
-        # A module with an absolute source is a link to the user's own folder.
-        if use.module.folder.resolve().is_relative_to(workspace.folder):
-            type_, name = use.block.labels
-            folders.setdefault(use.module.folder, {}).setdefault(type_, {})[name] = {use.argument: _ANY_AMI}
-    for folder, resources in folders.items():
-        write_override(folder, "image", {"resource": resources})
+    write_image(workspace, values, _ANY_AMI)
 
 
 def _errors(said: Output, workspace: Workspace) -> list[str]:

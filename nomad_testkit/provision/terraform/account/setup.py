@@ -22,7 +22,7 @@ from nomad_testkit.errors import ExampleError, TerraformError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.apply import Context, create_key_pair
 from nomad_testkit.provision.terraform.account.lower_roots import lower_roots
 from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.config.module_tree import Module
@@ -34,7 +34,7 @@ from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.tool import find_tool
-from nomad_testkit.provision.terraform.variables.values import Values, key_pair_name
+from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.redaction import remember
 from nomad_testkit.results.values import digest
@@ -203,9 +203,8 @@ def _apply(setup: Values, home: Path, context: Context, deadline: Deadline, step
         before_init=lambda copy: inherit_refused(copy, earlier),
         key_path=context.run.key_path,
     )
-    if needs_key_pair and all(entry.name != key_pair_name(owner.run_id) for entry in owner.journal.left()):
-        key_pair = Plan(owner.run_id, (key_pair_step(owner.run_id, context.public_key),))
-        apply(key_pair, target.client, owner.journal, deadline=deadline)
+    if needs_key_pair:
+        create_key_pair(replace(context, run=owner, tags={}), deadline)
     with running_again(workspace, owner.run_id, target, {}) as runner:
         if earlier is None:
             first = partial(workspace.apply, runner, deadline=deadline, progress=step)

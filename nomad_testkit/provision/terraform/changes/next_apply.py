@@ -32,7 +32,7 @@ from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.interrupts import deferred, termination_raises
 from nomad_testkit.operations.health import WITHIN, require_healthy
-from nomad_testkit.provision.apply import Context, Plan, apply, key_pair_step
+from nomad_testkit.provision.apply import Context, create_key_pair
 from nomad_testkit.provision.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
 from nomad_testkit.provision.terraform.account.first_stage import applied_so_far, may_declare
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
@@ -73,7 +73,6 @@ from nomad_testkit.provision.terraform.state_bucket import state_kept
 from nomad_testkit.provision.terraform.stored import NOTE
 from nomad_testkit.provision.terraform.tool import checked
 from nomad_testkit.provision.terraform.variables.choices import next_example, next_settings, with_new_image
-from nomad_testkit.provision.terraform.variables.values import key_pair_name
 from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_images
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.redaction import redact
@@ -370,9 +369,8 @@ def _claim(example: TerraformExample, context: Context, deadline: Deadline, *, n
     run = context.run
     have = {entry.name for entry in run.journal.left()}
     claim_tags([tag for tag in terraform_tags(example) if claim_name(tag) not in have], context, deadline)
-    if needs_key_pair and key_pair_name(run.run_id) not in have:
-        key_pair = Plan(run.run_id, (key_pair_step(run.run_id, context.public_key, context.tags),))
-        apply(key_pair, context.target.client, run.journal, deadline=deadline)
+    if needs_key_pair:
+        create_key_pair(context, deadline)
 
 
 @contextmanager
