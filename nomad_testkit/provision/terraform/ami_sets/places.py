@@ -86,7 +86,7 @@ def find_places(values: Values) -> Places:
             if _item(variables, keys) or (declared and declared.required and name not in values.example.assigned):
                 variables = with_item(variables, keys, _MARK + place.address)
     region = dict.fromkeys(("name", "id", "region"), values.settings.region)
-    instances = list(_walk(_TracingScope(values.root, Inputs(variables, {"aws_region": region}))))
+    instances = list(_TracingScope(values.root, Inputs(variables, {"aws_region": region})).walk(with_absent=True))
     resources = [place for instance in instances for place in _resources(instance)]
     sources = {place.source for place in resources}
     for instance in (one for one in instances if one.block.kind == "data"):
@@ -149,14 +149,6 @@ class _TracingInstance(Instance):
     def called(self) -> Scope | None:
         scope = super().called()
         return None if scope is None else _TracingScope(scope.module, scope.inputs, self)
-
-
-def _walk(scope: Scope) -> Iterator[Instance]:
-    """Yield the resources and data sources, and the calls of modules that are not installed."""
-    for kind, labels in dict.fromkeys((block.kind, block.labels) for block in scope.module.blocks):
-        for instance in scope.instances(kind, *labels) if kind in ("resource", "data", "module") else ():
-            called = instance.called() if kind == "module" else None
-            yield from [instance] if called is None else _walk(called)
 
 
 def _resources(instance: Instance) -> list[Place]:

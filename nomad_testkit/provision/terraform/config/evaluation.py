@@ -85,14 +85,19 @@ class Scope(Evaluator):
         """Of the addresses in it, such as ``module.pool["gpu"].``."""
         return f"{self.call.address}{self.call.index}." if self.call else ""
 
-    def walk(self) -> Iterator[Instance]:
-        """Yield every instance of the resources and data sources in this module and below it."""
+    def walk(self, *, with_absent: bool = False) -> Iterator[Instance]:
+        """Yield every instance of the resources and data sources in this module and below it.
+
+        `with_absent` adds the calls of modules that are not installed.
+        """
         for kind, labels in dict.fromkeys((block.kind, block.labels) for block in self.module.blocks):
             for instance in self.instances(kind, *labels) if kind in ("resource", "data", "module") else ():
                 if kind != "module":
                     yield instance
                 elif (scope := instance.called()) is not None:
-                    yield from scope.walk()
+                    yield from scope.walk(with_absent=with_absent)
+                elif with_absent:
+                    yield instance
 
     def scopes(self) -> Iterator[Scope]:
         """Yield this scope, and one of each module below it that has an instance."""
