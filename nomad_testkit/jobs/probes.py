@@ -21,6 +21,7 @@ from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs import probe_image
 from nomad_testkit.jobs.job import STOP_WITHIN, Job
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, pending_on, wait_until
+from nomad_testkit.words import limited
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
@@ -201,9 +202,8 @@ def probe_clients(cluster: JobCluster, *, driver: str | None = None, within: flo
         nodes = sorted(cluster.nomad.get("/v1/nodes", os="true"), key=lambda node: (node["Name"], node["ID"]))
         if usable := [node for node in nodes if not _obstacle(node, wanted)]:
             return Ok(usable)
-        reasons = [f"{node['Name']} {_obstacle(node, wanted)}" for node in nodes[:10]]
-        more = [f"and {len(nodes) - 10} more"] if len(nodes) > 10 else []
-        return Pending("; ".join([*reasons, *more]) or "Nomad has no clients")
+        reasons = [f"{node['Name']} {_obstacle(node, wanted)}" for node in nodes]
+        return Pending("; ".join(limited(reasons, 10)) or "Nomad has no clients")
 
     return wait_until(f"a client that can run a job with {' or '.join(wanted)}", look, deadline=Deadline.after(within))
 

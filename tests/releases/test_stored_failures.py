@@ -22,8 +22,9 @@ NO_FAILURE: dict[tuple[str, str], str] = {}
 _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 _IN_WORDS = "a function of `words` gives the same text"
 RETIRED: dict[str, tuple[int, str]] = {
-    "and {} more": (5, _IN_WORDS),
-    " and {} more": (5, _IN_WORDS),
+    "and {} more": (6, _IN_WORDS),
+    " and {} more": (6, _IN_WORDS),
+    "and {} more errors": (2, _IN_WORDS),
     "{} node": (1, _IN_WORDS),
     "{} nodes": (1, _IN_WORDS),
     "systemctl show -p Job {}": (1, "`unit_properties` runs the same command"),

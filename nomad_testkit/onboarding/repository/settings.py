@@ -28,6 +28,7 @@ from nomad_testkit.provision.terraform.ami_sets.words import named_in
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import OWN_INI, REVIEW_IGNORE, IniFiles, read_keys
+from nomad_testkit.words import short_list
 
 _OTHERS = 5
 """The most alternatives that are listed."""
@@ -117,10 +118,10 @@ class RepositorySettings:
             self._suggest("nomad_job_var_file", found.var_files)
             self.notes.append("the suites run every job of nomad_jobs; remove those that a test must not run")
         if found.in_cluster:
-            names = _some(found.in_cluster)
+            names = short_list(found.in_cluster, _OTHERS)
             self.notes.append(f"Terraform renders the jobs of {self.example}, and the suites run them: {names}")
         for kind in dict.fromkeys(found.templates.values()):
-            names = _some([self._path(path) for path, one in found.templates.items() if one == kind])
+            names = short_list([self._path(path) for path, one in found.templates.items() if one == kind], _OTHERS)
             unless = ", as by a nomad_job" if kind == TERRAFORM else ""
             self.notes.append(f"passed over templates of {kind}, which have to be rendered first{unless}: {names}")
 
@@ -152,7 +153,7 @@ class RepositorySettings:
                 "# nomad_more_examples =",
             ]
             self.lines += [f"#     {line}" for line in more]
-            names = _some([line.split()[0] for line in more])
+            names = short_list([line.split()[0] for line in more], _OTHERS)
             self.notes.append(f"a night can also test {names}; nomad_more_examples is left as a comment")
 
     def _add_template(self, templates: Sequence[FoundTemplate]) -> None:
@@ -222,7 +223,9 @@ class RepositorySettings:
         if paths := [self._path(one) for one in others if not own.mentions(str(one.relative_to(top)))]:
             self.lines += ["# Paths that cannot affect a night, so that a review skips them.", f"# {REVIEW_IGNORE} ="]
             self.lines += [f"#     {path}" for path in paths]
-            self.notes.append(f"a change in {_some(paths)} costs a whole review; {REVIEW_IGNORE} is left as a comment")
+            self.notes.append(
+                f"a change in {short_list(paths, _OTHERS)} costs a whole review; {REVIEW_IGNORE} is left as a comment"
+            )
 
     def _suggest(self, key: str, paths: Sequence[Path]) -> None:
         """Add alternatives as comments."""
@@ -233,8 +236,3 @@ class RepositorySettings:
 
     def _path(self, path: Path) -> str:
         return ini_path(path, self.root)
-
-
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _OTHERS} more" if len(names) > _OTHERS else ""
-    return ", ".join(names[:_OTHERS]) + more

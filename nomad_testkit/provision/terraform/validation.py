@@ -34,6 +34,7 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.substitutions import collected
 from nomad_testkit.wait import Deadline
+from nomad_testkit.words import limited
 
 SECONDS = 600.0
 """For both commands; the first download of the AWS provider may take minutes."""
@@ -73,9 +74,7 @@ class Validation:
 
     def listed(self) -> str:
         """Return the errors and the hint as one text."""
-        lines = list(self.errors[:_MOST_ERRORS])
-        if len(self.errors) > _MOST_ERRORS:
-            lines.append(f"and {len(self.errors) - _MOST_ERRORS} more errors")
+        lines = limited(self.errors, _MOST_ERRORS, " errors")
         return "\n".join(filter(None, [*lines, self.hint]))
 
 
