@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from nomad_testkit.baseline.owners import NAME
@@ -45,6 +45,8 @@ class Difference:
     is_loss: bool
     detail: str = ""
     """The log line or finding behind it, if the record has just been made."""
+    items: Sequence[str] = field(default=(), compare=False)
+    """The parts of a loss that are accepted one by one, if its values only sum them up."""
     hosts: Sequence[str] = ()
     """The hosts that have lost it, if others of the group have not."""
 
@@ -55,7 +57,7 @@ class Difference:
 
     @property
     def change(self) -> str:
-        """What has happened to it, in the words that acceptances match."""
+        """What has happened to it, in the words that acceptances of release 0.7 match."""
         return self._change(in_words(self.old), in_words(self.new))
 
     def _change(self, old: str, new: str) -> str:
@@ -100,11 +102,26 @@ class Difference:
             FAILED if self.is_loss else PASSED,
             cause=f"{_at(self.place)}{self}",
             remedy=LOSS_REMEDY if self.is_loss else "",
-            values=(f"{value}, on some hosts" if self.hosts else value,),
+            values=tuple(self.items or self._items()),
+            sentences=(f"{value}, on some hosts" if self.hosts else value,),
             hosts=tuple(self.hosts) or (self.group,),
             is_loss=self.is_loss,
             differences=(asdict(self),),
         )
+
+    def _items(self) -> list[str]:
+        """List what it has become, whatever it was: the last of several accepted changes then covers their sum."""
+        if self.section == FINDINGS:
+            return [finding_value(self.key) + (f" is {self.new}" if self.old is not None else "")]
+        state = "is gone" if self.new is None else f"is {in_words(self.new)}"
+        if isinstance(self.old, list):
+            now = self.new if isinstance(self.new, list) else []
+            items = [f"has lost {one}" for one in self.old if one not in now]
+            items += [f"has gained {one}" for one in now if one not in self.old]
+            return items if items and now else [*items, state]
+        if self.section == "hosts" and self.new is None:
+            return [f"{self.group} {state}"]
+        return ["is new" if self.old is None and self.new is True else state]
 
     def _change_of_a_role(self) -> str:
         """Leave out what acceptances of release 0.7 do not have, unless nothing else differs."""

@@ -116,7 +116,7 @@ def _explained(cluster: ClusterView, job: Job, alloc: ParsedAllocation, errors: 
     event = f"{alloc.event}, and its client logs: {errors}" if errors else alloc.event
     if job.original_id != job.id and _lacks_rights(event, job.original_id, is_complete=errors is not None):
         event += (
-            f" (the job was renamed to {job.id}, so it lacks the rights of the id {job.original_id!r}; "
+            f" (the job was renamed to {job.id}, so it is missing the rights of the id {job.original_id!r}; "
             "submitted(..., keep_id=True) keeps that id)"
         )
     if "vault." in event and _DENIED.search(event) and (policies := _vault_policies(job, alloc.group)):

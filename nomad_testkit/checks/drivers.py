@@ -60,4 +60,4 @@ def _differences(kinds: Peers) -> Iterator[str]:
         for driver in sorted({driver for node in peers.values() for driver in healthy_drivers(node)}):
             if faults := [f"{host}: {fault}" for host, node in peers.items() if (fault := driver_fault(node, driver))]:
                 healthy = f"{len(peers) - len(faults)} of {len(peers)} hosts of {group}"
-                yield f"the driver {driver} is healthy on only {healthy}; {first_few(faults, '; ')}"
+                yield f"only {healthy} have a healthy driver {driver}; {first_few(faults, '; ')}"

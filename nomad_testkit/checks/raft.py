@@ -133,7 +133,7 @@ def _sees(view: RaftView, answer: Answer[tuple[str, ...]]) -> str:
     own = view.address(answer.host)
     others = [view.name(address) for address in answer.value if address != own]
     if not answer.value:
-        return f"{answer.host} sees no peers"
+        return f"{answer.host} reports no peers"
     if not others:
         return f"{answer.host} sees only itself"
     itself = "itself and " if own in answer.value else ""

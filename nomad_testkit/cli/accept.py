@@ -1,4 +1,4 @@
-"""Accept failures of a night, in a file of the repository."""
+"""Accept failures of a night, in files of the repository."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ from nomad_testkit.settings.ini_files import IniFiles
 def accept(
     ids: tuple[str, ...], everything: bool, reason: str, until: datetime | None, verdict: Path | None, as_json: bool
 ) -> None:
-    """Add failures and losses of the last night to nomad-accepted.toml; commit that file with your change.
+    """Add failures and losses of the last night to nomad-accepted/, one file for each; commit them with your change.
 
-    A night prints each failure's ID. An acceptance covers that subject with the value that the night found, and nothing
-    else. A failed build, or a cluster that does not form, cannot be accepted.
+    A night prints each failure's ID. An acceptance covers that subject with the items that the night found, and nothing
+    worse. A failed build, or a cluster that does not form, cannot be accepted.
     """
     from nomad_testkit.nightly.accepting import chosen_failures
     from nomad_testkit.results.acceptances import utc_today
-    from nomad_testkit.results.accepted_file import accepted_file, add_accepted
+    from nomad_testkit.results.accepted_file import FOLDER, accepted_file, add_accepted
 
     if everything == bool(ids):
         raise UsageError("expected either the ids of failures, or --all; a night.json is given with --from")
@@ -57,10 +57,14 @@ def accept(
     for one in added:
         where = f" in {one.example}" if one.example else ""
         lines.append(f"accepted {one.id}{where}: {one.subject}: {'; '.join(one.values or ())}")
+    files = [str(one.file) for one in added]
+    # Scripts pass `file` to `git add`, so it has to exist and to hold all that is new.
+    written = file.with_name(FOLDER) if file.with_name(FOLDER).exists() else file
     lines.append(
-        f"wrote {file}; review and commit it" if added else f"{verdict} has no failure that is not accepted yet"
+        f"wrote {written}; review and commit it" if added else f"{verdict} has no failure that is not accepted yet"
     )
-    answer({"file": str(file), "accepted": [one.id for one in added]}, "\n".join(lines), as_json=as_json)
+    facts = {"file": str(written), "files": files, "accepted": [one.id for one in added]}
+    answer(facts, "\n".join(lines), as_json=as_json)
 
 
 def _artifacts() -> Path:

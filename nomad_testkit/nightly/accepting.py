@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import date
 from pathlib import Path
 from typing import Any
@@ -18,8 +20,8 @@ def chosen_failures(verdict: Path, ids: Sequence[str], reason: str, until: date 
 
     Raise UsageError.
     """
-    failures = _read_failures(verdict)
-    known = [one.id for _, one in failures]
+    failures, checksum = _read_failures(verdict)
+    known = dict.fromkeys(one.id for _, one in failures)
     for id in ids:
         if id not in known:
             raise UsageError(f"{verdict} has no failure {id}; {near_miss(id, known)}")
@@ -28,19 +30,21 @@ def chosen_failures(verdict: Path, ids: Sequence[str], reason: str, until: date 
         if one.is_fatal:
             raise UsageError(f"{one.id} cannot be accepted, since it keeps the night from judging: {one.cause}")
     # An id is in the file once for each of its causes.
-    return [
+    acceptances = [
         Accepted(one.id, one.values, reason, until, one.subject, example)
         for example in dict.fromkeys(example for example, _ in chosen)
         for one in merged(one for name, one in chosen if name == example)
     ]
+    return [replace(one, once=checksum) if one.is_of_destruction else one for one in acceptances]
 
 
-def _read_failures(file: Path) -> list[tuple[str, Result]]:
-    """List each with the name of its example."""
+def _read_failures(file: Path) -> tuple[list[tuple[str, Result]], str]:
+    """List each with the name of its example, and return the checksum of the file too."""
     try:
-        return [
+        content = file.read_bytes()
+        failures = [
             (str(failure.get("example", "")), _result(one, failure))
-            for failure in json.loads(file.read_bytes())["failures"]
+            for failure in json.loads(content)["failures"]
             for one in failure["results"]
         ]
     except OSError as error:
@@ -49,9 +53,12 @@ def _read_failures(file: Path) -> list[tuple[str, Result]]:
     except (KeyError, TypeError, ValueError, RecursionError) as error:
         found = f"no {error}" if isinstance(error, KeyError) else error
         raise UsageError(f"{file}: expected the night.json of release 0.7 or later, found {found}") from error
+    return failures, hashlib.sha256(content).hexdigest()[:8]
 
 
 def _result(one: Mapping[str, Any], failure: Mapping[str, Any]) -> Result:
+    if not str(one["kind"]).isalpha():  # it begins the name of a file
+        raise ValueError(f"the kind {one['kind']!r}")
     return Result(
         str(one["kind"]),
         str(one["subject"]),

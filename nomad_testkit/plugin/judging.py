@@ -11,13 +11,13 @@ from nomad_testkit.baseline.record import REACH
 from nomad_testkit.errors import causes_of
 from nomad_testkit.events import CheckEvent, Event, JobEvent
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.baseline_hooks import acceptances_of, suite_losses
+from nomad_testkit.plugin.baseline_hooks import acceptances_of, baseline_of, suite_losses
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import shared_failure
 from nomad_testkit.plugin.planning import subject_of
 from nomad_testkit.plugin.session import RESULTS, is_night, note_results
 from nomad_testkit.redaction import redact
-from nomad_testkit.results.acceptances import Accepted, accepting, utc_today
+from nomad_testkit.results.acceptances import Accepted, accepting, unspent, utc_today
 from nomad_testkit.results.of_errors import failures_of
 from nomad_testkit.results.of_events import of_check, of_job
 from nomad_testkit.results.result import DEFECT, ERROR, FAILED, Result
@@ -31,7 +31,7 @@ _FAIL_AT_THEIR_END = ("test_ami", "test_audit", "test_compare", "test_terraform"
 
 def is_accepted(item: pytest.Item, result: Result) -> bool:
     """Return whether the project accepts a failure that a test has found."""
-    return bool(accepting(_completed(item, result), acceptances_of(item.config), utc_today()))
+    return bool(accepting(_completed(item, result), _in_force(item.config), utc_today()))
 
 
 def tolerates(item: pytest.Item, result: Result) -> bool:
@@ -60,7 +60,7 @@ def judge_phase(
                 results += [loss.result() for loss in suite_losses(item.config, REACH, event.reached)]
     results = [_completed(item, one) for one in results]
     if failures and (topologies.bundled_module(item.path) or is_night(item.config)):
-        _expect_if_accepted(report, [one for one in results if one.outcome == FAILED], acceptances_of(item.config))
+        _expect_if_accepted(report, [one for one in results if one.outcome == FAILED], _in_force(item.config))
     return results
 
 
@@ -82,10 +82,15 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
     return failures
 
 
+def _in_force(config: pytest.Config) -> list[Accepted]:
+    start = baseline_of(config)
+    return unspent(acceptances_of(config), start.results if start else ())
+
+
 def _completed(item: pytest.Item, result: Result) -> Result:
     """Add the test and the places, and mask secrets."""
     if result.hosts and result.values:
-        result = located(result, _places(item))
+        result = _located(item, result)
     return replace(
         result,
         tests=(item.nodeid,),
@@ -95,18 +100,20 @@ def _completed(item: pytest.Item, result: Result) -> Result:
     )
 
 
-def _places(item: pytest.Item) -> dict[str, str]:
-    """Return the place of each group of the test's cluster, and of each host by its name and its id."""
+def _located(item: pytest.Item, result: Result) -> Result:
+    """Locate a result in the test's cluster; it may have a host by its name or its id."""
     from nomad_testkit.cluster.cluster import Cluster
 
     cluster = cluster_of(item)
     if not isinstance(cluster, Cluster):
-        return {}
+        return result
     places = places_of(asdict(cluster.roles))
     for host in cluster.hosts:
         group = host.instance.group
-        places[host.name] = places[host.instance_id] = places.setdefault(group, group)
-    return places
+        places[host.name] = places.setdefault(group, group)
+    names = {host.instance_id: host.name for host in cluster.hosts}
+    by_name = replace(result, hosts=tuple(names.get(host, host) for host in result.hosts))
+    return replace(located(by_name, places), hosts=result.hosts)
 
 
 def _expect_if_accepted(report: pytest.TestReport, failures: Sequence[Result], acceptances: Sequence[Accepted]) -> None:

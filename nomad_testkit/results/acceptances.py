@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from pathlib import Path
 
-from nomad_testkit.results.result import Result
+from nomad_testkit.results.coverage import Item, reworded
+from nomad_testkit.results.result import OF_THE_PLAN, ONCE, PASSED, Result, id_of
+
+_DESTRUCTION = re.compile(r"\bis (destroyed|replaced)\b")
 
 
 @dataclass(frozen=True)
@@ -28,13 +32,25 @@ class Accepted:
     """Whether it stands for a failure of a review's base, and is in no file."""
     file: Path | None = field(default=None, compare=False)
     """The file that it was read from."""
+    once: str = ""
+    """Tells an accepted destruction from an earlier one of the same address."""
+
+    @property
+    def is_of_destruction(self) -> bool:
+        """Whether it holds for only one starting point. An entry of release 0.7 has no `once`."""
+        return self.subject.startswith(OF_THE_PLAN) and any(map(_DESTRUCTION.search, self.values or ()))
+
+    @property
+    def receipt(self) -> Result:
+        """What a version remembers of an accepted destruction. It is short, since the tags of an AMI hold it."""
+        return Result(ONCE, id_of(ONCE, f"{self.id} {self.once or self.values}").partition("-")[2], PASSED)
 
     def is_expired(self, today: date) -> bool:
         """Return whether its last day has passed."""
         return self.until is not None and self.until < today
 
     def covers(self, result: Result, value: str, today: date) -> bool:
-        """Return whether it accepts one value of a result."""
+        """Return whether it accepts exactly this value of a result."""
         if result.is_fatal or self.is_expired(today):
             return False
         if self.id is None:
@@ -51,15 +67,57 @@ def inherited(failures: Mapping[str, Sequence[str]]) -> list[Accepted]:
     return [Accepted(id, tuple(values), "the base has it too", is_inherited=True) for id, values in failures.items()]
 
 
+def unspent(acceptances: Iterable[Accepted], earlier: Iterable[Result]) -> list[Accepted]:
+    """Leave out the accepted destructions that the starting point had already; `earlier` is what it remembered."""
+    receipts = {one.subject for one in earlier if one.kind == ONCE}
+    return [one for one in acceptances if not (one.is_of_destruction and one.receipt.subject in receipts)]
+
+
+class Matcher:
+    """The acceptances that apply on one day, indexed by their items."""
+
+    def __init__(self, acceptances: Iterable[Accepted], today: date) -> None:
+        self._today = today
+        self._blanket: list[Accepted] = []
+        self._by_value: dict[tuple[str | None, str], list[Accepted]] = {}
+        self._by_shape: dict[tuple[str | None, str], list[Item]] = {}
+        for one in acceptances:
+            if one.values is None:
+                self._blanket.append(one)
+            elif not one.is_expired(today):
+                for item in map(Item, one.values):
+                    self._by_value.setdefault((one.id, item.value), []).append(one)
+                    self._by_shape.setdefault((one.id, item.shape), []).append(item)
+
+    def accepting(self, result: Result) -> list[Accepted]:
+        """Return the acceptances that together cover all values of a result; none if a value is left."""
+        whole = [found for found in self._matches(result) if all(found)]
+        return list(dict.fromkeys(one for found in whole for some in found for one in some))
+
+    def used_by(self, result: Result) -> list[Accepted]:
+        """Return the acceptances that cover any value of a result."""
+        return [one for found in self._matches(result) for some in found for one in some]
+
+    def _matches(self, result: Result) -> Iterator[list[list[Accepted]]]:
+        """Yield the acceptances of each item, and then those of each sentence of release 0.7."""
+        if result.is_fatal:
+            return
+        yield [self._covering(result, Item(value)) for value in result.values]
+        if not result.needs_items:
+            yield [self._by_value.get((result.id, reworded(sentence)), []) for sentence in result.sentences]
+
+    def _covering(self, result: Result, item: Item) -> list[Accepted]:
+        id, items = result.id, [item]
+        if (id, item.value) not in self._by_value:
+            items = item.covered_by(self._by_shape.get((id, item.shape), []))
+        found = [one for other in items for one in self._by_value[id, other.value]]
+        return found + [one for one in self._blanket if one.covers(result, item.value, self._today)]
+
+
 def accepting(result: Result, acceptances: Sequence[Accepted], today: date) -> list[Accepted]:
-    """Return the acceptances that together cover all values of a result; none if a value is left."""
-    found = []
-    for value in result.values:
-        covering = [one for one in acceptances if one.covers(result, value, today)]
-        if not covering:
-            return []
-        found += covering
-    return list(dict.fromkeys(found))
+    """Match a single result, as `Matcher.accepting` does."""
+    ids = (result.id, None)
+    return Matcher((one for one in acceptances if one.id in ids), today).accepting(result)
 
 
 def accept_command(results: Sequence[Result]) -> str:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import tomllib
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
 from datetime import date
 from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
-from nomad_testkit.files.locks import locked_folder
-from nomad_testkit.files.ownership import replace_user_file
+from nomad_testkit.files.ownership import replace_user_file, user_folder
 from nomad_testkit.results.acceptances import EVERY_LOSS, Accepted
 from nomad_testkit.results.result import id_of
 from nomad_testkit.settings import Settings
@@ -21,7 +23,7 @@ NAME = "nomad-accepted.toml"
 FOLDER = "nomad-accepted"
 """The directory beside that file. It has one file for each acceptance, so that branches merge without a conflict."""
 MOST_BYTES = 4 * 2**20
-_HEADER = "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it.\n"
+_HEADER = "# This failure does not stop a release. Delete the file to withdraw that."
 _KEYS = {
     "id": (str, "a string"),
     "subject": (str, "a string"),
@@ -29,6 +31,7 @@ _KEYS = {
     "values": (list, "a list of strings"),
     "reason": (str, "a string"),
     "until": (date, "a date without quotes, such as 2030-12-31"),
+    "once": (str, "a string"),
 }
 
 
@@ -54,23 +57,29 @@ def read_accepted(file: Path) -> list[Accepted]:
 
 
 def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
-    """Append those that a file does not have yet, and return them. Its comments stay. Raise TestkitError."""
+    """Write each new acceptance to the directory beside a file, and return those. Raise TestkitError."""
+    known = {replace(one, reason="") for one in read_accepted(file)}
+    folder = file.with_name(FOLDER)
+    added: list[Accepted] = []
     try:
-        with locked_folder(file.parent, f"another writer of {file}"):
-            is_new = not file.exists()
-            text = _content_of(file).decode("utf-8-sig") or _HEADER
-            known = {(one.id, one.example, one.values, one.until) for one in parse_accepted(text.encode(), file)}
-            added = [one for one in acceptances if (one.id, one.example, one.values, one.until) not in known]
-            if not added:
-                return []
-            newline = "\r\n" if "\r\n" in text else "\n"
-            text = newline.join([text.rstrip(), *(line for one in added for line in _lines(one)), ""])
-            parse_accepted(text.encode(), file)  # a file that no night can read is never written
-            replace_user_file(file.resolve(), text)
-            if is_new:
-                file.chmod(0o644)
+        with ExitStack() as undo:
+            for one in acceptances:
+                if replace(one, reason="") in known:
+                    continue
+                text = f"{_HEADER}\n{as_toml(one)}"
+                # Two branches choose the same name only for the same content, which git merges.
+                path = folder / f"{one.id}-{hashlib.sha256(text.encode()).hexdigest()[:8]}.toml"
+                while path.exists():  # it was edited since
+                    path = path.with_stem(f"{path.stem}-2")
+                added += parse_accepted(text.encode(), path)  # a file that no night can read is never written
+                if not folder.is_dir():
+                    user_folder(folder)
+                undo.callback(path.unlink, missing_ok=True)
+                replace_user_file(path, text)
+                path.chmod(0o644)
+            undo.pop_all()
     except (OSError, UnicodeError) as error:
-        raise TestkitError(f"{file} cannot be written: {error}") from error
+        raise TestkitError(f"{folder} cannot be written: {error}") from error
     return added
 
 
@@ -130,15 +139,18 @@ def _entry(entry: Mapping[str, Any], file: Path, number: int) -> Accepted:
     return Accepted(**{**entry, "values": tuple(entry["values"])}, file=file)
 
 
-def _lines(one: Accepted) -> list[str]:
-    lines = ["", "[[accepted]]", f"id = {_quoted(one.id)}", f"subject = {_quoted(one.subject)}"]
+def as_toml(one: Accepted) -> str:
+    """Return the text of one entry."""
+    lines = ["[[accepted]]", f"id = {_quoted(one.id)}", f"subject = {_quoted(one.subject)}"]
     if one.example:
         lines.append(f"example = {_quoted(one.example)}")
     lines += ["values = [", *(f"    {_quoted(value)}," for value in one.values or ()), "]"]
     lines.append(f"reason = {_quoted(one.reason)}")
     if one.until:
         lines.append(f"until = {one.until.isoformat()}")
-    return lines
+    if one.once:
+        lines.append(f"once = {_quoted(one.once)}")
+    return "\n".join([*lines, ""])
 
 
 def _quoted(text: str | None) -> str:

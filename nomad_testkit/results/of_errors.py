@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
 from nomad_testkit.errors import Cause, TestkitError, causes_of, full_message, headline, wrapped_errors
+from nomad_testkit.results.assertions import asserted, statement
+from nomad_testkit.results.items import item_of, items_of_clauses
 from nomad_testkit.results.result import CHECK, DEFECT, ERROR, FAILED, FINDING, Result, id_of
 from nomad_testkit.results.values import value_of
 
@@ -19,6 +21,8 @@ _RESULTS = "_nomad_testkit_results"
 _INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
 _WAITED = re.compile(r",? after [\d.]+ s( and \d+ tr(y|ies))?")
 _AND_MORE = re.compile(r" \(and \d+ more\)")
+_MASKED_IN_0_7 = re.compile(r"<\d|#, |\d\.\d|\d{5}")
+"""In an item: a measurement, several hosts, or a number that is not small and whole."""
 _OF_CHECKS = ("check-failed", "action-failed")
 _UNSPECIFIC = (*_OF_CHECKS, "broken", "fixture-failed", "pre-script", "test-failed", "timeout")
 """The kinds of causes that say where something failed, and not how."""
@@ -36,15 +40,19 @@ def from_cause(cause: Cause, seen: str) -> Result:
     """Return a cause as a failed result; `seen` is what was observed."""
     line = seen.strip().partition("\n")[0]  # further lines quote logs
     values: tuple[str, ...] = (FOUND,)
+    sentences: tuple[str, ...] = ()
     if cause.kind in _UNSPECIFIC or not cause.subject:
         # Each clause is about another host or allocation.
-        values = tuple(dict.fromkeys(value_of(clause) for clause in _WAITED.sub("", line).split("; ")))
+        clauses = _WAITED.sub("", line).split("; ")
+        values, sentences = items_of_clauses(clauses), tuple(dict.fromkeys(map(value_of, clauses)))
     hosts = (cause.host,) if cause.host else tuple(_INSTANCE.findall(line))
     kind, subject = DEFECT, f"{cause.kind}: {cause.subject}".removesuffix(": ")
     if cause.kind in _OF_CHECKS:
         kind, subject = CHECK, value_of(cause.subject)
     finding = id_of(FINDING, _RULES[cause.kind]) if cause.kind in _RULES else ""
-    return Result(kind, subject, FAILED, remedy=cause.remedy, values=values, hosts=hosts, predicted_by=finding)
+    return Result(
+        kind, subject, FAILED, "", cause.remedy, values, hosts=hosts, predicted_by=finding, sentences=sentences
+    )
 
 
 def is_unspecific(result: Result) -> bool:
@@ -59,12 +67,28 @@ def failures_of(error: BaseException, place: str) -> list[Result]:
     if not results and isinstance(error, TestkitError):
         results = [from_cause(Cause("test-failed", place), cause)]
     elif not results:
-        # Below its first line, pytest explains an assertion with the objects of this deployment.
-        text = cause if isinstance(error, AssertionError) else message
-        value = value_of(f"{type(error).__name__}: {text}", with_numbers=True)
-        results = [Result(ERROR, place, FAILED, values=(value,))]
+        results = [_of_foreign_error(error, place)]
     details = message.removeprefix(cause).strip()
-    return [_completed(one, cause, details, is_wrapped=_RESULTS not in vars(error)) for one in results]
+    return [_completed(one, cause, details, is_wrapped=_RESULTS not in vars(error)) for one in _together(results)]
+
+
+def _of_foreign_error(error: BaseException, place: str) -> Result:
+    name = type(error).__name__
+    text = first = full_message(error)
+    if isinstance(error, AssertionError):
+        text, first = asserted(error), headline(error)
+    sentence = value_of(f"{name}: {first}", with_numbers=True)
+    needs_items = bool(_MASKED_IN_0_7.search(item_of(text)))
+    values = (item_of(f"{name}: {text}{statement(error)}"),)
+    return Result(ERROR, place, FAILED, values=values, sentences=(sentence,), needs_items=needs_items)
+
+
+def _together(results: Sequence[Result]) -> list[Result]:
+    """Give each result all hosts that have failed alike, so that an acceptance for one does not cover each in turn."""
+    hosts: dict[object, dict[str, None]] = {}
+    for one in results:
+        hosts.setdefault((one.id, one.masked_values), {}).update(dict.fromkeys(one.hosts))
+    return [one if one.is_loss else replace(one, hosts=tuple(hosts[one.id, one.masked_values])) for one in results]
 
 
 def _completed(result: Result, cause: str, details: str, *, is_wrapped: bool) -> Result:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from nomad_testkit.events import CheckEvent, JobEvent
+from nomad_testkit.results.items import items_of_clauses
 from nomad_testkit.results.result import CHECK, FAILED, JOB, NOT_JUDGED, PASSED, Outcome, Result, id_of
 from nomad_testkit.results.values import value_of
 
@@ -23,8 +24,11 @@ def of_job(event: JobEvent) -> list[Result]:
     """Return the result of a job, or of its way through a change."""
     when = f"after the {event.change}" if event.change else "on this cluster"
     if event.failed:
-        values = tuple(f"{when}: {value}" for value in event.failures or [value_of(event.cause)])
-        return [Result(JOB, event.job, FAILED, f"the job {event.job} fails {when}: {event.cause}", values=values)]
+        failures = event.failures or [value_of(event.cause)]
+        values = tuple(f"{when}: {item}" for failure in failures for item in _items(failure, event.cause))
+        sentences = tuple(f"{when}: {failure}" for failure in failures)
+        cause = f"the job {event.job} fails {when}: {event.cause}"
+        return [Result(JOB, event.job, FAILED, cause, values=values, sentences=sentences)]
     outcome = _OUTCOMES[event.after]
     cause = "" if outcome == PASSED else event.cause
     if not event.change:
@@ -34,3 +38,9 @@ def of_job(event: JobEvent) -> list[Result]:
     if has_no_start or event.runs_only_once or not event.file:
         return []
     return [Result(CHECK, f"the job {event.job} {when}", outcome, cause, follows=(id_of(JOB, event.job),))]
+
+
+def _items(failure: str, cause: str) -> tuple[str, ...]:
+    """Give a job's failure the numbers and hosts that its cause has."""
+    parts = [part for clause in cause.split("; ") for part in {clause, clause.partition(": ")[0]}]
+    return items_of_clauses([part for part in parts if value_of(part) == failure]) or (failure,)

@@ -45,9 +45,9 @@ def reason_of(failure: Result) -> Reason:
     if failure.is_loss:
         return Reason()
     if failure.kind == ERROR:
-        return Reason(failure.values)
+        return Reason(failure.masked_values)
     if failure.kind == JOB:
-        return Reason(value.partition(": ")[2] for value in failure.values)  # whether before or after a change
+        return Reason(value.partition(": ")[2] for value in failure.masked_values)  # before or after a change
     if failure.kind == CHECK:
         # Counts differ between topologies, and while a cluster heals.
         return _agent_down(failure) or Reason(map(_without_counts, _clauses(failure.cause))) | jobs_in(failure)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -24,7 +25,11 @@ DEFECT = "defect"
 """A known cause of failures, which several checks may meet."""
 ERROR = "error"
 """A failure of which only the message is known, such as an assertion."""
+ONCE = "once"
+"""An accepted destruction that a version had, and that therefore does not apply to changes from that version."""
 
+OF_THE_PLAN = "upgrade plan"
+"""Begins the subject of each failure that a plan alone shows."""
 LOSS_REMEDY = "Restore it, or accept the loss if it is intended."
 
 T = TypeVar("T")
@@ -42,7 +47,7 @@ class Result:
     """Why it has not passed, in one line."""
     remedy: str = ""
     values: tuple[str, ...] = ()
-    """What is wrong, in a form that repeats on another deployment. An acceptance has to list each."""
+    """The items that are wrong, such as one port of one peer. Acceptances have to cover each; see `coverage`."""
     details: str = ""
     """The rest of the cause."""
     hosts: tuple[str, ...] = ()
@@ -68,6 +73,15 @@ class Result:
     """Whether Terraform's plan or apply has shown it, and no host."""
     stops_test: bool = False
     """Whether its test may have had more to judge after it."""
+    sentences: tuple[str, ...] = ()
+    """Its values as release 0.7 stored them, if they differ."""
+    needs_items: bool = False
+    """Whether `sentences` also fit a much worse failure, so that an acceptance of them does not count."""
+
+    @property
+    def masked_values(self) -> tuple[str, ...]:
+        """What is wrong, but not how badly: these are equal on a cluster of another size."""
+        return self.sentences or self.values
 
     @property
     def id(self) -> str:
@@ -123,6 +137,8 @@ def _as_one(alike: Sequence[Result]) -> Result:
         first,
         details="\n".join(filter(None, texts[1:])),
         values=_each_once(one.values for one in worst),
+        sentences=_each_once(one.masked_values for one in worst) if any(one.sentences for one in worst) else (),
+        needs_items=any(one.needs_items for one in worst),
         hosts=_each_once(one.hosts for one in worst),
         tests=_each_once(one.tests for one in worst),
         parts=_each_once(one.parts for one in alike),
@@ -130,13 +146,9 @@ def _as_one(alike: Sequence[Result]) -> Result:
         excuse=first.excuse if all(one.excuse for one in worst) else "",
         is_loss=all(one.is_loss for one in worst),
         is_fatal=any(one.is_fatal for one in worst),
-        differences=_each_once(one.differences for one in alike),
+        differences=tuple({json.dumps(fields): fields for one in alike for fields in one.differences}.values()),
     )
 
 
 def _each_once(sequences: Iterable[Sequence[T]]) -> tuple[T, ...]:
-    found: list[T] = []
-    for item in chain.from_iterable(sequences):
-        if item not in found:
-            found.append(item)
-    return tuple(found)
+    return tuple(dict.fromkeys(chain.from_iterable(sequences)))

@@ -10,8 +10,9 @@ from dataclasses import replace
 
 from nomad_testkit.errors import stable
 from nomad_testkit.redaction import redact
-from nomad_testkit.results.result import Result
+from nomad_testkit.results.result import FINDING, Result
 
+UUID = re.compile(r"\b(?!0{8})[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b")
 _INSTANCE = re.compile(r"(?:[\w.-]+ )?\(i-[0-9a-f]{8,17}[^()]*\)|\bi-[0-9a-f]{8,17}(?: \([\d.]+\))?")
 _HOST = re.compile(r"\b[a-z][\w-]*-\d+\b")
 _GENERATED = re.compile(r"(?<=[_-])[0-9a-f]{6,}(-[0-9a-f]+)*\b")
@@ -29,7 +30,7 @@ def value_of(text: str, *, with_numbers: bool = False) -> str:
     '# sent 503 after # s'
     """
     text = redact(text[:_MOST_READ])
-    for pattern in (_INSTANCE, _GENERATED, _HOST):
+    for pattern in (UUID, _INSTANCE, _GENERATED, _HOST):
         text = pattern.sub("#", text)
     pieces = _SMALL_NUMBER.split(text) if with_numbers else [text]
     pieces[::2] = [stable(piece) for piece in pieces[::2]]
@@ -43,20 +44,39 @@ def digest(text: str) -> str:
 
 
 def places_of(roles: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Name each group by its roles, which stay if it is renamed; `roles` has the groups of each role.
+    """Return each group's name and, if no other has them, its roles; `roles` has the groups of each role.
+
+    The name stays if a group is added, and the roles stay if it is renamed.
 
     >>> places_of({"nomad_servers": ["control"], "nomad_clients": ["web", "gpu"]})
-    {'control': 'nomad_servers', 'web': 'web', 'gpu': 'gpu'}
+    {'control': 'control/nomad_servers', 'web': 'web', 'gpu': 'gpu'}
     """
     groups = [group for some in roles.values() for group in some]
     names = {group: "+".join(role for role in roles if group in roles[role]) for group in groups}
     counts = Counter(names.values())
-    return {group: name if counts[name] == 1 else _GENERATED.sub("#", group) for group, name in names.items()}
+    places = {group: f"{group}/{name}" if counts[name] == 1 else group for group, name in names.items()}
+    return {group: _GENERATED.sub("#", place) for group, place in places.items()}
 
 
 def located(result: Result, places: Mapping[str, str]) -> Result:
-    """Add the places of its hosts to a result's values, so that an acceptance for one group covers no other."""
+    """Add the places of its hosts to a result's values, so that an acceptance covers no other group, nor more hosts.
+
+    `places` has that of each group, and of each host by its name.
+    """
     found = sorted({places[host] for host in result.hosts if host in places})
     if not found:
         return result
-    return replace(result, values=tuple(f"on {place}: {value}" for place in found for value in result.values))
+    values, sentences = [], []
+    for place in found:
+        hosts = {name for name in places if places[name] == place and _is_host(name, place)}
+        failed = hosts.intersection(result.hosts)
+        share = f"{len(failed)} of " if failed and failed != hosts else ""
+        if result.kind == FINDING and result.is_loss:  # a baseline does not record how many hosts have it
+            share = "some of "
+        values += [f"on {share}{place}: {value}" for value in result.values]
+        sentences += [f"on {place.rpartition('/')[2]}: {value}" for value in result.masked_values]
+    return replace(result, values=tuple(values), sentences=tuple(sentences))
+
+
+def _is_host(name: str, place: str) -> bool:
+    return _GENERATED.sub("#", name) != place.partition("/")[0] and name[-1:].isdigit()

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 
-from nomad_testkit.results.acceptances import Accepted, accepting
+from nomad_testkit.results.acceptances import Accepted, Matcher, unspent
 from nomad_testkit.results.reasons import by_cause
 from nomad_testkit.results.result import (
     CHECK,
@@ -88,22 +88,28 @@ def judge(
     objections = _without_consequences(objections)
 
     # Before they are merged: a job may fail in one test, and not be judged in another.
-    judged = [(_as_failure(one), accepting(one, acceptances, today)) for one in objections]
-    failures = [one for one, covering in judged if not covering]
+    matcher = Matcher(unspent(acceptances, earlier), today)
+    judged = [(_as_failure(one), matcher.accepting(one)) for one in objections]
+    with_spent = Matcher(acceptances, today)
+    failures = [_with_hint(one, with_spent) for one, covering in judged if not covering]
     covered = [(one, covering) for one, covering in judged if covering]
     accepted = merged(one for one, _ in covered)
     excused = [one for one in unjudged if one.excuse]
     expired = [one for one in acceptances if one.is_expired(today)]
-    unused = [one for one in acceptances if one.id and one not in expired and not _is_used(one, objections, today)]
+    used: dict[str, dict[Accepted, None]] = {}
+    for objection in objections:
+        used.setdefault(objection.id, {}).update(dict.fromkeys(matcher.used_by(objection)))
+    unused = [one for one in acceptances if one.id and not one.is_expired(today) and one not in used.get(one.id, ())]
+    receipts = [one.receipt for one in acceptances if one.is_of_destruction]
     return Verdict(
         results=list(results.values()),
         failures=merged(failures),
-        accepted=[(one, _used_for(one.id, objections, acceptances, today)) for one in accepted],
+        accepted=[(one, list(used[one.id])) for one in accepted],
         missing=missing,
         excused=excused,
         spent=[one for one in unused if not one.is_inherited] if has_seen_all else [],
         expired=expired,
-        remembered=[*remembered(tonight), *(before[one.id] for one in excused)],
+        remembered=[*remembered(tonight), *(before[one.id] for one in excused), *receipts],
         causes=by_cause(failures),
         covered=covered,
         cut_short=_cut_short(tonight, [one for one, _ in covered]),
@@ -139,7 +145,7 @@ def _is_expected_again(earlier: Result) -> bool:
 
 def _no_longer_judged(result: Result) -> Result:
     cause = f"{result.kind}s: {result.subject} was judged before, and no longer is: {result.cause}"
-    return replace(result, cause=cause, remedy=LOSS_REMEDY, values=(NOT_JUDGED,), is_loss=True)
+    return replace(result, cause=cause, remedy=LOSS_REMEDY, values=(NOT_JUDGED,), sentences=(), is_loss=True)
 
 
 def _gone(earlier: Result) -> Result:
@@ -162,10 +168,12 @@ def _without_consequences(objections: Sequence[Result]) -> list[Result]:
     return [one for one in objections if not is_explained(one)]
 
 
-def _is_used(acceptance: Accepted, objections: Iterable[Result], today: date) -> bool:
-    return any(acceptance.covers(one, value, today) for one in objections for value in one.values)
-
-
-def _used_for(id: str, objections: Sequence[Result], acceptances: Sequence[Accepted], today: date) -> list[Accepted]:
-    own = [one for one in objections if one.id == id]
-    return [one for one in acceptances if _is_used(one, own, today)]
+def _with_hint(failure: Result, with_spent: Matcher) -> Result:
+    """Explain why an entry that seems to fit a failure does not cover it."""
+    if with_spent.accepting(failure):
+        hint = "Its acceptance was for an earlier starting point; accept it again if it is intended."
+    elif with_spent.accepting(replace(failure, needs_items=False)):
+        hint = "Its acceptance from release 0.7 also covered worse failures; delete that entry, and accept it again."
+    else:
+        return failure
+    return replace(failure, remedy=f"{failure.remedy} {hint}".strip())

@@ -13,12 +13,16 @@ from release_wording import Source, kinds_in, lost_texts, pins_of, read_source, 
 
 from nomad_testkit.results.acceptances import accepting, utc_today
 from nomad_testkit.results.accepted_file import read_accepted
+from nomad_testkit.results.coverage import reworded
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.parent.name for path in HERE.glob("*/failures.toml"))
 
 NO_FAILURE: dict[tuple[str, str], str] = {}
 """By family and case, why what an earlier release has reported is no failure."""
+COVERED_TOO_MUCH = {("upgrade_plans", "servers are destroyed"), ("upgrade_plans", "servers move")}
+"""The cases whose entries no longer match, since they leave out which of several resources is destroyed."""
+_OF_THE_WRITER = (1, "only `accept` had it")
 _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 _IN_WORDS = "a function of `words` gives the same text"
 RETIRED: dict[str, tuple[int, str]] = {
@@ -30,6 +34,10 @@ RETIRED: dict[str, tuple[int, str]] = {
     "systemctl show -p Job {}": (1, "`unit_properties` runs the same command"),
     "systemctl show -p DynamicUser {}": (1, "`unit_properties` runs the same command"),
     "{} cannot be read: {}; delete it": (1, "`read_stored` gives the same message"),
+    "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it.": (
+        _OF_THE_WRITER
+    ),
+    "another writer of {}": _OF_THE_WRITER,
     "/v1/job/{}": (1, "`Job.dispatch` requests the same URLs, so an error names the same one"),
     "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,
     "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
@@ -37,13 +45,12 @@ RETIRED: dict[str, tuple[int, str]] = {
 """For a pinned text, how many of its copies may be gone, and why no acceptance needs them."""
 RETIRED_KINDS: dict[str, str] = {}
 """For a pinned kind, why no acceptance needs it."""
-NEW_KINDS: set[str] = {"Cause(job-crashed)"}
+NEW_KINDS: set[str] = {"Cause(job-crashed)", "Result(once, {})"}
 """The kinds that no archived release has. Empty it once the release is archived."""
 
 WHAT_TO_DO = """
-Users' nomad-accepted.toml files hold these, so their nights would turn red. Keep the id and the wording; further lines
-of a message and its remedy are free. If you must change one, add a migration: let `Accepted.covers` match the old form
-too, and show that with a case in tests/support/release_failures.py. Never edit the files of a release.
+Users' acceptances hold these, so their nights would turn red. Keep the id. If you reword the first line of a message,
+add a row to REWORDED in results/coverage.py; further lines and the remedy are free. Never edit the files of a release.
 """
 
 
@@ -57,7 +64,9 @@ def test_acceptances_still_match(family: str) -> None:
         for one in pinned:
             failures = today.get(one.example, [])
             is_matched = any(accepting(failure, [one], utc_today()) for failure in failures)
-            if not is_matched and (family, one.example) not in NO_FAILURE:
+            if (family, one.example) in COVERED_TOO_MUCH:
+                assert not is_matched
+            elif not is_matched and (family, one.example) not in NO_FAILURE:
                 found = [(failure.subject, failure.values) for failure in failures]
                 unmatched.append(f"{one.example}: {release} has stored {(one.subject, one.values)}, found {found}")
     advice = "If a case is rightly no failure any more, add it to NO_FAILURE."
@@ -77,7 +86,8 @@ def test_the_wording_and_the_kinds_of_failures_stay() -> None:
         pins = json.loads((HERE / release / "wording.json").read_text(encoding="utf-8"))
         known.update(pins["kinds"])
         for file, text, gone in lost_texts(pins, texts):
-            if gone > RETIRED.get(text, (0, ""))[0]:
+            is_migrated = reworded(text) != text and reworded(text) in texts.get(file, ())
+            if not is_migrated and gone > RETIRED.get(text, (0, ""))[0]:
                 changed.append(f"{release} has {text!r} in {file}; copies that are gone: {gone}")
         changed += [f"{release} has the kind {kind}" for kind in {*pins["kinds"]} - kinds - RETIRED_KINDS.keys()]
     advice = "If it is migrated, or was never a part of an id or a value, add it to RETIRED or RETIRED_KINDS."

@@ -156,7 +156,7 @@ def test_the_failures_of_the_red_night_are_accepted(release: Path, project: Proj
 
 def test_accept_reads_the_red_nights_verdict_and_has_nothing_to_add(release: Path) -> None:
     file, options = Path("nomad-accepted.toml"), ("--all", "--reason", "Again.")
-    json_answer("accept", *options, "--from", str(release / "red-night/night.json"))
+    assert not json_answer("accept", *options, "--from", str(release / "red-night/night.json"))["accepted"]
     assert file.read_text() == (release / "red-night" / file).read_text()
 
 

@@ -33,7 +33,7 @@ from nomad_testkit.provision.terraform.changes.plan_verdict import judge_plan
 from nomad_testkit.provision.terraform.changes.second_plan import as_failure, changes_in
 from nomad_testkit.provision.terraform.config.interface import compare_interfaces
 from nomad_testkit.results.acceptances import Accepted
-from nomad_testkit.results.accepted_file import add_accepted
+from nomad_testkit.results.accepted_file import as_toml
 from nomad_testkit.results.of_errors import failures_of
 from nomad_testkit.results.result import FAILED, Result
 from nomad_testkit.results.values import located, places_of
@@ -259,4 +259,4 @@ if __name__ == "__main__":
         for case, failures in failures_in(family).items()
         for one in failures
     ]
-    add_accepted(Path(sys.argv[1]).absolute(), acceptances)
+    Path(sys.argv[1]).write_text("\n".join(map(as_toml, acceptances)), encoding="utf-8")

@@ -17,6 +17,7 @@ class Delta(NamedTuple):
     new: Value
     is_loss: bool = False
     detail: str = ""
+    items: tuple[str, ...] = ()
 
 
 def unequal(old: Facts, new: Facts) -> Iterator[tuple[str, Value, Value]]:

@@ -84,4 +84,5 @@ def _of_writers(path: str, old: Group, new: Group) -> Iterator[Delta]:
     is_known = any(path in old.sections[section] for section in (OTHER_FILES, WRITERS))
     is_shared = is_known and any(one.startswith("the group ") for one in added)
     if "anyone" in added or is_shared or path in old.sections[PROGRAMS]:
-        yield Delta(path, f"writable by {in_words(before)}", f"writable by {in_words(now)}", True)
+        items = tuple(f"is writable by {one}" for one in sorted(added))
+        yield Delta(path, f"writable by {in_words(before)}", f"writable by {in_words(now)}", True, items=items)

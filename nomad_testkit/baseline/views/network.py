@@ -121,8 +121,17 @@ def compare_ports(old: Facts, new: Facts, *, is_inbound: bool) -> Iterator[Delta
             if (own - _UNUSABLE).texts():
                 found.setdefault("the cluster's hosts" if peer.startswith(HOSTS_OF) else peer, {})[peer] = own
     for peer in sorted({*lost, *gained}):
-        is_loss = peer in lost or (is_inbound and _is_world(peer))
-        yield Delta(f"access {way} {peer}", _in_words(lost.get(peer, {})), _in_words(gained.get(peer, {})), is_loss)
+        closed, opened = lost.get(peer, {}), gained.get(peer, {})
+        items = tuple(_items("is gone, was", closed))
+        if is_inbound and _is_world(peer):
+            items += tuple(_items("is new:", opened))
+        yield Delta(f"access {way} {peer}", _in_words(closed), _in_words(opened), bool(items), items=items)
+
+
+def _items(change: str, changes: Mapping[str, Ports]) -> Iterator[str]:
+    for peer, ports in changes.items():
+        group = f" ({peer.removeprefix(HOSTS_OF)})" if peer.startswith(HOSTS_OF) else ""
+        yield from (f"{change} {text}{group}" for text in (ports - _UNUSABLE).ranges())
 
 
 def _peers(old: Facts, new: Facts) -> Iterator[str]:

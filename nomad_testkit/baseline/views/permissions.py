@@ -16,7 +16,7 @@ from typing import Any
 from nomad_testkit.baseline.record import Facts
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.delta import Delta, items_of
-from nomad_testkit.baseline.views.rules import Doubt, Role, Rule
+from nomad_testkit.baseline.views.rules import Doubt, Names, Role, Rule
 from nomad_testkit.baseline.wording import hidden, in_words
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate, is_about, listed
 from nomad_testkit.redaction import hide_known
@@ -132,6 +132,8 @@ def _compare(old: Facts, new: Facts) -> list[Delta]:
         gain = _gain(doubts)
         if action not in deltas or (gain.is_loss and not deltas[action].is_loss):
             deltas[action] = gain
+        elif gain.is_loss:  # or an acceptance of the loss would cover it
+            deltas[action] = deltas[action]._replace(items=deltas[action].items + gain.items)
 
     for reworded in _rewordings(before, now, [*lost, *gained]):
         deltas.setdefault(reworded.key.lower(), reworded)
@@ -142,7 +144,8 @@ def _gain(doubts: Sequence[Doubt]) -> Delta:
     """Describe the new rules for one action. A new wildcard counts as a loss."""
     is_wide = any("*" in doubt.rule.action and doubt.denial is None for doubt in doubts)
     allowed = _rules_in_words(doubt.rule for doubt in doubts)
-    return Delta(doubts[0].action, None, allowed, is_wide, _WILDCARD if is_wide else "")
+    items = tuple(f"is new: {_rules_in_words([doubt.rule])}" for doubt in doubts)
+    return Delta(doubts[0].action, None, allowed, is_wide, _WILDCARD if is_wide else "", items)
 
 
 def _rewordings(old: Role, new: Role, shown: Sequence[AccessRequest]) -> Iterator[Delta]:
@@ -161,14 +164,29 @@ def _by_requests(old: Facts, new: Facts) -> tuple[dict[str, Delta], list[AccessR
         requests = _requests(action, [one for one in statements if is_about(one, action)])
         before, now = ([one for one in requests if _allows(facts, one)] for facts in (old, new))
         lost, gained = [one for one in before if one not in now], [one for one in now if one not in before]
-        on_everything = any(_ALL_RESOURCES.fullmatch(one.resource) and not one.context for one in gained)
-        is_wide = bool(gained and "*" in action) or bool(on_everything and (before or _ON_DATA.match(action)))
+        on_everything = [one for one in gained if _ALL_RESOURCES.fullmatch(one.resource) and not one.context]
+        wide = on_everything if before or _ON_DATA.match(action) else []
+        if "*" in action:
+            wide = gained
         if lost or gained:
-            detail = _WILDCARD if is_wide else ""
-            deltas[action.lower()] = Delta(action, _in_words(lost), _in_words(gained), bool(lost) or is_wide, detail)
+            detail, items = _WILDCARD if wide else "", tuple(_items(lost, wide, now))
+            deltas[action.lower()] = Delta(action, _in_words(lost), _in_words(gained), bool(items), detail, items)
         all_lost += lost
         all_gained += gained
     return deltas, all_lost, all_gained
+
+
+def _items(lost: list[AccessRequest], wide: list[AccessRequest], allowed: list[AccessRequest]) -> Iterator[str]:
+    """Yield an item for each resource, or for each of its conditions if only those differ."""
+    for one in _most_general(lost):
+        rest = [other for other in allowed if Names(one.resource).covers(Names(other.resource))]
+        yield f"is {'narrower' if rest and not one.context else 'gone'}, was {_in_words([one])}"
+    yield from (f"is new: {_in_words([one])}" for one in _most_general(wide))
+
+
+def _most_general(requests: Sequence[AccessRequest]) -> list[AccessRequest]:
+    unconditional = {one.resource for one in requests if not one.context}
+    return [one for one in requests if not one.context or one.resource not in unconditional]
 
 
 def _role(facts: Facts) -> Role:
@@ -195,7 +213,9 @@ def _with_doubts(shown: Delta | None, doubts: Sequence[Doubt], old: Role, new: R
     successors = [one for one in new.rules if one not in old.rules and any(map(one.overlaps, rules))]
     was = [shown and shown.old, _rules_in_words(rules)]
     now = [shown and shown.new, _rules_in_words(successors)]
-    return Delta(doubts[0].action, _joined(was), _joined(now), is_loss=True)
+    items = list(shown.items) if shown else []
+    items += [f"was {_rules_in_words([one])}, is {_rules_in_words(successors) or 'gone'}" for one in rules]
+    return Delta(doubts[0].action, _joined(was), _joined(now), is_loss=True, items=tuple(items))
 
 
 def _rules_in_words(rules: Iterable[Rule]) -> str | None:

@@ -56,11 +56,12 @@ class Ports:
         """List its ranges; a protocol alone stands for all of its ports."""
         if self == Ports.of(Rule(ALL)):
             return [_EVERYTHING]
+        return [text.removesuffix(" 0-65535") for text in self.ranges()]
+
+    def ranges(self) -> list[str]:
+        """List its ranges, each with its numbers."""
         texts = []
         for protocol, bits in zip(_PROTOCOLS, self.bits, strict=True):
-            if bits == _EVERY_PORT:
-                texts.append(protocol)
-                continue
             for run in re.finditer("1+", f"{bits:b}"[::-1]):
                 first, last = run.start(), run.end() - 1
                 texts.append(f"{protocol} {first}" if first == last else f"{protocol} {first}-{last}")

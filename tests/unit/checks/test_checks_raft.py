@@ -42,7 +42,7 @@ def _recordings_do_not_change(monkeypatch: pytest.MonkeyPatch) -> None:
         (NotSplit(), "split", SPLIT),
         (NotSplit(), "healthy", Ok("consul is one cluster; nomad is one cluster")),
         # Two servers that wait for a third.
-        (NotSplit(), "bootstrapping", pending(f"consul: {ON_A} sees no peers; {ON_B} sees no peers")),
+        (NotSplit(), "bootstrapping", pending(f"consul: {ON_A} reports no peers; {ON_B} reports no peers")),
         (Leader(), "split", pending(f"consul leaders: {ON_A} says {A}; {ON_B} says {B}; ", "several nomad leaders")),
         (BootstrapExpectAgrees(), "healthy", Ok(f"consul: {EXPECT}; nomad: {EXPECT}")),
         (BootstrapExpectAgrees(), "expect-differs", broken(f"consul's bootstrap_expect {DIFFERS}; nomad's ")),
@@ -73,7 +73,7 @@ def test_peers_that_are_missing_or_of_another_cluster_are_named() -> None:
         f"{ON_B} has 4 consul peers, with 10.9.9.9:8300 (not of this cluster)"
     )
     alone = replace(consul, peers=first(consul.peers, ()))
-    assert NotSplit().judge((alone, nomad)) == Pending(f"consul: {ON_A} sees no peers")
+    assert NotSplit().judge((alone, nomad)) == Pending(f"consul: {ON_A} reports no peers")
 
 
 def test_a_leader_outside_of_the_cluster_or_of_the_peers_and_two_of_them_are_told() -> None:

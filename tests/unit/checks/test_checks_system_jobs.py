@@ -145,7 +145,7 @@ def test_an_update_has_not_stalled_while_anything_may_finish_it() -> None:
 def test_clients_of_one_group_and_ami_have_the_same_drivers() -> None:
     cluster = recorded("system-dead-docker")
     check, second = SameDrivers(), cluster.clients[1]
-    dead = "the driver docker is healthy on only 1 of 2 hosts of clients", second.instance_id, "Failed to connect"
+    dead = "only 1 of 2 hosts of clients have a healthy driver docker", second.instance_id, "Failed to connect"
     assert check.verdict(cluster) == pending(*dead)
     second.instance = replace(second.instance, image_id="ami-without-docker")
     assert check.verdict(cluster) == ok("2 clients")

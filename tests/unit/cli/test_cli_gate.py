@@ -22,7 +22,7 @@ from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.revisions.baselines import Stored
 from nomad_testkit.nightly.revisions.keep import locked_name
 from nomad_testkit.report.model import TestRecord
-from nomad_testkit.results.accepted_file import read_accepted
+from nomad_testkit.results.accepted_file import FOLDER, read_accepted
 from nomad_testkit.results.of_errors import from_cause
 from nomad_testkit.results.result import FAILED, FINDING, Result
 
@@ -42,7 +42,7 @@ def test_the_printed_command_accepts_one_loss_until_it_is_spent(nights: Nights) 
     assert [nights.night(True)["acceptances"][0]["state"] for _ in range(2)] == ["used", "spent"]
 
 
-def test_all_failures_of_a_downloaded_verdict_are_appended_once(nights: Nights) -> None:
+def test_all_failures_of_a_downloaded_verdict_are_added_once(nights: Nights) -> None:
     nights.night(True)
     nights.jobs = {}
     Path("downloaded.json").write_text(json.dumps(nights.lost()), encoding="utf-16")
@@ -52,7 +52,7 @@ def test_all_failures_of_a_downloaded_verdict_are_appended_once(nights: Nights) 
     for _ in range(2):
         json_answer("accept", "--all", "--from", "downloaded.json", "--reason", reason, "--until", "2099-01-01")
     assert [(one.reason, str(one.until)) for one in read_accepted(FILE)] == [("a", "None"), (reason, "2099-01-01")]
-    assert FILE.read_bytes().startswith(b"# Ours.\r\n")
+    assert FILE.read_text() == "\ufeff# Ours.\n" + ENTRY
     assert nights.night(True)["releasable"]
 
 
@@ -71,7 +71,7 @@ def test_accept_refuses_bad_input_and_a_failed_build(nights: Nights, arguments: 
     nights.builds = [PackerError("no such package")]
     nights.night(False)
     result = call("accept", "--reason", "a", *arguments.split())
-    assert (result.exit_code, error in result.stderr, FILE.exists()) == (2, True, False), result.output
+    assert (result.exit_code, error in result.stderr, Path(FOLDER).exists()) == (2, True, False), result.output
 
 
 @pytest.mark.parametrize(

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from nomad_testkit.provision.terraform.changes.holdings import forcing, holding
 from nomad_testkit.provision.terraform.changes.quorum_guard import Loss, breaks_quorum, host_losses
 from nomad_testkit.provision.terraform.planned import strings_in, without_indices
 from nomad_testkit.results.result import CHECK, DEFECT, FAILED, WARNED, Result, merged
+from nomad_testkit.results.result import OF_THE_PLAN as OF_THE_PLAN
 
 Json = Mapping[str, Any]
 
-OF_THE_PLAN = "upgrade plan"
-"""Begins the subject of each failure that a plan alone shows."""
 _INSTANCES = ("aws_instance", "aws_spot_instance_request")
 _RENEWING = {"ami", "user_data", "user_data_base64", "instance_type", "launch_template"}
 """Attributes whose change is routine: an operator gives it to one instance at a time."""
@@ -39,17 +38,18 @@ def judge_plan(
     renewed = renewals(plan)
     others = {one["address"]: one for one in resources if one["address"] not in renewed}
     of_quorum, warnings = [], []
+    reported: set[str] = set()
     for product, counts in servers.items():
         fatal = _fatal_losses(list(others.values()), counts)
         of_quorum += [_failure(others[loss.address], f"{product}'s quorum", resources, loss) for loss in fatal]
+        reported.update(loss.address for loss in fatal)
         at_once = [loss for loss in host_losses(plan, counts) if loss.address in renewed]
         if breaks_quorum(at_once, sum(counts.values())):
             warnings.append(_warning(at_once))
     of_data, in_use = [], _used_by_remaining_hosts(resources)
     for one in others.values():
         is_destroyed = "delete" in one["change"]["actions"] and instance_of(one) not in hosts
-        is_reported = any(failure.subject == _subject(one) for failure in of_quorum)
-        if is_destroyed and not is_reported and (held := holding(one, outputs, in_use)):
+        if is_destroyed and one["address"] not in reported and (held := holding(one, outputs, in_use)):
             of_data.append(_failure(one, held, resources))
     return PlanVerdict(merged(of_quorum), merged(of_data), merged(warnings))
 
@@ -127,7 +127,12 @@ def _failure(resource: Json, lost: str, resources: Sequence[Json], loss: Loss | 
     else:
         how, remedy = "is destroyed", "Restore it, or let go of it with a removed block that has destroy = false."
     cause = f"in the upgrade, {resource['address']} {how}, which loses {lost}"
-    return Result(DEFECT, _subject(resource), FAILED, cause, remedy, (without_indices(how),), is_of_plan=True)
+    subject, fate = _subject(resource), how
+    if "delete" in actions:  # whatever the reason, the same data is lost
+        fate = "is replaced" if "create" in actions else "is destroyed"
+    failure = Result(DEFECT, subject, FAILED, cause, remedy, (f"{resource['address']} {fate}",), is_of_plan=True)
+    has_siblings = sum(_subject(one) == subject for one in resources) > 1
+    return replace(failure, sentences=(without_indices(how),), needs_items=has_siblings and "delete" in actions)
 
 
 def _successor(resource: Json, resources: Sequence[Json]) -> str:

@@ -1,0 +1,68 @@
+"""Decide which accepted items cover an item that was found: it has their text, and is no worse."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Sequence
+
+REWORDED = {
+    r" lacks ": " is missing ",
+    r"the driver (\S+) is healthy on only ([^;]+)": r"only \2 have a healthy driver \1",
+    r" sees no peers": " reports no peers",
+}
+"""For each of our messages that has changed, a pattern of its earlier words, and today's. Rows are never removed."""
+
+_PLACE = re.compile(r"on (?:(\d+|some) of )?(\S+): ")
+_PORTS = re.compile(r"((?:is gone, was|is new:) (?:tcp|udp|icmp|other)) (\d{1,5})(?:-(\d{1,5}))?\b")
+_MEASURE = re.compile(r"<(\d+(?:\.\d+)?) ([-+±])(\d+)%>")
+_GROUP = re.compile(r"(?:(\d{1,9}) )?([\w-]*#)")
+_HOSTS = re.compile(rf"<{_GROUP.pattern}(, {_GROUP.pattern})*>")
+
+
+def reworded(text: str) -> str:
+    """Return a stored text in today's words."""
+    for earlier, today in REWORDED.items():
+        text = re.sub(earlier, today, text)
+    return text
+
+
+class Item:
+    """One value of a result or an acceptance, split into what has failed, where, and how badly."""
+
+    def __init__(self, value: str) -> None:
+        self.value = text = reworded(value)
+        self.group_names, self.hosts_in_group = {""}, math.inf
+        if place := _PLACE.match(text):
+            text, self.group_names = text[place.end() :], set(place[2].split("/"))
+            self.hosts_in_group = 1 if place[1] == "some" else float(place[1] or math.inf)
+        self.ports = range(1)  # so that any item of its shape can cover one without ports
+        if ports := _PORTS.match(text):
+            text = f"{ports[1]} <ports>{text[ports.end() :]}"
+            self.ports = range(int(ports[2]), int(ports[3] or ports[2]) + 1)
+        self.measures = _MEASURE.findall(text)
+        self.named_hosts = [_counts(hosts[0]) for hosts in _HOSTS.finditer(text)]
+        self.shape = _HOSTS.sub("<#>", _MEASURE.sub("<0 +0%>", text))
+
+    def covered_by(self, alike: Sequence[Item]) -> list[Item]:
+        """Return those among items of its shape that together cover it; none if a port is left."""
+        covering, next_port = [], self.ports.start
+        for one in sorted(filter(self._is_no_worse_than, alike), key=lambda one: one.ports.start):
+            if next_port in one.ports and next_port in self.ports:
+                covering.append(one)
+                next_port = one.ports.stop
+        return [] if next_port in self.ports else covering
+
+    def _is_no_worse_than(self, accepted: Item) -> bool:
+        if self.group_names.isdisjoint(accepted.group_names) or self.hosts_in_group > accepted.hosts_in_group:
+            return False
+        for (found, _, _), (known, way, percent) in zip(self.measures, accepted.measures, strict=True):
+            rise, room = float(found) - float(known), float(known) * float(percent) / 100
+            if (rise > room and way != "-") or (-rise > room and way != "+"):
+                return False
+        return all(found <= known for found, known in zip(self.named_hosts, accepted.named_hosts, strict=True))
+
+
+def _counts(hosts: str) -> Counter[str]:
+    return Counter({group: int(count or 1) for count, group in _GROUP.findall(hosts)})
