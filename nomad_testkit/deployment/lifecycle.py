@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -40,13 +40,20 @@ provide_old_names(__name__)
 
 @contextmanager
 def deployed(
-    settings: Settings, example: Example, *, target: Target, progress: Progress, name: str = ""
+    settings: Settings,
+    example: Example,
+    *,
+    target: Target,
+    progress: Progress,
+    name: str = "",
+    on_unready: Callable[[Cluster], object] | None = None,
 ) -> Iterator[Cluster]:
     """Deploy an example, yield its cluster, and destroy it on every exit.
 
     On failure, evidence goes to the artifacts folder, and a note of the error names it. With the setting `keep` the
     cluster is left up; after `Run.leave_up` too, unless the block fails. `name` is the user's name for the run. If the
-    block has failed, an error of the teardown becomes a note of that failure.
+    block has failed, an error of the teardown becomes a note of that failure. If the resources are created but the
+    cluster does not become ready, `on_unready` gets it before the teardown.
 
     Raise DeployError, BrokenError or WaitTimeout if the cluster does not become ready, and TeardownError if something
     is left.
@@ -66,7 +73,7 @@ def deployed(
         events = deployment_events(run.run_id, example.name, target, boot.timeline)
         with collected() as substituted, events, interrupts_kept(), stand_ins_first():
             record_builds(settings.ami, *settings.amis.values())
-            cluster = _deploy(kind(run, target), request, boot, hosts, target)
+            cluster = _deploy(kind(run, target), request, boot, hosts, target, on_unready)
             record_builds(*sorted({host.instance.image_id for host in cluster.hosts}))
             simulated.state(run.run_id)
         store_substitutions(run.folder, substituted)
@@ -77,7 +84,14 @@ def deployed(
             hosts[:] = cluster.hosts  # its auto scaling groups may have replaced some
 
 
-def _deploy(provisioner: Provisioner, request: Request, boot: Boot, hosts: list[Host], target: Target) -> Cluster:
+def _deploy(
+    provisioner: Provisioner,
+    request: Request,
+    boot: Boot,
+    hosts: list[Host],
+    target: Target,
+    on_unready: Callable[[Cluster], object] | None,
+) -> Cluster:
     """Create the machines, and wait for their hosts and then for their agents; add each host to `hosts` at once."""
     request.progress(f"deploying {boot.title}")
     with show_boot(request.progress, boot):
@@ -92,12 +106,18 @@ def _deploy(provisioner: Provisioner, request: Request, boot: Boot, hosts: list[
         make, secrets = partial(_add_host, hosts, machines, request.settings, target), machines.secrets
         deliver_to = partial(deliver, secrets, machines.roles, boot.deadline) if secrets and secrets.for_hosts else None
         alone = is_real_account(target) and AUTO_JOIN not in (request.settings.allow_outside or ())
-        with Readiness(provisioner, boot, machines.roles, make, deliver_to, alone=alone) as wait:
-            machines, booted = provisioner.await_hosts(machines, wait)
-            cluster = replace(cluster_of(provisioner, machines, booted), timings=wait.timings, timeline=boot.timeline())
-            record(cluster, provisioner.run, deploying=True)
-            provisioner.await_credentials(cluster, wait)
-            wait.await_agents(cluster)
+        try:
+            with Readiness(provisioner, boot, machines.roles, make, deliver_to, alone=alone) as wait:
+                machines, booted = provisioner.await_hosts(machines, wait)
+                cluster = cluster_of(provisioner, machines, booted)
+                cluster = replace(cluster, timings=wait.timings, timeline=boot.timeline())
+                record(cluster, provisioner.run, deploying=True)
+                provisioner.await_credentials(cluster, wait)
+                wait.await_agents(cluster)
+        except TestkitError:
+            if on_unready:
+                on_unready(cluster_of(provisioner, machines, hosts))
+            raise
     cluster = replace(cluster, timeline=boot.timeline())
     record(cluster, provisioner.run)
     return cluster

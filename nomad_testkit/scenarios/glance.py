@@ -10,7 +10,7 @@ from nomad_testkit.baseline.observer import Observer
 from nomad_testkit.baseline.record import ERRORS, METRICS, WARNINGS, Record, kind_of
 from nomad_testkit.baseline.renaming import without_log_text
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.scenarios.views import views_of
+from nomad_testkit.scenarios.views import Views, views_of
 
 
 @dataclass
@@ -23,6 +23,8 @@ class Glance:
     record: Record | None = None
     """Set, with `found`, once a look has been enough."""
     found: Comparison = field(default_factory=Comparison)
+    views: Views | None = None
+    """Those of a rejected look, unless they show a loss: a file may only be late."""
 
     def __call__(self, observer: Observer) -> bool:
         """Judge the first look. A fact that is only late makes it wait for the whole record."""
@@ -34,6 +36,7 @@ class Glance:
         new = replace(new, views=views_of(self.cluster, new))
         found = compare(old, new)
         if differences_reach_hosts(old, new, found.differences):
+            self.views = None if found.losses else dict(new.views)
             return False
         # A message that is not in a log yet may still come.
         lasting = [one for one in found.differences if one.new or kind_of(one.section) not in (ERRORS, WARNINGS)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -12,9 +12,9 @@ import pytest
 
 from nomad_testkit import Cluster, Example, Host, Settings, deployed
 from nomad_testkit.checks import AgentName, NodeGone
-from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.faults.network import cannot_filter
 from nomad_testkit.plugin.attaching import attached_cluster
+from nomad_testkit.scenarios.rollout.change import why_too_small
 
 if TYPE_CHECKING:
     from nomad_testkit.targets import Target
@@ -27,7 +27,13 @@ _ROLES = {"servers": "nomad_servers", "clients": "nomad_clients"}
 
 
 @contextmanager
-def own_cluster(settings: Settings, example: Example, target: Target, **sizes: int) -> Iterator[Cluster]:
+def own_cluster(
+    settings: Settings,
+    example: Example,
+    target: Target,
+    on_unready: Callable[[Cluster], object] | None = None,
+    **sizes: int,
+) -> Iterator[Cluster]:
     """Deploy an example with so many `servers` and `clients`, unless the user or the example has fixed their number.
 
     With the setting `attach`, use that cluster as it is.
@@ -40,7 +46,8 @@ def own_cluster(settings: Settings, example: Example, target: Target, **sizes: i
         variables = example.size_variables(_ROLES[name])
         if getattr(settings, name) is None and len(variables) == 1 and variables[0] not in (None, *settings.var):
             settings = replace(settings, **{name: size})  # type: ignore[arg-type]
-    with deployed(settings, example.with_settings(settings), target=target, progress=log.info) as cluster:
+    example = example.with_settings(settings)
+    with deployed(settings, example, target=target, progress=log.info, on_unready=on_unready) as cluster:
         hasten_votes(cluster)
         yield cluster
 
@@ -60,9 +67,8 @@ def need_agent(example: Example, agent: AgentName) -> None:
 
 def need_spare_server(cluster: Cluster) -> None:
     """Skip a test unless each agent keeps its quorum without one of its servers."""
-    for agent in cluster.agents:
-        if (count := len(servers_of(cluster, agent))) < 3:
-            pytest.skip(f"needs three {agent.title()} servers, found {count}; see --nomad-servers")
+    if why := why_too_small(cluster, only_servers=True):
+        pytest.skip(why)
 
 
 def need_clients(cluster: Cluster, least: int) -> None:

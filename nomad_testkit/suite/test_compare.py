@@ -63,7 +63,7 @@ def test_nothing_is_lost(
         tell(request.node, LEFT, ["metrics"])
         spare_teardown(nomad_cluster, usable_settings(request.config), request.config)
     else:
-        record = replace(record, views=views_of(nomad_cluster, record))
+        record = replace(record, views=glance.views or views_of(nomad_cluster, record))
         found = compare(earlier, record) if earlier else Comparison()
     if not (earlier and earlier.views):
         note_results(request.node, leak_warnings(record.views))

@@ -94,10 +94,11 @@ def nomad_cluster(change: Change, nomad_target: Target, pytestconfig: pytest.Con
     """A cluster of the old AMIs, or of the earlier configuration."""
     with ExitStack() as stack:
         try:
-            cluster = stack.enter_context(own_cluster(change.before, change.earlier, nomad_target, clients=CLIENTS))
+            deployment = own_cluster(change.before, change.earlier, nomad_target, change.plan_unformed, clients=CLIENTS)
+            cluster = stack.enter_context(deployment)
         except TestkitError as error:
             if change.after.from_example:
-                raise undeployable(error, change.earlier.folder) from None
+                raise undeployable(error, change.earlier.folder, change.plan_failures) from None
             raise
         yield cluster
         if not may_leave(pytestconfig):  # then this worker is the first to finish
@@ -140,13 +141,14 @@ def accepted(request: pytest.FixtureRequest) -> Acceptance:
 
 
 @pytest.mark.usefixtures("earlier_configuration")
-def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, request: pytest.FixtureRequest) -> None:
+def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, request: Any) -> None:
     """If there is a rollout, that applies the plan."""
     try:
         if upgrade.why_too_small:
             upgrade.apply_at_once(accepted.accepts)
         elif may_leave(request.config):
-            if upgrade.apply_around_hosts(accepted.accepts):
+            end_cluster = partial(request._fixture_defs["nomad_cluster"].finish, request)  # the next test deploys anew
+            if upgrade.apply_around_hosts(accepted.accepts, start_over=lambda: request.addfinalizer(end_cluster)):
                 leave(request.config, "rollout")
         elif not upgrade.verdicts:  # the rollout may have run first
             upgrade.plan()

@@ -60,7 +60,7 @@ INSIDE = {
         "downloads.agents.versions scenarios.jobs.options scenarios.jobs.outcome "
         "scenarios.jobs.sources plugin.topologies provision.terraform.jobs jobs.search"
     ),
-    "own_clusters": "checks.per_agent faults.network plugin.attaching",
+    "own_clusters": "scenarios.rollout.change faults.network plugin.attaching",
     "test_compare": (
         "baseline.comparison baseline.difference baseline.observer baseline.record plugin.baseline_hooks "
         "plugin.judging plugin.session scenarios.views baseline.host_news scenarios.glance plugin.review_hooks "

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from nomad_testkit.checks.per_agent import servers_of
@@ -26,10 +26,10 @@ from nomad_testkit.provision.terraform.config.module_tree import Module, source_
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import preflight
 from nomad_testkit.provision.terraform.stored import as_stored
-from nomad_testkit.results.of_errors import with_results
+from nomad_testkit.results.of_errors import failures_of, with_results
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.values import digest
-from nomad_testkit.scenarios.rollout.upgrade import Upgrade
+from nomad_testkit.scenarios.rollout.upgrade import REFUSED, Upgrade
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target, own_image_for
 
@@ -70,6 +70,8 @@ class Change:
     earlier: Example
     after: Settings
     example: Example
+    plan_failures: list[Result] = field(default_factory=list)
+    """What `plan_unformed` has found."""
 
     @classmethod
     def of(cls, before: Settings, after: Settings, example: Example, target: Target) -> Change:
@@ -159,7 +161,17 @@ class Change:
                 is_whole=True,
                 remote_states=after.remote_states,
             )
-        return Upgrade(cluster, inputs, self._retired_amis, _why_too_small(cluster))
+        return Upgrade(cluster, inputs, self._retired_amis, why_too_small(cluster))
+
+    def plan_unformed(self, cluster: Cluster) -> None:
+        """Judge the plan against an earlier configuration that is applied, but whose cluster has not formed."""
+        if self.after.from_example:
+            try:
+                upgrade = self.upgrade(cluster)
+                upgrade.plan()
+                self.plan_failures.extend(upgrade.failures)
+            except TestkitError as error:
+                self.plan_failures.extend(failures_of(error, REFUSED))
 
     def replace_hosts(self, cluster: Cluster, hosts: Sequence[Host]) -> None:
         """Replace those of the hosts that Terraform has left.
@@ -179,17 +191,17 @@ class Change:
             raise CheckFailed(f"expected every host to run its new AMI, but {found}")
 
 
-def _why_too_small(cluster: Cluster) -> str:
+def why_too_small(cluster: Cluster, *, only_servers: bool = False) -> str:
     """Return why a cluster's hosts cannot be replaced without an outage; empty if they can."""
     for agent in cluster.agents:
         if (count := len(servers_of(cluster, agent))) < 3:
             return f"needs three {agent.title()} servers, found {count}; see --nomad-servers"
-    if len(cluster.nomad_clients) == 1 and ungrouped(cluster, cluster.nomad_clients):
+    if not only_servers and len(cluster.nomad_clients) == 1 and ungrouped(cluster, cluster.nomad_clients):
         return "needs two clients or an auto scaling group, found a single instance; see --nomad-clients"
     return ""
 
 
-def undeployable(error: TestkitError, folder: Path) -> Undeployable:
+def undeployable(error: TestkitError, folder: Path, of_plan: Sequence[Result] = ()) -> Undeployable:
     """Return the failure for an earlier configuration that no longer gives a cluster. A team may accept it."""
     cause = f"the upgrade is not tested, since the earlier configuration can no longer be applied: {headline(error)}"
     remedy = "Accept this if tonight's configuration is meant to repair it."
@@ -197,6 +209,6 @@ def undeployable(error: TestkitError, folder: Path) -> Undeployable:
     code = [read_text(file) for module in Module.read(folder).walk() for file in source_files(module.folder)]
     values = (f"the version {digest(''.join(code))} cannot be applied",)
     result = Result(STEP, UNDEPLOYABLE, FAILED, cause, remedy, values, full_message(error))
-    failure = Undeployable(f"{cause}\n{full_message(error)}")
+    failure = Undeployable("\n".join([cause, *(one.cause for one in of_plan), full_message(error)]))
     keep_evidence(failure, evidence_of(error))
-    return with_results(failure, [result])
+    return with_results(failure, [result, *of_plan])

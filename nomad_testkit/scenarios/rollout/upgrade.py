@@ -12,7 +12,9 @@ from typing import Any
 
 from testinfra.host import Host
 
-from nomad_testkit.baseline.host_news import plan_reaches_hosts
+from nomad_testkit.baseline.comparison import compare_views
+from nomad_testkit.baseline.host_news import may_lose_grant, plan_reaches_hosts
+from nomad_testkit.baseline.record import Record
 from nomad_testkit.baseline.wording import general
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import CheckFailed, TerraformError, full_message, headline
@@ -29,6 +31,9 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import DEFECT, FAILED, Result, merged
 from nomad_testkit.results.values import value_of
+from nomad_testkit.runs.run import Run
+from nomad_testkit.scenarios.views import views_without_hosts
+from nomad_testkit.targets.base import as_target
 
 logger = logging.getLogger(__name__)
 
@@ -84,16 +89,27 @@ class Upgrade:
                 loses_hosts = any(host_losses(plan, dict.fromkeys(holders(next_apply.state), 1)))
                 next_apply.apply(plan, settles=not (loses_hosts or next_apply.context.settings.apply_first))
 
-    def apply_around_hosts(self, is_accepted: Callable[[Result], bool]) -> bool:
-        """Judge the plan. If it gives the hosts nothing new, apply it and return True."""
+    def apply_around_hosts(self, is_accepted: Callable[[Result], bool], start_over: Callable[[], object]) -> bool:
+        """Judge the plan, and apply it if it gives the hosts nothing new. Return whether that makes a rollout needless.
+
+        Only the apply shows a lost grant. It then calls `start_over`, since a rollout has to begin before the loss.
+        """
         with self._next_apply() as next_apply:
             plan = self._whole_plan(next_apply)
             if plan_reaches_hosts(plan) or next_apply.context.settings.apply_first:
                 return False
-            if not self.obstacles(is_accepted):
-                next_apply.accept(plan)
-                next_apply.apply(plan)
-            return True
+            if self.obstacles(is_accepted):
+                return True
+            old = self._views()
+            next_apply.accept(plan)
+            next_apply.apply(plan)
+        new = self._views()
+        if loses_grant := may_lose_grant(old, new, compare_views(old, new).differences):
+            start_over()
+        return not loses_grant
+
+    def _views(self) -> Record:
+        return Record({}, views=views_without_hosts(Run.find(self.cluster.run_id), as_target(self.cluster.target), {}))
 
     def roll_out(self, begin: Callable[[], object]) -> None:
         """Apply it as an operator would: single instances one at a time, and then the rest. Call `begin` before."""

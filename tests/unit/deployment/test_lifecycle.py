@@ -129,6 +129,16 @@ def test_the_login_is_that_of_the_ami_that_a_host_boots_from(stage: Stage, deplo
         assert (cluster.ssh_user, cluster.hosts[0].ssh.user) == ("ops", "ops")
 
 
+@pytest.mark.parametrize(("step", "then"), [("apply", []), ("hosts", ["unready"]), ("agents", ["unready"])])
+def test_an_unready_cluster_is_lent_before_its_end(stage: Stage, tmp_path: Path, step: str, then: list[str]) -> None:
+    stage.fail[step] = DeployError("broken")
+    how: Any = {"target": stage.target, "progress": len, "on_unready": lambda _: stage.act("unready")}
+    example = Example.load("nomad-consul-colocated-cluster")
+    with pytest.raises(DeployError, match="broken"), lifecycle.deployed(Settings(artifacts=tmp_path), example, **how):
+        pass
+    assert stage.done[stage.done.index(step) + 1 : -2] == then
+
+
 def test_it_is_lent_and_then_destroyed(stage: Stage, deploy: Deploy) -> None:
     with deploy() as cluster:
         assert stage.done == ["prepare", "apply", "hosts", "agents"]

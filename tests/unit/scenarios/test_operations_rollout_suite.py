@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import MagicMock, Mock
@@ -14,9 +16,11 @@ from configurations import write
 from nomad_testkit import Example, Settings
 from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.errors import DeployError, HostError
+from nomad_testkit.results.of_errors import failures_of
+from nomad_testkit.results.result import DEFECT, FAILED, Result
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.rollout import change as rollout_change
-from nomad_testkit.scenarios.rollout.change import Change
+from nomad_testkit.scenarios.rollout.change import UNDEPLOYABLE, Change, undeployable
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade
 from nomad_testkit.suite import test_rollout as bundled
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -119,3 +123,38 @@ def test_an_old_configuration_that_fails_is_one_failure(
     result = pytester.runpytest_inprocess(f"--nomad-from-infrastructure={old}", "-rs")
     assert result.parseoutcomes() == {"errors": 1, "skipped": 1}
     result.stdout.fnmatch_lines(["*can no longer be applied: no leader*", "SKIPPED *[0-9y]: needs a cluster of*"])
+
+
+@pytest.mark.parametrize(("error", "cause"), [(None, "a bucket is destroyed"), (DeployError("no plan"), "no plan")])
+def test_the_plan_is_judged_without_a_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: DeployError | None, cause: str
+) -> None:
+    destroyed = Result(DEFECT, "bucket", FAILED, "a bucket is destroyed")
+    monkeypatch.setattr(Change, "upgrade", lambda *_: Mock(plan=Mock(side_effect=error), failures=[destroyed]))
+    old = write(tmp_path / "old", main="")
+    change = Change(Settings(), Mock(), Settings(from_example=old), Mock())
+    change.plan_unformed(Mock())
+    first, second = failures_of(undeployable(DeployError("no leader"), old, change.plan_failures), "")
+    assert (first.subject, second.cause) == (UNDEPLOYABLE, cause)
+
+
+def test_after_a_lost_grant_the_rollout_gets_a_new_cluster(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    done: list[str] = []
+
+    @contextmanager
+    def own_cluster(*_: object, **__: object) -> Iterator[None]:
+        done.append("deploy")
+        yield
+        done.append("destroy")
+
+    losing = Mock(why_too_small="", warnings=[], failures=[], apply_around_hosts=lambda _, start_over: start_over())
+    monkeypatch.setattr(Change, "of", lambda *_: CHANGE)
+    monkeypatch.setattr(Change, "upgrade", Mock(side_effect=[losing, Mock(why_too_small="the test ends here")]))
+    monkeypatch.setattr(bundled, "open_target", lambda *_, **__: nullcontext())
+    monkeypatch.setattr(bundled, "own_cluster", own_cluster)
+    monkeypatch.setattr(bundled, "may_leave", lambda _: True)
+    pytester.makepyfile("from nomad_testkit.suite.test_rollout import *")
+    result = pytester.runpytest_inprocess(f"--nomad-from-infrastructure={write(pytester.path / 'old', main='')}")
+    assert (result.parseoutcomes(), done) == ({"passed": 1, "skipped": 1}, ["deploy", "destroy"] * 2)
