@@ -20,13 +20,14 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.results.acceptances import Accepted, accepting, unspent, utc_today
 from nomad_testkit.results.of_errors import failures_of
 from nomad_testkit.results.of_events import of_check, of_job
-from nomad_testkit.results.result import DEFECT, ERROR, FAILED, Result
+from nomad_testkit.results.result import DEFECT, ERROR, FACT, FAILED, FINDING, Result
 from nomad_testkit.results.values import located, places_of
 
 _NO_CLUSTER = ("test_it_forms", "test_it_boots_and_joins")
 """The bundled tests whose failure means that there is no cluster, or no host."""
 _FAIL_AT_THEIR_END = ("test_ami", "test_audit", "test_compare", "test_terraform")
 """The bundled suites whose tests judge everything first, and then report all failures."""
+_OF_THE_UPGRADE = "test_the_upgrade_destroys_nothing"
 
 
 def is_accepted(item: pytest.Item, result: Result) -> bool:
@@ -73,8 +74,12 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
     if shared_failure(error) is not None and module != "test_rollout":
         return []
     place = "the teardown" if call.when == "teardown" else subject_of(item)
-    has_ended = call.when == "teardown" or (call.when == "call" and module in _FAIL_AT_THEIR_END)
-    failures = [replace(one, stops_test=not has_ended) for one in failures_of(error, place)]
+    failures = failures_of(error, place)
+    # Any other error, such as a lost connection, has stopped these tests too.
+    is_summary = all(one.kind in (FACT, FINDING) or one.is_of_plan for one in failures)
+    judges_all_first = module in _FAIL_AT_THEIR_END or (module and item.name == _OF_THE_UPGRADE)
+    if call.when == "setup" or (call.when == "call" and not (judges_all_first and is_summary)):
+        failures = [replace(one, stops_test=True) for one in failures]
     if module and call.when == "call" and item.name.partition("[")[0] in _NO_CLUSTER:
         # Such servers have formed a cluster this time.
         is_fatal = not causes_of(error) or any(cause.kind != "bootstrap-expect" for cause in causes_of(error))

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import date
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -201,9 +201,17 @@ def test_an_entry_of_0_7_applies_unless_it_covered_too_much(found: list[Result],
     assert ["from release 0.7" in one.remedy for one in failures] == ([] if is_covered else [True])
 
 
-@pytest.mark.parametrize("stops", [True, False])
-def test_a_test_that_stops_at_an_inherited_failure_is_cut_short(stops: bool) -> None:
-    failure = replace(own("no auditd")[0], tests=("a",), stops_test=stops)
+@pytest.mark.parametrize(
+    ("module", "found", "stops"),
+    [("", fact(2, 1), True), ("test_compare", fact(2, 1), False), ("test_compare", own("no SSH"), True)],
+)
+def test_a_test_that_stops_at_an_inherited_failure_is_cut_short(
+    monkeypatch: pytest.MonkeyPatch, module: str, found: list[Result], stops: bool
+) -> None:
+    monkeypatch.setattr("nomad_testkit.plugin.topologies.bundled_module", lambda path: module)
+    monkeypatch.setattr(judging, "subject_of", lambda item: "test_a")
+    call = Mock(when="call", excinfo=Mock(value=with_results(CheckFailed("a"), found)))
+    failure = replace(judging.raised_in(MagicMock(), call)[0], tests=("a",))
     test = Result(TEST, "test_a", FAILED, tests=("a",), follows=(failure.id,))
     verdict = judge([], [failure, test], [], inherited({failure.id: failure.values, "job-0": ["gone"]}), TODAY)
     assert (verdict.passed, verdict.cut_short, verdict.spent) == (True, ["test_a"] if stops else [], [])
