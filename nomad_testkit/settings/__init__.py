@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, MISSING, dataclass, field, fields, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import root_lines
@@ -22,6 +22,8 @@ from nomad_testkit.settings.source_lines import source_line
 TARGETS = ("embedded", "aws")
 T = TypeVar("T")
 _Given = str | Sequence[str] | None
+_OPTION, _VARIABLE, _INI = range(3)
+"""The ranks of the sources; the lowest has precedence."""
 ENV_PREFIX = "NOMAD_TESTKIT_"
 SEPARATOR = ";"
 """Separates the values of a repeatable setting in its environment variable."""
@@ -487,87 +489,30 @@ class Settings:
         the folder of `ini_file`, which may be a function of the key. A repeatable setting is combined key by key.
         Raise SettingsError, with every invalid value, even an overridden one.
         """
-        chosen: dict[str, tuple[Any, str, int]] = {}
-        """By name, such as ``region`` or ``var num_clients``: the value, its source, and the source's place."""
+        chosen: dict[str, _Choice] = {}
+        """By name, such as ``region`` or ``var num_clients``."""
         wrong: list[str] = []
         for setting in table():
             file = Path(ini_file(setting.key) if callable(ini_file) else ini_file)
             names = setting.spellings
-            levels: tuple[dict[str, _Given], ...] = (
-                {f"option {one.option}": (options or {}).get(one.key) for one in names},
-                {f"environment variable {one.variable}": (environ or {}).get(one.variable) for one in names},
-                {f"{one.key} in {file.name}": (ini or {}).get(one.key) for one in names},
-            )
-            for rank, level in enumerate(levels):
-                try:
-                    source, texts = one_spelling(setting, level)
-                except SettingsError as error:
-                    wrong.append(str(error))
-                    continue
-                parsed: dict[str, Any] = {}
-                if rank == 0 and setting.name in SUBJECTS and has_empty(texts):
-                    wrong.append(f"{source}: {empty_subject(setting.metavar)}")
-                for text in setting.texts(texts):
-                    try:
-                        if level is levels[-1]:
-                            text = _seen_from(file.parent, setting, text)
-                        if level is levels[-1] and isinstance(setting.parse, root_lines.RootParser):
-                            value: Any = setting.parse(text, file.parent)
-                        else:
-                            value = setting.parse(text)
-                    except read.Wrong as right:
-                        wrong.append(f"{source}: found {read.shown(text)}, expected {right}")
-                        continue
-                    except (OSError, RuntimeError, ValueError) as error:  # too long, no such home, ...
-                        why = getattr(error, "strerror", None) or error
-                        wrong.append(f"{source}: found {text!r}, expected a readable path ({why})")
-                        continue
-                    if setting.listed:
-                        parsed[setting.name] = (*parsed.get(setting.name, ()), value)
-                    elif setting.repeatable:  # within one source, the last value wins
-                        parsed[f"{setting.name} {value[0]}"] = value[1]
-                    else:
-                        parsed[setting.name] = value
-                for name, value in parsed.items():
-                    if setting.listed and not setting.whole and name in chosen:  # a higher precedence comes last
-                        chosen[name] = ((*value, *chosen[name][0]), *chosen[name][1:])
-                    chosen.setdefault(name, (value, source, rank))
-        if "attach" in chosen:
-            run, source, rank = chosen["attach"]
-            deploying = (*DEPLOYING, "example", "keep")
-            moot = [name for name in chosen if name.partition(" ")[0] in deploying or name.startswith("aws_")]
-            if against := dict.fromkeys(chosen[name][1] for name in moot if chosen[name][2] <= rank):
-                listed = ", ".join(against)
-                wrong.append(
-                    f"{source}: {run} is already deployed, which contradicts {listed}; leave out one or the other"
-                )
-            for name in moot:  # attach as an option beats deployment settings in ini
-                del chosen[name]
-        for agent in ("consul", "nomad"):
-            # Each of the two says which agent, so only that of the higher precedence counts.
-            both = {name: chosen[name][2] for name in (f"{agent}_version", f"{agent}_binary") if name in chosen}
-            for name in [name for name in both if both[name] > min(both.values())]:
-                del chosen[name]
-        for one, several in (("ami", "amis"), ("from_ami", "from_amis")):
-            named = [name for name in chosen if name.partition(" ")[0] == several]
-            if one not in chosen or not named:
-                continue
-            _, source, rank = min((chosen[name] for name in named), key=lambda found: found[2])
-            if rank == chosen[one][2]:
-                wrong.append(f"{chosen[one][1]} gives all hosts one AMI, which contradicts {source}; leave out one")
-            for name in named if rank > chosen[one][2] else [one]:  # only the higher precedence counts
-                del chosen[name]
-        for name in chosen.keys() & {"remote_states", "more_examples"}:
-            roots, source, _ = chosen[name]
-            counts = Counter(root.name for root in roots)
-            wrong += [f"{source}: found the name {one} twice, expected it once" for one in counts if counts[one] > 1]
+            levels: dict[int, dict[str, _Given]] = {
+                _OPTION: {f"option {one.option}": (options or {}).get(one.key) for one in names},
+                _VARIABLE: {f"environment variable {one.variable}": (environ or {}).get(one.variable) for one in names},
+                _INI: {f"{one.key} in {file.name}": (ini or {}).get(one.key) for one in names},
+            }
+            for rank, level in levels.items():
+                for name, choice in _read_level(setting, level, rank, file.parent, wrong):
+                    chosen[name] = _by_precedence(setting, chosen[name], choice) if name in chosen else choice
+        wrong += _settle_attach(chosen)
+        _settle_agents(chosen)
+        wrong += [*_settle_amis(chosen), *_repeated_roots(chosen)]
         if wrong:
             lines = "".join(f"\n  - {line}" for line in wrong)
             raise SettingsError(f"nomad_testkit cannot use {len(wrong)} of its settings:{lines}")
         values = {name: value for name, (value, _, _) in chosen.items() if " " not in name}
         for name in [name for name in chosen if " " in name]:
             setting_name, _, key = name.partition(" ")
-            values.setdefault(setting_name, {})[key] = chosen[name][0]
+            values.setdefault(setting_name, {})[key] = chosen[name].value
         return cls(**values, sources={name: source for name, (_, source, _) in chosen.items()})
 
     def with_line(self, line: root_lines.RootLine, variables: Collection[str], providers: Collection[str]) -> Settings:
@@ -642,6 +587,94 @@ class Settings:
         from nomad_testkit.redaction import HIDDEN
 
         return HIDDEN if self.is_secret(name) else value
+
+
+class _Choice(NamedTuple):
+    value: Any
+    source: str
+    rank: int
+
+
+def _read_level(
+    setting: Setting, level: Mapping[str, _Given], rank: int, folder: Path, wrong: list[str]
+) -> Iterator[tuple[str, _Choice]]:
+    """Yield each value that one source gives a setting, with its name. Add the invalid ones to `wrong`."""
+    try:
+        source, texts = one_spelling(setting, level)
+    except SettingsError as error:
+        wrong.append(str(error))
+        return
+    if rank == _OPTION and setting.name in SUBJECTS and has_empty(texts):
+        wrong.append(f"{source}: {empty_subject(setting.metavar)}")
+    parsed: dict[str, Any] = {}
+    for text in setting.texts(texts):
+        try:
+            if rank == _INI:
+                text = _seen_from(folder, setting, text)
+            if rank == _INI and isinstance(setting.parse, root_lines.RootParser):
+                value: Any = setting.parse(text, folder)
+            else:
+                value = setting.parse(text)
+        except read.Wrong as right:
+            wrong.append(f"{source}: found {read.shown(text)}, expected {right}")
+            continue
+        except (OSError, RuntimeError, ValueError) as error:  # too long, no such home, ...
+            why = getattr(error, "strerror", None) or error
+            wrong.append(f"{source}: found {text!r}, expected a readable path ({why})")
+            continue
+        if setting.listed:
+            parsed[setting.name] = (*parsed.get(setting.name, ()), value)
+        elif setting.repeatable:  # within one source, the last value wins
+            parsed[f"{setting.name} {value[0]}"] = value[1]
+        else:
+            parsed[setting.name] = value
+    yield from ((name, _Choice(value, source, rank)) for name, value in parsed.items())
+
+
+def _by_precedence(setting: Setting, higher: _Choice, lower: _Choice) -> _Choice:
+    if setting.listed and not setting.whole:  # a higher precedence comes last
+        return higher._replace(value=(*lower.value, *higher.value))
+    return higher
+
+
+def _settle_attach(chosen: dict[str, _Choice]) -> Iterator[str]:
+    """Drop the settings of a deployment if a cluster is attached, and report those of no lower precedence."""
+    if "attach" not in chosen:
+        return
+    run, source, rank = chosen["attach"]
+    deploying = (*DEPLOYING, "example", "keep")
+    names = [name for name in chosen if name.partition(" ")[0] in deploying or name.startswith("aws_")]
+    moot = [chosen.pop(name) for name in names]
+    if against := ", ".join(dict.fromkeys(one.source for one in moot if one.rank <= rank)):
+        yield f"{source}: {run} is already deployed, which contradicts {against}; leave out one or the other"
+
+
+def _settle_agents(chosen: dict[str, _Choice]) -> None:
+    """Keep an agent's version or its binary, whichever has the higher precedence."""
+    for agent in ("consul", "nomad"):
+        both = {name: chosen[name].rank for name in (f"{agent}_version", f"{agent}_binary") if name in chosen}
+        for name in [name for name in both if both[name] > min(both.values())]:
+            del chosen[name]
+
+
+def _settle_amis(chosen: dict[str, _Choice]) -> Iterator[str]:
+    """Keep one AMI or several, whichever has the higher precedence, and report a tie."""
+    for one, several in (("ami", "amis"), ("from_ami", "from_amis")):
+        named = [name for name in chosen if name.partition(" ")[0] == several]
+        if one not in chosen or not named:
+            continue
+        _, source, rank = min((chosen[name] for name in named), key=lambda found: found.rank)
+        if rank == chosen[one].rank:
+            yield f"{chosen[one].source} gives all hosts one AMI, which contradicts {source}; leave out one"
+        for name in named if rank > chosen[one].rank else [one]:
+            del chosen[name]
+
+
+def _repeated_roots(chosen: Mapping[str, _Choice]) -> Iterator[str]:
+    for name in chosen.keys() & {"remote_states", "more_examples"}:
+        roots, source, _ = chosen[name]
+        counts = Counter(root.name for root in roots)
+        yield from (f"{source}: found the name {one} twice, expected it once" for one in counts if counts[one] > 1)
 
 
 def one_spelling(setting: Setting, given: Mapping[str, _Given]) -> tuple[str, _Given]:
