@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -129,15 +129,20 @@ def _expanded(pattern: Path) -> list[Path]:
     return sorted(base.glob(str(pattern.relative_to(base))))
 
 
+def walk(folder: Path, onerror: Callable[[OSError], None] | None = None) -> Iterator[tuple[Path, list[str], list[str]]]:
+    """Walk in order like `os.walk`, without hidden directories and installed packages."""
+    for name, below, files in os.walk(folder, onerror=onerror):
+        below[:] = sorted(one for one in below if not (one.startswith(".") or one in _FOREIGN))
+        yield Path(name), below, sorted(files)
+
+
 def _below(folder: Path) -> Iterator[tuple[Path, list[str]]]:
-    """Yield a directory and those in it, each with the names of its files; not hidden ones and installed packages."""
+    """Yield a directory and those in it, each with the names of its files that are not hidden."""
 
     def refuse(error: OSError) -> None:
         raise error
 
-    for name, below, files in os.walk(folder, onerror=refuse):
-        below[:] = sorted(one for one in below if not (one.startswith(".") or one in _FOREIGN))
-        yield Path(name), sorted(file for file in files if not file.startswith("."))
+    return ((one, [name for name in files if not name.startswith(".")]) for one, _, files in walk(folder, refuse))
 
 
 def has_usual_suffix(path: Path) -> bool:

@@ -7,23 +7,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from nomad_testkit.errors import UsageError
+from nomad_testkit.jobs.search import walk
 
 LARGEST = 1_000_000
 """The size in bytes of the largest file that may be a template or a script."""
 _DEEPEST = 6
-_FOREIGN = ("node_modules", "site-packages", "vendor", "nomad-artifacts")
 
 
 def folders(root: Path) -> Iterator[Path]:
     """Yield the repository's own folders, without hidden ones, links and installed packages."""
-    for name, below, files in os.walk(root):
-        folder = Path(name)
-        if "pyvenv.cfg" in files and folder != root:
+    for folder, below, files in walk(root):
+        is_environment = "pyvenv.cfg" in files and folder != root
+        if is_environment or len(folder.relative_to(root).parts) >= _DEEPEST:
             below.clear()
-            continue
-        deep = len(folder.relative_to(root).parts) >= _DEEPEST
-        below[:] = sorted(one for one in below if not (deep or one.startswith(".") or one in _FOREIGN))
-        yield folder
+        if not is_environment:
+            yield folder
 
 
 def text_of(file: Path) -> str:
