@@ -21,7 +21,7 @@ from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.report.closing import listed
 from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.values import digest
-from nomad_testkit.settings import JOBS, STARTS, every_spelling
+from nomad_testkit.settings import JOBS, OF_EXAMPLE, STARTS, SUBJECTS, every_spelling
 from nomad_testkit.settings.ini_files import KEYS
 
 __all__ = ["ACCEPTANCES", "BASELINE", "TEMPLATE", "TESTS", "Fingerprint", "fingerprint", "needs_build", "not_compared"]
@@ -37,6 +37,8 @@ _NOT_FOR_BUILDS = (
 _MOST_FILES, _MOST_BYTES = 5000, 2**30
 _THIS_PROCESS = secrets.token_hex()
 """Stands for more than that, such as all of /tmp around a template, so that nothing is reused."""
+_OF_WORKFLOWS = {*SUBJECTS, *OF_EXAMPLE} - {*_NO_INPUTS, "ami", "amis"}
+"""The settings that describe the project, and not the machine."""
 _OF_TOOLS = {"PKR_VAR_": TEMPLATE, "ANSIBLE_": TEMPLATE, "TF_VAR_": TESTS, "NOMAD_VAR_": TESTS}
 _OF_ANY_SHELL = re.compile(r"_|HOME|PATH|(OLD)?PWD|USER|SHELL|TERM|LANG|HOSTNAME|TMPDIR|AWS_(ACCESS|SECRET|SESSION)_.*")
 
@@ -69,9 +71,7 @@ def not_compared(repository: Repository) -> Iterator[str]:
     reaches = repository.rule.reaches
     outside = {path for reach in reaches.values() for path in reach.outside if any(files_in(path))}
     variables = {name for part in reaches for name in _variables(repository, part)}
-    variables |= {
-        one.variable for one in every_spelling() if os.environ.get(one.variable) and one.name not in _NO_INPUTS
-    }
+    variables |= {one.variable for one in every_spelling() if one.name in _OF_WORKFLOWS} & os.environ.keys()
     kinds = {
         "ignored by git": {name for name, parts in repository.ignored.items() if parts and not LITTER.search(name)},
         "outside the repository": {os.path.relpath(path, repository.top) for path in outside},

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 _REWRITES = (
-    (r"(?m)^[ \t]*(#|//)(?!.*file\().*", ""),  # comments, unless a template reads a file there
+    (r"(?m)^[ \t]*(#|//|(description|error_message) *=)(?!.*file\().*", ""),  # prose, unless it reads a file
     (r"""(replace\([^"\n]*,|split\(|join\()\s*["']\.["']|["']\.["']\.join""", ""),  # a dot that separates
     (r'(?m)^(module\b.*\{(?:.*\n(?!\}))*?\s*source\s*=\s*")([^"]*)', r"\1@module/\2/*.tf"),  # and not its README
     (r"\bpath\.(root|module|cwd)\b", r"@\1"),
@@ -22,7 +22,7 @@ _WORD = re.compile(r"[\w@*./+-]+")
 _VALUE = re.compile(
     r"""(?m)(?:^|[=:(\[,]|[/-] )[ \t]*["']?([\w-]+|\.)["']?[ \t]*(?=[,)\]}#]| /|$)|"([\w-]+) [\w ]*[./]"""
 )
-_COMMAND = re.compile(r"\b(?:cp|scp|rsync|tar|zip|cat|cd|find|grep|for|make|COPY|ADD|docker build) (.*)")
+_COMMAND = re.compile(r"\b(?:cp|scp|rsync|tar|zip|cat|cd|find|grep|for \w+ in|make|COPY|ADD|docker build) (.*)")
 _IMPLIED = {
     r"(?m)^[ -]*hosts:": ("roles", "files", "templates", "vars", "group_vars", "host_vars", "ansible.cfg"),
     r"\bmake\b": ("Makefile",),

@@ -56,6 +56,7 @@ LAYOUTS = {
             "packer/install.sh": "cd ..\ncp /a .\n. ./$lib\napt install infra jobs",
             "Makefile": "a: ; tofu -chdir=infra",
         }
+        | {"infra/a.tf": 'variable "a" {\n description = "How to find it (see README.md)."\n}'}
         | {".github/workflows/a.yml": "paths-ignore:\n  - '*.md'\nrun: cd ."},
         {
             "": "README.md packer/README.md lib/README.md jobs/README.md docs/a.png LICENSE",
