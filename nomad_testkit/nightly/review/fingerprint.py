@@ -7,8 +7,9 @@ import os
 import re
 import secrets
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from dataclasses import fields
 from itertools import chain, islice
+from operator import attrgetter
 
 from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.files.formats import this_release
@@ -19,7 +20,7 @@ from nomad_testkit.nightly.review.rule import BASELINE
 from nomad_testkit.nightly.review.tree import LITTER, Repository, Tree
 from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.report.closing import listed
-from nomad_testkit.results.acceptances import utc_today
+from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.values import digest
 from nomad_testkit.settings import JOBS, OF_EXAMPLE, STARTS, SUBJECTS, every_spelling
 from nomad_testkit.settings.ini_files import KEYS
@@ -39,6 +40,7 @@ _THIS_PROCESS = secrets.token_hex()
 """Stands for more than that, such as all of /tmp around a template, so that nothing is reused."""
 _OF_WORKFLOWS = {*SUBJECTS, *OF_EXAMPLE} - {*_NO_INPUTS, "ami", "amis"}
 """The settings that describe the project, and not the machine."""
+_MEANING = attrgetter(*(one.name for one in fields(Accepted) if one.compare))
 _OF_TOOLS = {"PKR_VAR_": TEMPLATE, "ANSIBLE_": TEMPLATE, "TF_VAR_": TESTS, "NOMAD_VAR_": TESTS}
 _OF_ANY_SHELL = re.compile(r"_|HOME|PATH|(OLD)?PWD|USER|SHELL|TERM|LANG|HOSTNAME|TMPDIR|AWS_(ACCESS|SECRET|SESSION)_.*")
 
@@ -57,7 +59,8 @@ def fingerprint(repository: Repository, tree: Tree, request: Request) -> Fingerp
             inputs[part].append(f"{name}={value}")
     chosen = [*request.suites, *request.pytest_options, os.environ.get("PYTEST_ADDOPTS", "")]
     inputs[TESTS] += [*map(digest, chosen), f"own settings: {tree.has_own_settings}"]
-    inputs[ACCEPTANCES] = [repr(replace(one, file=None)) for one in tree.acceptances if not one.is_expired(utc_today())]
+    today = utc_today()
+    inputs[ACCEPTANCES] = [repr(_MEANING(one)) for one in tree.acceptances if not one.is_expired(today)]
     return {part: checksum("\n".join(sorted(texts)), 16) for part, texts in inputs.items()}
 
 

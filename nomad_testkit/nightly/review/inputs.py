@@ -49,7 +49,8 @@ class Change:
     @classmethod
     def since(cls, commit: str, repository: Repository, request: Request) -> Change:
         """Compare the working tree with a commit. Raise TestkitError and OSError."""
-        old, new = repository.at(commit), repository.working_tree()
+        new = repository.working_tree()
+        old = repository.at(commit, new)
         before, now = fingerprint(repository, old, request), fingerprint(repository, new, request)
         parts = {part for part in now if before[part] != now[part]}
         accepted, waived = set(old.acceptances), _waivers(old) if old.has_own_settings else []

@@ -6,7 +6,7 @@ import glob
 import os
 import re
 from collections.abc import Iterable, Iterator
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
@@ -48,17 +48,17 @@ class Reach:
         self._basenames: set[str] = set()
         """The files whose directory is computed."""
         self._read: set[tuple[Path, Path, bool]] = set()
+        self._names_folder = cache(self.names)
 
-    def names(self, name: str, *, or_above: bool = True) -> bool:
+    def names(self, name: str) -> bool:
         """Return whether it names a path of the repository, or a directory above it."""
-        paths = [f"{self.top}/{name}"]
-        if or_above:  # a mention also ends at a space
-            paths += [
-                f"{self.top}/{name}"[: len(str(self.top)) + end.start()] for end in re.finditer("[/ ]", f"/{name}")
-            ]
-        if name.rpartition("/")[2] in self._basenames or not self._paths.isdisjoint(paths):
-            return True
-        return any(map(self._globs.fullmatch, paths))
+        above = name[: max(name.rfind("/"), name.rfind(" "), 0)]  # a mention also ends at a space
+        return self.names_itself(name) or bool(name and self._names_folder(above))
+
+    def names_itself(self, name: str) -> bool:
+        """Return whether it has a path, or a glob that matches it."""
+        path = f"{self.top}/{name}".removesuffix("/")
+        return path in self._paths or name.rpartition("/")[2] in self._basenames or bool(self._globs.fullmatch(path))
 
     def enters(self, name: str) -> bool:
         """Return whether it names anything of a directory."""

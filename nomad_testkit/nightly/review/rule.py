@@ -6,6 +6,7 @@ import fnmatch
 import os
 import re
 from collections.abc import Mapping, Sequence
+from functools import cache
 from pathlib import Path
 
 from nomad_testkit.amis.recipe import Recipe
@@ -23,7 +24,9 @@ from nomad_testkit.settings.ini_files import REVIEW_IGNORE, IniFiles, read_keys
 BASELINE = "baseline"
 """The part that has only the file of nomad_baseline, which a green night rewrites."""
 _TERRAFORM = (*SUFFIXES, ".tfvars", ".tfvars.json", ".terraform.lock.hcl")
-_SCRIPT = re.compile(r"(?i)\.(sh|bash|mk|py)$|(make|just|task|docker)file[^/]*$|^\.github/.*\.ya?ml$|^\.gitlab.*\.yml$")
+_SCRIPT = re.compile(
+    r"\.(sh|bash|mk|py)$|([Mm]ake|[Jj]ust|Task|Docker)file[^/]*$|^\.github/.*\.ya?ml$|^\.gitlab.*\.yml$"
+)
 _MOST_SCRIPTS = 500
 
 
@@ -43,6 +46,7 @@ class Rule:
         """The parts that may deploy any configuration."""
         self._baselines = {self._name(one.settings.baseline) for one, _ in examples if one.settings.baseline}
         self.ignores = _ignored_paths(top, examples[0][0].ini_files).match
+        self.readers_of = cache(self._readers_of)
         for recipe in examples[0][0].recipes.values():
             self._add_template(recipe, examples[0][0].settings)
         for project, plan in examples:
@@ -73,12 +77,12 @@ class Rule:
         if DOCUMENT.search(name):
             return everything if readers or self._scripts.names(name) else set()
         is_plain = name.endswith(_TERRAFORM) or (readers and self._is_job_or_of_a_module(name, readers))
-        if not is_plain or self._scripts.names(name, or_above=False):
+        if not is_plain or self._scripts.names_itself(name):
             return everything
         # A file without readers may be of a published module, whose interface each example compares.
         return (readers or everything - {TEMPLATE, TESTS}) | self._any_terraform
 
-    def readers_of(self, name: str) -> set[str]:
+    def _readers_of(self, name: str) -> set[str]:
         """Return the parts that name a file, or anything of a directory."""
         return {part for part, reach in self.reaches.items() if reach.enters(name)}
 

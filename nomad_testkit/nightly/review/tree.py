@@ -68,7 +68,9 @@ class Repository:
     def working_tree(self) -> Tree:
         """Return what a commit of all changed and untracked inputs would have."""
         files, names = dict(self._index), []
-        for name in filter(self.parts_with, self._may_differ()):
+        for name in self._may_differ():
+            if self.rule.ignores(name) and not (self.parts_with(name) or self._accepted.fullmatch(name)):
+                continue
             path = self.top / name
             if path.is_symlink() or path.is_file():
                 names.append(name)
@@ -84,8 +86,8 @@ class Repository:
             files |= _entries(git(self.top, "ls-files", "--stage", "-z", index=scratch / "index"))
         return Tree(files, _keys_of(self.project.ini_files), read_accepted(accepted_file(Path.cwd())))
 
-    def at(self, commit: str) -> Tree:
-        """Return the tree of a commit."""
+    def at(self, commit: str, working: Tree | None = None) -> Tree:
+        """Return the tree of a commit. The acceptances that it shares with the `working` tree are not read again."""
         files = _entries(git(self.top, "ls-tree", "-r", "-z", commit))
         with scratch_folder() as scratch:
 
@@ -100,7 +102,12 @@ class Repository:
             keys: dict[str, object] = {}
             with suppress(UsageError):  # the branch may repair what cannot be read
                 keys = _keys_of(map(earlier, self._ini_files))
-        acceptances = list(self._acceptances_among(files))
+        shared = {f"{self.top}/{name}" for name, _ in files.items() & working.files.items()} if working else set()
+        acceptances = [one for one in working.acceptances if str(one.file) in shared] if working else []
+        read = {str(one.file) for one in acceptances}
+        acceptances += self._acceptances_among(
+            {name: files[name] for name in files if f"{self.top}/{name}" not in read}
+        )
         today = _keys_of(self.project.ini_files)
         if KEYS.keys().isdisjoint(keys) and not KEYS.keys().isdisjoint(today):
             today.pop(REVIEW_IGNORE, None)  # a branch cannot exempt its own files
@@ -122,7 +129,7 @@ class Repository:
             path, parts = self.top / name, rule.readers_of(name)
             is_litter = LITTER.search(name) or rule.ignores(name)
             if not (is_litter or rule.build_folders.isdisjoint(path.parents)) and self.parts_with(name) >= {TEMPLATE}:
-                parts.add(TEMPLATE)
+                parts = parts | {TEMPLATE}
             if not parts and (is_litter or rule.run_folders.isdisjoint(path.parents)):
                 continue
             if path.is_file():

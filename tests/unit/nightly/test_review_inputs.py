@@ -198,11 +198,11 @@ def test_acceptances_are_compared_by_meaning(monkeypatch):
     a, b = (f'[[accepted]]\nid="{id_of("fact", one)}"\nsubject="{one}"\nvalues=["1"]\nreason="r"\n' for one in "ab")
     monkeypatch.setattr(tree, "MOST_BYTES", 200)
     on_main({"nomad-accepted.toml": a, "nomad-accepted/b.toml": b + "#" * 200})
-    save({"nomad-accepted.toml": None, "nomad-accepted/a.toml": a})
+    save({"nomad-accepted.toml": None, "nomad-accepted/a.toml": a, "nomad-accepted/b.toml": b})
     found = change()
     assert (found.parts, [one.subject for one in found.added_acceptances]) == (set(), ["b"])
     on_main({})
-    save({"nomad-accepted/a.toml": None})
+    save({"nomad-accepted/a.toml": ""})
     assert changed() == "acceptances"
 
 
