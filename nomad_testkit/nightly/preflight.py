@@ -8,13 +8,14 @@ from pathlib import Path
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import check_ami_set
+from nomad_testkit.bundled_suites import OWN_TESTS, SUITES
 from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.plugin.topologies import DEFAULT, OWN_TESTS, TOPOLOGIES, mark_for
+from nomad_testkit.plugin.topologies import DEFAULT, TOPOLOGIES, mark_for
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import missing_variables
@@ -69,11 +70,13 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     if not project.has_template and "ami" not in suites and chooses_its_images(example, settings):
         recipes = {}
     topology = mark_for(example) if example.security.lacking else "encrypted"
-    fitting = ["rollout", "compare", "audit", topology, *own, "basics", "reboot"]
-    if settings.target == EmbeddedTarget.name and (settings.boot or accelerator.has_kvm()):
-        fitting.append("boot")
-    if recipes or given:
-        fitting.insert(0, "ami")
+    fits = {
+        **{name: name == topology for name in TOPOLOGIES},
+        "ami": bool(recipes or given),
+        "boot": settings.target == EmbeddedTarget.name and (settings.boot or accelerator.has_kvm()),
+        OWN_TESTS: bool(own),
+    }
+    fitting = [suite.name for suite in SUITES if suite.is_nightly and fits.get(suite.name, True)]
     plan = Plan(example, suites or fitting, recipes, given, fitting)
 
     example.preflight(settings.terraform)

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.host_news import LEFT
+from nomad_testkit.bundled_suites import BOOT, ROLLOUT, UPGRADE
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import LOG, Request
@@ -23,8 +24,6 @@ from nomad_testkit.results.verdict import Verdict, judge
 from nomad_testkit.scenarios.boot import NO_KVM
 from nomad_testkit.substitutions import unused_image
 
-UPGRADE = "test_rollout::test_the_upgrade_destroys_nothing"
-
 
 def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -> Verdict:
     """Judge a night by the report of its suites."""
@@ -33,7 +32,7 @@ def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -
     results += _of_the_session(built, report, results)
     results += _of_the_baseline(project, built, report)
     if "boot" not in plan.whole and plan.example is not None:
-        booted = [one for one in earlier if one.kind == TEST and one.subject.startswith("test_boot::")]
+        booted = [one for one in earlier if one.kind == TEST and one.subject.startswith(f"{BOOT.name}::")]
         results += [replace(one, outcome=NOT_JUDGED, cause=NO_KVM, excuse=NO_KVM) for one in booted]
     verdict = judge(report.planned, results, earlier, project.acceptances, utc_today())
     if left_suites(report):  # an acceptance may be for one of them
@@ -90,5 +89,5 @@ def why_no_rollout(request: Request, project: Project, plan: Plan, built: Built,
             f"no earlier night of {project.name!r} has passed here, or the cache that kept it is lost; "
             "--from-ami names an AMI to start from"
         )
-    rollouts = [test for test in report.tests if test.bundled_module == "test_rollout" and test.subject != UPGRADE]
+    rollouts = [test for test in report.tests if test.bundled_module == ROLLOUT.name and test.subject != UPGRADE]
     return "; ".join(dict.fromkeys(test.headline for test in rollouts if test.outcome in ("skipped", "xfailed")))

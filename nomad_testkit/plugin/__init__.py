@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from nomad_testkit.bundled_suites import SUITES
 from nomad_testkit.errors import PreflightError, SettingsError, TestkitError, UsageError, full_message
 from nomad_testkit.plugin import options, overrides, topologies
 from nomad_testkit.plugin.session import (
@@ -53,21 +54,7 @@ PARTS = (
 packages."""
 
 _MARKERS = {
-    "colocated": "the main job: a cluster with Nomad and Consul servers on the same hosts, or Nomad alone",
-    "separate": "a cluster with Nomad and Consul servers on separate hosts",
-    "encrypted": "a cluster with TLS, encrypted gossip and ACLs on both agents",
-    "ami": "an AMI, tested on one instance",
-    "faults": "a cluster that must recover from agent, instance and network faults",
-    "linearizability": "a cluster whose Consul KV must stay linearizable under a sequence of faults",
-    "operations": "a cluster that is drained, scaled, replaced and restored while it runs",
-    "rollout": "a cluster whose hosts are replaced under traffic, from --nomad-from-ami to --nomad-ami",
-    "compare": "a cluster that must have lost nothing since --nomad-baseline; runs only if -m mentions this marker",
-    "basics": "each basic function of a deployed cluster, used once; the bundled tests run only if -m mentions this",
-    "boot": "a client that boots its AMI's own kernel in QEMU; the bundled tests run only if -m mentions this marker",
-    "reboot": "a cluster whose hosts must survive a reboot; the bundled tests run only if -m mentions this marker",
-    "connected": "an existing cluster from `nomad-testkit connect`; run these with --nomad-attach NAME",
-    "audit": "the audit rules, on any cluster; the bundled ones run only if -m mentions this marker",
-    "nomad_tests": "a test of the setting nomad_tests; a night adds this marker",
+    **{suite.name: suite.meaning for suite in SUITES},
     "nomad_topology(name, ...)": "run the test with a cluster of each topology: colocated, separate or encrypted",
     "nomad_needs(need, ...)": "skip the test unless its cluster meets these needs, such as shell or driver:docker",
 }

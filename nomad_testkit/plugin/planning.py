@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from nomad_testkit.bundled_suites import OWN_TESTS, SUITES
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.session import SETTINGS, redacted
-from nomad_testkit.plugin.topologies import OWN_TESTS
 from nomad_testkit.settings import Settings
 
 PLANNED = pytest.StashKey[dict[str, None]]()
@@ -24,14 +24,6 @@ PLANNED = pytest.StashKey[dict[str, None]]()
 _SUBJECT = pytest.StashKey[str]()
 _COLLECTED = pytest.StashKey[set[Path]]()
 _SUITE = Path(__file__).parents[1] / "suite"
-_MODULES = {
-    "colocated": ("cluster", "terraform"),
-    "separate": ("cluster", "terraform", "separate"),
-    "encrypted": ("cluster", "encrypted"),
-    "basics": ("basics", "timers"),
-    OWN_TESTS: (),
-}
-"""The bundled modules of the suites that do not have just the one of their name."""
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
@@ -126,4 +118,5 @@ def _own_paths(config: pytest.Config) -> Sequence[Path]:
 
 
 def _modules_of(suites: Iterable[str]) -> list[Path]:
-    return [_SUITE / f"test_{name}.py" for suite in suites for name in _MODULES.get(suite, [suite])]
+    modules = [module for suite in SUITES if suite.name in suites for module in suite.modules]
+    return [_SUITE / f"{module.name}.py" for module in modules if module.name]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from nomad_testkit.bundled_suites import SUITES
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.session import Excused
 
@@ -27,7 +28,8 @@ def pytest_configure(config: pytest.Config) -> None:
     if file := config.option.nomad_review:
         config.stash[_REVIEW] = json.loads(Path(file).read_text())
     if may_leave(config):
-        config.option.nomad_may_skip = [*config.option.nomad_may_skip, "ami", "basics", "boot", "reboot"]
+        optional = [suite.name for suite in SUITES if suite.may_be_left]
+        config.option.nomad_may_skip = [*config.option.nomad_may_skip, *optional]
         leave(config, "ami")
 
 

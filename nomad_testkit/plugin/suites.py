@@ -9,20 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from nomad_testkit.bundled_suites import COMPARE, ROLLOUT, SUITES, module_named
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.session import SETTINGS
 from nomad_testkit.settings import Settings
 
-_ON_REQUEST = ("audit", "basics", "boot", "compare", "reboot")
-"""Collected only by name: a new rule must fail no other selection, and nobody expects a reboot unasked."""
-_NEEDS_OWN_SUBJECT = {
-    "test_ami": "tests an AMI on an instance of its own",
-    "test_backups": "deploys two clusters of its own",
-    "test_rollout": "deploys a cluster from --nomad-from-ami",
-    "test_upgrade": "deploys a cluster with an older Consul",
-}
-"""The modules that cannot test the cluster of --nomad-attach."""
-_MARKS = (*topologies.TOPOLOGIES, topologies.CONNECTED, "ami", "faults", "linearizability", "operations", "rollout")
 _ASKED = pytest.StashKey[dict[str, int]]()
 """The suites that were asked for and have this test, each with its number of selected tests."""
 
@@ -35,11 +26,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Collect some suites only if -m mentions them; pytest does not ask about a module that is an argument."""
-    name = collection_path.stem.removeprefix("test_")
-    if name == "timers" and topologies.bundled_module(collection_path):
-        return None if "basics" in config.option.nomad_planned else True
-    if name in _ON_REQUEST and topologies.bundled_module(collection_path):
-        return None if name in _mentioned(config) else True
+    module = module_named(topologies.bundled_module(collection_path))
+    asked = config.option.nomad_planned if module.needs_night else _mentioned(config)
+    if any(suite.is_on_request and module in suite.modules and suite.name not in asked for suite in SUITES):
+        return True
     return None
 
 
@@ -51,19 +41,19 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     twice at the same time. The comparison is the first to use that cluster, which is then as it was deployed. The
     restarts and the reboots come last, since they may leave it broken.
     """
-    modules = {item: topologies.bundled_module(item.path) for item in items}
-    rollout = [item for item in items if modules[item] == "test_rollout"]
+    modules = {item: module_named(topologies.bundled_module(item.path)) for item in items}
+    rollout = [item for item in items if modules[item] == ROLLOUT]
     if config.option.nomad_apart and not config.option.nomad_review:
         # A night waits for its rollout, which plans while its jobs settle. The test of the upgrade then has that plan.
         rollout.reverse()
-    compare = [item for item in items if modules[item] == "test_compare"]
+    compare = [item for item in items if modules[item] == COMPARE]
     others = sorted((item for item in items if item not in (*rollout, *compare)), key=topologies.disruption)
     first = next((at for at, item in enumerate(others) if topologies.used_by(item)), len(others))
     items[:] = [*others[:first], *rollout, *compare, *others[first:]]
     settings = config.stash[SETTINGS]
     if isinstance(settings, Settings) and settings.attach:
         for item in items:
-            if does := _NEEDS_OWN_SUBJECT.get(modules[item]):
+            if does := modules[item].own_subject:
                 item.add_marker(
                     pytest.mark.skip(reason=f"cannot test {settings.attach} of {settings.source('attach')}: it {does}")
                 )
@@ -76,7 +66,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     has_start = not isinstance(settings, Settings) or settings.from_ami or settings.from_amis or settings.from_example
     if not has_start and len(_mentioned(config)) > 1:
         asked.discard("rollout")  # a first night has no AMI to start from
-    marks = [mark for mark in (*_MARKS, *_ON_REQUEST) if mark in asked]
+    marks = [suite.name for suite in SUITES if suite.name in asked]
     arguments = {re.split(r"[./]", argument.partition("::")[0].removesuffix(".py"))[-1] for argument in config.args}
     suites: dict[pytest.Item, list[str]] = {}
     for item in session.items:

@@ -10,6 +10,7 @@ from pathlib import Path
 from types import CodeType
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.bundled_suites import module_named
 from nomad_testkit.errors import UsageError
 
 if TYPE_CHECKING:
@@ -26,10 +27,6 @@ DEFAULT = "colocated"
 CONNECTED = "connected"
 """The mark of tests for a cluster that `nomad-testkit connect` found, which no example describes."""
 MARKER = "nomad_topology"
-OWN_TESTS = "nomad_tests"
-"""The marker that a night gives the tests of the setting of this name."""
-_DISRUPTIVE = ("test_boot", "test_basics", "test_reboot", "test_timers")
-"""The bundled modules that add or restart hosts or agents of the session's cluster, in the order in which they run."""
 
 
 def bundled_module(path: Path) -> str:
@@ -39,8 +36,7 @@ def bundled_module(path: Path) -> str:
 
 def disruption(item: Any) -> int:
     """Return 0 for a test that leaves the session's cluster running; the others run later, the higher the number."""
-    module = bundled_module(item.path)
-    return _DISRUPTIVE.index(module) + 1 if module in _DISRUPTIVE else 0
+    return module_named(bundled_module(item.path)).disruption
 
 
 def asked_for(node: Any, *, connected: bool = False) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ from urllib.parse import quote
 import jinja2
 from markupsafe import Markup, escape
 
+from nomad_testkit.bundled_suites import AMI, BOOT
 from nomad_testkit.cluster.timeline import PHASES
 from nomad_testkit.errors import SettingsError, TestkitError
 from nomad_testkit.files.private import private_folder, replace_private
@@ -126,7 +127,7 @@ def render(report: RunReport, folder: Path, closing: Closing | None = None) -> s
 
 def _is_cluster(run: ClusterRecord, report: RunReport) -> bool:
     """The single instance that tests an AMI reports only that it was destroyed."""
-    if not any(test.bundled_module in ("test_ami", "test_boot") for test in report.tests):
+    if not any(test.bundled_module in (AMI.name, BOOT.name) for test in report.tests):
         return True
     return run.outcome != "destroyed" or bool(run.example or run.target or run.states or report.tests_of(run.run_id))
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
+from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.report.model import ClusterRecord, RunReport
 from nomad_testkit.report.words import short
@@ -58,7 +59,7 @@ def _purpose(cluster: ClusterRecord, report: RunReport) -> str:
     modules = {test.bundled_module for test in tests}
     if cluster.ready_seconds is None and cluster.states and cluster.outcome != "failed":
         return "Existing cluster"
-    if modules == {"test_rollout"}:
+    if modules == {ROLLOUT.name}:
         return "Upgraded cluster"
     if any(modules):
         return "Fresh cluster"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from nomad_testkit.bundled_suites import AMI, ROLLOUT
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
@@ -53,12 +54,12 @@ class Symptom:
     @property
     def is_rollout(self) -> bool:
         """Whether it needs the old AMI too, and a quorum that can lose a server."""
-        return self.test.bundled_module == "test_rollout"
+        return self.test.bundled_module == ROLLOUT.name
 
     @property
     def has_any_size(self) -> bool:
         """Whether it uses a cluster that may be smaller."""
-        return not self.is_rollout and self.test.bundled_module != "test_ami"
+        return not self.is_rollout and self.test.bundled_module != AMI.name
 
     @property
     def text(self) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIGURATION, SUITES, THE_AMI
+from nomad_testkit.bundled_suites import COMPARE
 from nomad_testkit.nightly.revisions.build import Built
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED
 from nomad_testkit.report.causes import Failure, whole_parts
@@ -69,7 +70,7 @@ def changes(verdict: Verdict) -> list[Difference]:
 
 def not_compared(report: RunReport, built: Built) -> list[str]:
     """List the parts of the cluster that had no baseline, or could not be observed."""
-    if built.no_baseline and any(test.bundled_module == "test_compare" and not test.bad for test in report.tests):
+    if built.no_baseline and any(test.bundled_module == COMPARE.name and not test.bad for test in report.tests):
         return [f"everything: {built.no_baseline}"]
     of_tests = [text for test in report.tests for name, text in test.properties if name == NOT_COMPARED]
     return [*of_tests, *built.not_compared]

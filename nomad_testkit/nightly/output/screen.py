@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from nomad_testkit.amis.inspection.difference import printable
+from nomad_testkit.bundled_suites import ROLLOUT, module_named
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.redaction import redact
@@ -20,18 +21,6 @@ from nomad_testkit.results.reasons import Reason, reason_of
 from nomad_testkit.results.result import Result
 from nomad_testkit.results.verdict import judge
 
-_SUITES = {
-    "test_ami": ("ami", "inspecting an instance of the AMI"),
-    "test_rollout": ("rollout", "upgrading a cluster of the earlier version"),
-    "test_compare": ("compare", "recording how the new cluster behaves"),
-    "test_audit": ("audit", "auditing its hosts and agents"),
-    "test_cluster": ("cluster", "checking its quorum, and running jobs"),
-    "test_basics": ("basics", "using each basic function, and restarting the agents"),
-    "test_reboot": ("reboot", "rebooting its hosts"),
-    "test_boot": ("boot", "booting the AMI's own kernel"),
-    "": ("tests", "running your own tests"),
-}
-"""The line for each bundled module that begins a suite."""
 _MOST_AT_ONCE = 8
 
 
@@ -113,13 +102,14 @@ class LiveTests:
 
     def __call__(self, test: TestRecord) -> None:
         """Take a test after each of its phases."""
-        if test.outcome == "passed" and test.bundled_module in _SUITES.keys() - self._begun:
-            self._begun.add(test.bundled_module)
-            self.screen.step(*_SUITES[test.bundled_module])
+        module = module_named(test.bundled_module)
+        if test.outcome == "passed" and module.activity and module.name not in self._begun:
+            self._begun.add(module.name)
+            self.screen.step(module.name.removeprefix("test_") or "tests", module.activity)
         if test.reporter not in ("", test.nodeid):  # it only lacks another test's cluster
             return
         failures = judge((), results_of([test]), (), self.acceptances, utc_today()).causes
-        if test.bundled_module == "test_rollout" and (test.finished or failures):
+        if test.bundled_module == ROLLOUT.name and (test.finished or failures):
             self.awaits_plan = False
         if self.awaits_plan:
             self._waiting += failures

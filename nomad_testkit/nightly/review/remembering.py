@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.baseline.record import read_record
+from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import repository_of
 from nomad_testkit.nightly.night import Night
@@ -60,7 +61,7 @@ def _findings(example: Night) -> Findings:
     if project.places.baseline.exists():
         record = with_suites(read_record(project.places.baseline), record)
     # What only the way from the last good night has caused, a branch can cause again.
-    of_the_way = {test.nodeid for test in report.tests if test.bundled_module == "test_rollout"}
+    of_the_way = {test.nodeid for test in report.tests if test.bundled_module == ROLLOUT.name}
     has_fixed_baseline = built.baseline is not None and built.baseline == project.settings.baseline
     own = [
         one

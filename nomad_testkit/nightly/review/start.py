@@ -11,6 +11,7 @@ from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmis
 from nomad_testkit.baseline.record import write_record
+from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import replace_private
@@ -133,7 +134,7 @@ def inherit_from_rollout(example: Night, review: Review, screen: Screen) -> None
     assert example.tested is not None
     project, plan, built = example.subject
     report = example.tested.require_verdict()
-    rollouts = [test for test in report.tests if test.bundled_module == "test_rollout"]
+    rollouts = [test for test in report.tests if test.bundled_module == ROLLOUT.name]
     has_failed_alone = [test.bad for test in rollouts] == [False, True]  # the first one judges the plan
     # That session has today's settings, so they have to be the base's.
     if not (has_failed_alone and built.start.example and review.changed.isdisjoint((TESTS, ACCEPTANCES))):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from nomad_testkit.baseline.record import Record, read_file, read_record, recorded_name, write_record
 from nomad_testkit.baseline.wording import checksum
+from nomad_testkit.bundled_suites import SUITES
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
@@ -22,9 +23,6 @@ from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.result import JOB
 from nomad_testkit.results.verdict import judge
 from nomad_testkit.runs.run import state_path
-
-_NOT_REPEATED = ("rollout", "boot")
-"""The suites that do not run on an old version: one needs an even older one, and the other may take many minutes."""
 
 
 @dataclass(frozen=True)
@@ -134,7 +132,11 @@ def _as_reviewed(reviewed: Record, remembered: Record | None) -> Record | None:
 def _recorded(request: Request, project: Project, plan: Plan, built: Built, screen: Screen) -> Built:
     """Deploy the old version and record it. Its suites run too, unless their results are known."""
     subject, made = start_subject(built.start), project.places.old_baseline
-    whole = ["compare"] if built.remembered else [suite for suite in plan.whole if suite not in _NOT_REPEATED]
+    whole = (
+        ["compare"]
+        if built.remembered
+        else [one.name for one in SUITES if one.runs_on_start and one.name in plan.whole]
+    )
     chosen = [suite for suite in whole if suite in plan.suites] or ["compare"]
     tested = record_start(request, project, replace(plan, suites=chosen, whole=whole), built, made, screen)
     if tested.interrupted:

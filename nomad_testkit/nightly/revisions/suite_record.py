@@ -9,6 +9,7 @@ from dataclasses import asdict, replace
 from nomad_testkit.baseline.record import FINDINGS, JOBS, REACH, SUITES, TIMERS, Group, Record, Value
 from nomad_testkit.baseline.sources.findings import facts_of
 from nomad_testkit.baseline.wording import safe_key
+from nomad_testkit.bundled_suites import AUDIT
 from nomad_testkit.files.formats import FORMAT, numbered
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.model import RunReport
@@ -20,7 +21,7 @@ def suite_record(report: RunReport, results: Sequence[Result] = ()) -> Record:
     pages: dict[str, Value] = {}
     for event in (event for event in report.jobs if not event.change):
         pages |= {safe_key(f"{event.job}: {page}"): status for page, status in event.statuses.items() if status}
-    entries = [entry for test in report.tests if test.bundled_module != "test_audit" for entry in test.findings]
+    entries = [entry for test in report.tests if test.bundled_module != AUDIT.name for entry in test.findings]
     warnings = [(entry["rule"], entry["found"]) for entry in entries if entry["status"] == "warning"]
     sections = {JOBS: pages, FINDINGS: facts_of(warnings)}
     sections[REACH] = {port: is_reached for event in report.jobs for port, is_reached in event.reached.items()}
