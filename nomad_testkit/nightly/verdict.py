@@ -42,7 +42,7 @@ def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -
 
 def left_suites(report: RunReport) -> list[str]:
     """List the suites that a review has left to the night."""
-    modules = [test.bundled_module for test in report.tests if test.is_excused and test.headline == LEFT]
+    modules = [test.bundled_module for test in report.tests if test.is_left]
     return list(dict.fromkeys(module.removeprefix("test_") for module in modules))
 
 

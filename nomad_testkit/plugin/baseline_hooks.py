@@ -10,7 +10,7 @@ import pytest
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.review_hooks import inherited
+from nomad_testkit.plugin.night_request import request_of, trial_of
 from nomad_testkit.plugin.session import SETTINGS, is_night, row_of
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import values as read
@@ -45,13 +45,14 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 def acceptances_of(config: pytest.Config) -> list[Accepted]:
     """Return what the project accepts. Raise UsageError."""
+    from nomad_testkit.results.acceptances import inherited
     from nomad_testkit.results.accepted_file import acceptances_in
 
     if _ACCEPTANCES not in config.stash:
         settings = config.stash[SETTINGS]
         folder = config.invocation_params.dir
         found = acceptances_in(folder, settings, row_of(config)) if isinstance(settings, Settings) else []
-        config.stash[_ACCEPTANCES] = [*found, *inherited(config)]
+        config.stash[_ACCEPTANCES] = [*found, *inherited(request_of(config).inherited)]
     return config.stash[_ACCEPTANCES]
 
 
@@ -79,9 +80,8 @@ def new_baseline_of(config: pytest.Config) -> Path | None:
 def loss_seconds(config: pytest.Config) -> float:
     """Return how long a fact that may only be late has to be missing."""
     from nomad_testkit.baseline.observer import LOSS_SECONDS
-    from nomad_testkit.plugin.trial_hooks import is_shortened  # after pytest has loaded it as a plugin
 
-    return _LOSS_SECONDS_IN_A_TRIAL if is_shortened(config) else LOSS_SECONDS
+    return LOSS_SECONDS if trial_of(config).longest_wait is None else _LOSS_SECONDS_IN_A_TRIAL
 
 
 def suite_losses(config: pytest.Config, section: str, facts: Facts) -> list[Difference]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Literal
 
 import pytest
@@ -39,6 +38,7 @@ class SessionOption:
     """Further arguments of `addoption`."""
 
 
+_OLD = "a part of --nomad-request, as release 0.7 passed it"
 _REPEATABLE = {"action": "append", "default": []}
 FOR_USERS = (
     SessionOption(
@@ -61,18 +61,14 @@ FOR_USERS = (
 )
 INTERNAL = (
     SessionOption("--nomad-planned", "MARK", "suite that the whole night has; repeatable", _REPEATABLE),
-    SessionOption("--nomad-apart", "MARK", "suite with its own cluster, which a separate worker runs"),
-    SessionOption("--nomad-night", "FD", "file descriptor to which the session writes its result", {"type": int}),
-    SessionOption("--nomad-live", "FD", "file descriptor to which it writes each test as it runs", {"type": int}),
-    SessionOption(
-        "--nomad-substitutions",
-        "FOLDER",
-        "directory with the substitutions of earlier steps, to which the session adds its own",
-        {"type": Path},
-    ),
-    SessionOption("--nomad-trial", "FILE", "file that describes a trial of the search for a culprit", {"type": Path}),
-    SessionOption("--nomad-review", "FILE", "file that describes the base and the change of a review"),
     SessionOption("--nomad-own-start", None, "let only options name what a rollout starts from"),
+    SessionOption("--nomad-request", "FILE", "file with all else that a night asks of the session"),
+    SessionOption("--nomad-apart", "MARK", _OLD),
+    SessionOption("--nomad-night", "FD", _OLD, {"type": int}),
+    SessionOption("--nomad-live", "FD", _OLD, {"type": int}),
+    SessionOption("--nomad-substitutions", "FOLDER", _OLD),
+    SessionOption("--nomad-trial", "FILE", _OLD),
+    SessionOption("--nomad-review", "FILE", _OLD),
 )
 """The options that only a night or a review passes to its pytest sessions."""
 

@@ -7,7 +7,6 @@ after the last test are part of the worker's output.
 from __future__ import annotations
 
 import os
-import pickle
 import platform
 import re
 import time
@@ -23,8 +22,18 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import CAUSES, EVIDENCE, NOTES
 from nomad_testkit.plugin.hidden_values import hide_in, keep_private
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.planning import planned_tests, subject_of
-from nomad_testkit.plugin.session import CLUSTER_FIXTURES, FINDINGS, SETTINGS, Excused, ini_mistakes, is_night, redacted
+from nomad_testkit.plugin.session import (
+    CLUSTER_FIXTURES,
+    FINDINGS,
+    SETTINGS,
+    Excused,
+    LeftToNight,
+    ini_mistakes,
+    is_night,
+    redacted,
+)
 from nomad_testkit.settings import Settings
 from nomad_testkit.substitutions import closing_lines, stand_in_warnings
 
@@ -100,6 +109,7 @@ def pytest_runtest_makereport(
         asdict(one) for one in judging.judge_phase(item, report, raised, map(as_event, facts["events"]))
     ]
     facts["is_excused"] = call.excinfo is not None and isinstance(call.excinfo.value, Excused)
+    facts["is_left"] = call.excinfo is not None and isinstance(call.excinfo.value, LeftToNight)
     if call.when == "call" and FINDINGS in item.stash:
         facts["findings"] = item.stash[FINDINGS]
     if _page in item.config.stash or report.failed:
@@ -125,6 +135,7 @@ class Reporter:
 
     def __init__(self, config: pytest.Config) -> None:
         self._config, self._began = config, time.time()
+        self._request = request_of(config)
         self._collector: Collector | None = None
         self._uncollected = False
         self._has_reached_maxfail = False
@@ -150,9 +161,8 @@ class Reporter:
         """Add one phase of a test."""
         if self.page is not None or hasattr(report, _ATTRIBUTE):
             self.collector.add_phase(_phase(report))
-            if (live := self._config.option.nomad_live) is not None:
-                with open(live, "a", closefd=False) as lines:
-                    print(pickle.dumps(self.collector.so_far(report.nodeid)).hex(), file=lines)
+            if self._request.is_live:
+                self._request.reply(self.collector.so_far(report.nodeid))
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         """Add a file that cannot be collected."""
@@ -230,7 +240,7 @@ class Reporter:
             for line in stand_in_warnings(substitutions_of(self._config)):
                 terminalreporter.write_line(line)
         # `nightly` prints them itself, after its own verdict.
-        substituted = [] if self._config.option.nomad_substitutions else closing_lines(substitutions_of(self._config))
+        substituted = [] if self._request.substitutions else closing_lines(substitutions_of(self._config))
         for line in (*self._causes, *substituted, *(f"nomad_testkit: {line}" for line in self._said)):
             terminalreporter.write_line(line)
         return result
@@ -279,14 +289,13 @@ class Reporter:
             )
             if is_night(self._config):  # which adds its own steps, and writes the page
                 planned = tuple(dict.fromkeys(self._planned or planned_tests(self._config)))
-                with open(option.nomad_night, "wb", closefd=False) as result:
-                    pickle.dump(replace(whole, planned=planned), result)
+                self._request.reply(replace(whole, planned=planned))
             else:
                 try:
                     self._said.append(f"report: {page.write(whole, self.page)}")
                 except TestkitError as error:
                     self._said.append(str(error))
-        if report.clusters and not self._config.option.nomad_trial:
+        if report.clusters and not self._request.trial:
             from nomad_testkit.report.history import RunHistory, runs_of
 
             try:

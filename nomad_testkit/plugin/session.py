@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 import pytest
 
 from nomad_testkit.errors import ExampleError, SettingsError, near_miss
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.settings import STARTS, Settings, every_spelling, table
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
 from nomad_testkit.settings.template_options import with_template_options
@@ -49,6 +50,12 @@ class Excused(pytest.skip.Exception):  # type: ignore[misc,name-defined]
     """Skips a test for a reason that says nothing about what is tested, so that a night counts no loss."""
 
     # pytest puts the type's name before the reason, and its readers remove only this one.
+    __module__, __qualname__ = "builtins", "Skipped"
+
+
+class LeftToNight(Excused):
+    """Skips a test that a review's change cannot affect."""
+
     __module__, __qualname__ = "builtins", "Skipped"
 
 
@@ -148,7 +155,7 @@ def note_results(item: pytest.Item, results: Iterable[Result]) -> None:
 
 def is_night(config: pytest.Config) -> bool:
     """Return whether `nightly` has started the session."""
-    return config.getoption("nomad_night", None) is not None
+    return request_of(config).reply_to is not None
 
 
 def join_workers(config: pytest.Config) -> WorkerGroup:
@@ -158,7 +165,7 @@ def join_workers(config: pytest.Config) -> WorkerGroup:
 
     if WORKERS not in config.stash:
         # Workers that run different suites have nothing in common, and none waits for another to destroy its cluster.
-        is_apart = config.getoption("nomad_apart", None)
+        is_apart = request_of(config).apart
         config.stash[WORKERS] = WorkerGroup() if is_apart else WorkerGroup.of(os.environ, state_path())
     config.stash[WORKERS].join()
     return config.stash[WORKERS]

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.session import redacted
 from nomad_testkit.substitutions import collected, record
 
@@ -21,10 +23,10 @@ def pytest_configure(config: pytest.Config) -> None:
     stack = ExitStack()
     config.add_cleanup(stack.close)
     config.stash[_lines] = stack.enter_context(collected())
-    if folder := config.option.nomad_substitutions:
+    if folder := request_of(config).substitutions:
         from nomad_testkit.runs.substituted import stored_substitutions
 
-        record(stored_substitutions(folder))
+        record(stored_substitutions(Path(folder)))
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -42,10 +44,10 @@ def pytest_sessionfinish(session: pytest.Session) -> Generator[None, object, obj
     finally:
         if (output := getattr(config, "workeroutput", None)) is not None:
             output[_OUTPUT] = substitutions_of(config)
-        elif folder := config.option.nomad_substitutions:
+        elif folder := request_of(config).substitutions:
             from nomad_testkit.runs.substituted import store_substitutions
 
-            store_substitutions(folder, substitutions_of(config))
+            store_substitutions(Path(folder), substitutions_of(config))
 
 
 def substitutions_of(config: pytest.Config) -> list[str]:

@@ -11,6 +11,7 @@ import pytest
 
 from nomad_testkit.bundled_suites import COMPARE, ROLLOUT, SUITES, module_named
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.session import SETTINGS
 from nomad_testkit.settings import Settings
 
@@ -43,7 +44,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """
     modules = {item: module_named(topologies.bundled_module(item.path)) for item in items}
     rollout = [item for item in items if modules[item] == ROLLOUT]
-    if config.option.nomad_apart and not config.option.nomad_review:
+    if request_of(config).apart and not request_of(config).plans_first:
         # A night waits for its rollout, which plans while its jobs settle. The test of the upgrade then has that plan.
         rollout.reverse()
     compare = [item for item in items if modules[item] == COMPARE]

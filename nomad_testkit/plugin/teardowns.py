@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.provision.terraform.provisioner import ENDS_WITH_ITS_CLOUD
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
@@ -13,6 +14,6 @@ from nomad_testkit.targets.embedded.imported import home_of
 
 def spare_teardown(cluster: Cluster, settings: Settings, config: pytest.Config) -> None:
     """Let a cluster end with its embedded EC2, if another worker proves that Terraform can destroy the same."""
-    has_own_cloud = config.option.nomad_apart and not (settings.ami and home_of(settings.ami))
+    has_own_cloud = request_of(config).apart and not (settings.ami and home_of(settings.ami))
     if has_own_cloud and not settings.allow_outside:
         Run.find(cluster.run_id).amend({ENDS_WITH_ITS_CLOUD: True})

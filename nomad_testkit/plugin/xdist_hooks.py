@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.session import LINES, SETTINGS, write_lines
 from nomad_testkit.plugin.xdist_credentials import offer_roles
 from nomad_testkit.settings import Settings
@@ -61,7 +62,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     channel = getattr(session.config, "workerinput", {}).get(_GROUPS)
     if channel is None:
         return
-    if apart := session.config.option.nomad_apart:
+    if apart := request_of(session.config).apart:
         groups = {at: apart if item.get_closest_marker(apart) else "others" for at, item in enumerate(session.items)}
     else:
         groups = topologies.groups(session.items)

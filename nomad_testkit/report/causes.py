@@ -24,7 +24,7 @@ _ITEM = re.compile(r"^ {0,2}- (.+)(?:(?:\n +wanted: .*)?\n +seen: +(.*))?", re.M
 _HOST_ID = re.compile(r" \(i-[0-9a-f]{8,17}\b[^()]*\)")
 _ONCE = (
     *("--nomad-report", "--nomad-substitutions", "--nomad-night", "--junitxml", "--junit-xml"),
-    *("-n", "--numprocesses", "--dist", "--nomad-apart", "--nomad-live", "--nomad-review"),
+    *("-n", "--numprocesses", "--dist", "--nomad-apart", "--nomad-live", "--nomad-review", "--nomad-request"),
 )
 """Options with a value that a repeated test does not need, or that would overwrite the run's files."""
 _MOST_CAUSES, _WIDTH = 10, 500

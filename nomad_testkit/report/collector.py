@@ -103,6 +103,7 @@ class PhaseFacts:
     subject: str = ""
     results: Sequence[Facts] = ()
     is_excused: bool = False
+    is_left: bool = False
 
 
 @dataclass
@@ -155,6 +156,7 @@ class Collector:
             subject=facts.subject or test.subject,
             results=(*test.results, *map(Result.from_fields, facts.results)),
             is_excused=test.is_excused or facts.is_excused,
+            is_left=test.is_left or facts.is_left,
             **{named: facts.seconds},  # type: ignore[arg-type]
         )
         self.add_events(facts.events, nodeid=facts.nodeid, in_setup=facts.phase == "setup")

@@ -101,6 +101,8 @@ class TestRecord:
     """What it has judged."""
     is_excused: bool = False
     """Whether it was skipped only for what this machine is missing."""
+    is_left: bool = False
+    """Whether a review has left it to the night."""
 
     @property
     def bundled_module(self) -> str:

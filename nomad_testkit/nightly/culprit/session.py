@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import removed_if_orphaned
 from nomad_testkit.nightly.session.launcher import run_session
+from nomad_testkit.plugin.night_request import SessionRequest, TrialRequest
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.targets.embedded import imported
@@ -48,6 +48,8 @@ class Workspace:
     is_embedded: bool
     """If so, AMIs can be mixed, and a killed session leaves no host behind."""
     progress: Progress
+    request: SessionRequest = field(default_factory=SessionRequest)
+    """What the night has asked of its own session."""
 
     @contextmanager
     def trial_folder(self) -> Iterator[Path]:
@@ -70,11 +72,9 @@ class Workspace:
     ) -> Ended:
         """Run the bundled suites, or one test of them. After Ctrl-C, wait for the clean-up and raise it."""
         with self.trial_folder() as folder, (folder / "log").open("wb") as log:
-            described = [[mix.ami_id, str(mix.layer), mix.below] for mix in mixes]
-            trial = {"test": test, "setup_only": setup_only, "longest_wait": longest_wait, "mixes": described}
-            (folder / "trial").write_text(json.dumps(trial))
+            described = [(mix.ami_id, str(mix.layer), mix.below) for mix in mixes]
+            request = replace(self.request, trial=TrialRequest(test, setup_only, longest_wait, described))
             own = [
-                f"--nomad-trial={folder / 'trial'}",
                 f"--nomad-artifacts={folder / 'artifacts'}",
                 f"--nomad-report={folder / 'report.html'}",
                 f"--override-ini=cache_dir={folder / 'cache'}",
@@ -82,7 +82,12 @@ class Workspace:
             ]
             # The output would also annotate the night's job in GitHub Actions.
             tested = run_session(
-                [*options, *own], log=log, seconds=seconds, may_kill=self.is_embedded, inherited=[self.lifeline]
+                [*options, *own],
+                request,
+                log=log,
+                seconds=seconds,
+                may_kill=self.is_embedded,
+                inherited=[self.lifeline],
             )
             if tested.interrupted:
                 raise KeyboardInterrupt
@@ -101,10 +106,10 @@ def _without_verdict(output: str) -> Ended:
 
 
 @contextmanager
-def workspace(target: str, progress: Progress) -> Iterator[Workspace]:
+def workspace(target: str, progress: Progress, request: SessionRequest | None = None) -> Iterator[Workspace]:
     """Create a workspace that is removed however this process ends. Raise TestkitError."""
     try:
         with imported.new_folder() as folder, removed_if_orphaned(folder) as lifeline:
-            yield Workspace(folder.resolve(), lifeline, target == "embedded", progress)
+            yield Workspace(folder.resolve(), lifeline, target == "embedded", progress, request or SessionRequest())
     except OSError as error:
         raise TestkitError(str(error)) from error

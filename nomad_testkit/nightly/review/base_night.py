@@ -21,7 +21,7 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.request import LOG, Places, Request
 from nomad_testkit.nightly.review.change import Review
-from nomad_testkit.nightly.session.child import followed, run_child
+from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
 from nomad_testkit.results.result import STEP
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import ENV_PREFIX, every_spelling
@@ -75,7 +75,7 @@ def run_base_night(review: Review, request: Request, amis: Mapping[str, str], sc
 
 def run_task(task: Task, screen: Screen) -> None:
     """Run a task in another process. After Ctrl-C, wait for its clean-up and raise it."""
-    with tempfile.TemporaryFile() as file, followed(screen.output) as output:
+    with tempfile.TemporaryFile() as file, followed(whole_lines(screen.output)) as output:
         pickle.dump(task, file)
         file.seek(0)
         command = [sys.executable, "-P", "-m", "nomad_testkit.nightly.review.base_process", str(file.fileno())]

@@ -17,6 +17,9 @@ from typing import IO
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.interrupts import deferred, interruptible_children
 
+Reader = Callable[[bytes], int]
+"""Takes what a process has written, and returns how many of those bytes it has used."""
+
 _STDERR = 2
 _TEARDOWN_SECONDS = 60.0
 _POLL_SECONDS = 0.2
@@ -34,20 +37,29 @@ class Exit:
 class Followed:
     """A file that a process writes. A pipe would end it, in the middle of its teardown, if the night is killed."""
 
-    def __init__(self, file: IO[bytes], reader: Callable[[str], None]) -> None:
+    def __init__(self, file: IO[bytes], reader: Reader) -> None:
         self.file, self._reader, self._offset = file, reader, 0
 
     def read_on(self) -> None:
-        """Give the reader the whole lines that are new, as one text."""
+        """Give the reader what it has not used yet."""
         number = self.file.fileno()
-        lines, end, _ = os.pread(number, os.fstat(number).st_size - self._offset, self._offset).rpartition(b"\n")
+        self._offset += self._reader(os.pread(number, os.fstat(number).st_size - self._offset, self._offset))
+
+
+def whole_lines(show: Callable[[str], None]) -> Reader:
+    """Return a reader that shows the whole lines that are new, as one text."""
+
+    def read(new: bytes) -> int:
+        lines, end, _ = new.rpartition(b"\n")
         if end:
-            self._offset += len(lines) + 1
-            self._reader(lines.decode(errors="replace"))
+            show(lines.decode(errors="replace"))
+        return len(lines + end)
+
+    return read
 
 
 @contextmanager
-def followed(reader: Callable[[str], None]) -> Iterator[Followed]:
+def followed(reader: Reader) -> Iterator[Followed]:
     """Yield a file without a name, so that nothing is left after SIGKILL."""
     with tempfile.TemporaryFile("a+b") as file:
         yield Followed(file, reader)

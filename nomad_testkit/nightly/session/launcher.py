@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import io
 import pickle
 import sys
-import tempfile
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from functools import partial
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from typing import IO
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.project import SUITE
 from nomad_testkit.nightly.request import LOG
-from nomad_testkit.nightly.session.child import followed, run_child
+from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport, TestRecord
 
@@ -55,6 +57,7 @@ class Watch:
 
 def run_session(
     options: Sequence[str],
+    request: SessionRequest | None = None,
     *,
     quiet: bool = False,
     log: IO[bytes] | None = None,
@@ -65,30 +68,39 @@ def run_session(
 ) -> Tested:
     """Run pytest on the bundled suites; the other arguments are those of `run_child`."""
     watch = watch or Watch()
-    # The files have no names, so only the session can write them.
+    replies = _Replies(watch)
     with (
-        tempfile.TemporaryFile() as result,
-        followed(watch.output or print) as output,
-        followed(partial(_read_tests, watch)) as tests,
+        scratch_folder() as scratch,
+        followed(whole_lines(watch.output or print)) as output,
+        followed(replies.read) as channel,  # it has no name, so only the session can write it
     ):
-        own = [f"--nomad-night={result.fileno()}", f"--nomad-live={tests.file.fileno()}"]
+        request = replace(request or SessionRequest(), reply_to=channel.file.fileno(), is_live=True)
         ended = run_child(
-            [sys.executable, "-m", "pytest", "--pyargs", SUITE, *own, *options],
+            [sys.executable, "-m", "pytest", "--pyargs", SUITE, request.option(scratch / "request.json"), *options],
             quiet=quiet,
             log=output.file if watch.output else log,
-            follow=[output, tests],
+            follow=[output, channel],
             seconds=seconds,
             may_kill=may_kill,
-            inherited=[result.fileno(), *inherited],
+            inherited=inherited,
         )
-        result.seek(0)
-        try:
-            report = pickle.load(result)  # noqa: S301 - the session runs this same code
-        except (EOFError, pickle.UnpicklingError):
-            report = None
-    return Tested(ended.status, report, ended.interrupted, ended.timed_out)
+        channel.read_on()
+    return Tested(ended.status, replies.report, ended.interrupted, ended.timed_out)
 
 
-def _read_tests(watch: Watch, lines: str) -> None:
-    for line in lines.splitlines():
-        watch.test(pickle.loads(bytes.fromhex(line)))  # noqa: S301 - as above
+@dataclass
+class _Replies:
+    watch: Watch
+    report: RunReport | None = None
+
+    def read(self, new: bytes) -> int:
+        stream, used = io.BytesIO(new), 0
+        with suppress(EOFError, pickle.UnpicklingError):  # the rest is not written yet
+            while True:
+                reply = pickle.load(stream)  # noqa: S301 - the session runs this same code
+                used = stream.tell()
+                if isinstance(reply, RunReport):
+                    self.report = reply
+                else:
+                    self.watch.test(reply)
+        return used

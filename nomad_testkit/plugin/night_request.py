@@ -1,0 +1,98 @@
+"""The one message from a night to a session of pytest, and the session's reply.
+
+What a person needs to repeat a test is in options instead, since reports print those in their commands.
+"""
+
+from __future__ import annotations
+
+import json
+import pickle
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from nomad_testkit.report.model import RunReport, TestRecord
+
+
+@dataclass(frozen=True)
+class TrialRequest:
+    """One trial of the search for a culprit."""
+
+    test: str = ""
+    """A node id; empty for all tests."""
+    setup_only: bool = False
+    longest_wait: float | None = None
+    """In seconds."""
+    mixes: Sequence[tuple[str, str, str]] = ()
+    """The id of each mixed AMI, its layer, and the AMI below."""
+
+
+@dataclass(frozen=True)
+class SessionRequest:
+    """What a night asks of a session. The defaults describe a session that a user has started."""
+
+    reply_to: int | None = None
+    """The file descriptor that gets the report."""
+    is_live: bool = False
+    """Whether that also gets each test after each of its phases."""
+    apart: str | None = None
+    """The suite with its own cluster, which a separate worker runs."""
+    plans_first: bool = False
+    """Whether the upgrade's plan is judged before its rollout begins."""
+    substitutions: str | None = None
+    """The directory with the substitutions of earlier steps, to which the session adds its own."""
+    inherited: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The values of each failure that a review's base has too, by its id."""
+    may_leave: bool = False
+    """Whether suites that the change cannot affect may be left to the night."""
+    trial: TrialRequest | None = None
+
+    def option(self, file: Path) -> str:
+        """Write the request to a file, and return the option that names it."""
+        file.write_text(json.dumps(asdict(self)))
+        return f"--nomad-request={file}"
+
+    def reply(self, message: TestRecord | RunReport) -> None:
+        """Send the night a test as it is so far, or the final report."""
+        assert self.reply_to is not None
+        with open(self.reply_to, "wb", closefd=False) as replies:
+            pickle.dump(message, replies)
+
+
+_REQUEST = pytest.StashKey[SessionRequest]()
+
+
+def request_of(config: pytest.Config) -> SessionRequest:
+    """Return what a night has asked of this session."""
+    if _REQUEST not in config.stash:
+        fields = _read(config.option.nomad_request) or _from_old_options(config.option)
+        trial = fields.pop("trial")
+        config.stash[_REQUEST] = SessionRequest(**fields, trial=TrialRequest(**trial) if trial else None)
+    return config.stash[_REQUEST]
+
+
+def trial_of(config: pytest.Config) -> TrialRequest:
+    """Return the session's trial, or one that changes nothing."""
+    return request_of(config).trial or TrialRequest()
+
+
+def _from_old_options(option: Any) -> dict[str, Any]:
+    """Release 0.7 had an option for each part."""
+    review = _read(option.nomad_review)
+    return {
+        "reply_to": option.nomad_night,
+        "apart": option.nomad_apart,
+        "plans_first": bool(review),
+        "substitutions": option.nomad_substitutions,
+        "inherited": {one["id"]: one["values"] for one in review.get("inherited", ())},
+        "may_leave": review.get("may_leave", False),
+        "trial": _read(option.nomad_trial),
+    }
+
+
+def _read(file: str | None) -> dict[str, Any]:
+    return json.loads(Path(file).read_text()) if file else {}
