@@ -90,14 +90,18 @@ def run_and_exit(
     **given: Any,
 ) -> None:
     """Run a night, or with a `base` a review; print its verdict, and exit with its code."""
-    from nomad_testkit.nightly.output import all_examples
+    from nomad_testkit.nightly.output.closing import closing_of
+    from nomad_testkit.nightly.output.facts import facts_of
+    from nomad_testkit.nightly.output.summary import summarize
     from nomad_testkit.nightly.request import Request
     from nomad_testkit.nightly.steps import run_night
+    from nomad_testkit.report.screen import screen_lines
 
     request = Request(name, suites, given, pytest_options, expect_last_good, as_json, culprit_seconds, verbose, base)
     night = run_night(request, say)
     errors = [step.error for step in night.failed_steps if isinstance(step.error, TestkitError)]
-    closing = "\n".join(all_examples.last_lines(night))
+    summary = summarize(night)
+    closing = "\n".join(screen_lines(closing_of(summary)))
     if errors:
         closing = with_own_options(closing)
     # Scripts read an error on standard error. A terminal that shows the closing has it there.
@@ -106,7 +110,7 @@ def run_and_exit(
             say(f"Error: {redact(with_own_options(full_message(error)))}")
     if as_json:
         say(closing)
-    answer(all_examples.facts(night), closing, as_json=as_json)
+    answer(facts_of(summary), closing, as_json=as_json)
 
     context = click.get_current_context()
     if night.is_interrupted:

@@ -18,39 +18,41 @@ from nomad_testkit.baseline.record import CONFIGURATION, THE_AMI, Value
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.events import Progress
 from nomad_testkit.files.git.secret_files import decrypted_digests, decrypted_near
+from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.revisions.build import Built
 from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.provision.terraform.config.interface import compare_interfaces
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.redaction import HIDDEN, redact
+from nomad_testkit.results.result import Result
 from nomad_testkit.results.values import digest
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.imported import ROOT, imported_image
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 
-def with_differences(project: Project, plan: Plan, built: Built, progress: Progress) -> Built:
-    """Return `built` with these differences among its results. Raise TestkitError."""
+def find_differences(example: ExampleRun, progress: Progress) -> tuple[list[Result], list[str]]:
+    """Return these differences, and what could not be compared. Raise TestkitError."""
+    (project, plan), start, candidate = example.planned, example.start, example.candidate
     found, not_compared = [], []
-    if (old := built.start.example) and isinstance(plan.example, TerraformExample) and not project.overrides_example:
+    if (old := start.configuration) and isinstance(plan.example, TerraformExample) and not project.overrides_example:
         decrypted = decrypted_near(old) | decrypted_near(plan.example.folder.resolve())
         found += _without_defaults(interface_differences(old, plan.example.folder), decrypted)
-        found += _of_lower_roots(old, built.copy) if built.copy else []
-    if built.baseline and not project.places.baseline.exists():
+        found += _of_lower_roots(old, candidate.configuration) if candidate.configuration else []
+    if start.baseline.file and not project.places.baseline.exists():
         not_compared.append("the cluster and its resources: tonight has no record of them")
-    for role, new in () if project.row else built.amis.items():  # the first example has those of the AMIs
+    for role, new in () if project.row else candidate.amis.items():  # the first example has those of the AMIs
         group = f"{THE_AMI} {role}".strip()
-        earlier = built.start.amis.get(role) or built.start.amis.get("")
+        earlier = start.amis.get(role) or start.amis.get("")
         try:
             if earlier and earlier != new:
                 found += [_as_difference(group, one) for one in _of_amis(project, plan, earlier, new, progress)]
         except (TestkitError, OSError) as error:
             not_compared.append(redact(f"the files of {earlier} and {new}: {headline(error)}"))
-    return replace(built, results=[*built.results, *(one.result() for one in found)], not_compared=not_compared)
+    return [one.result() for one in found], not_compared
 
 
 def interface_differences(old: Path, new: Path) -> list[Difference]:

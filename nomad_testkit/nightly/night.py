@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from nomad_testkit.errors import headline
-from nomad_testkit.nightly.culprit import Investigation
+from nomad_testkit.files.scratch import scratch_folder
+from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.preflight import Plan
-from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.project import Project, read_project
 from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.review.change import Review
-from nomad_testkit.nightly.review.fingerprint import Fingerprint
-from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.review.inputs import Change
+from nomad_testkit.nightly.review.merge_base import MergeBase
+from nomad_testkit.nightly.revisions.revision import Failures, Revision
+from nomad_testkit.nightly.revisions.versions import Version
 from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport
+from nomad_testkit.results.acceptances import Accepted, inherited
+from nomad_testkit.results.result import Result
 from nomad_testkit.results.verdict import Verdict
 
 
@@ -32,43 +37,38 @@ class Step:
 
 
 @dataclass
-class Night:
-    """A result is None if its step has failed or has not run. Those of the first example are its own."""
+class ExampleRun:
+    """One example of a night. A field keeps its default if its step has failed or has not run."""
 
     request: Request
     places: Places
+    name: str = ""
+    """Its line of nomad_more_examples; empty for the first example."""
     steps: list[Step] = field(default_factory=list)
     project: Project | None = None
     plan: Plan | None = None
-    built: Built | None = None
+    candidate: Revision = field(default_factory=Revision)
+    start: Revision = field(default_factory=Revision)
+    is_untouched: bool = False
+    """Whether none of its inputs has changed, so that it is not tested."""
+    may_leave: bool = False
+    """Whether the suites that its change cannot affect are left to the night."""
+    inherited: Failures = field(default_factory=dict)
+    """The failures that are not the candidate's fault."""
     tested: Tested | None = None
+    results: list[Result] = field(default_factory=list)
+    """What was judged outside of the suites."""
+    not_compared: list[str] = field(default_factory=list)
     verdict: Verdict | None = None
-    investigation: Investigation | None = None
-    is_final: bool = False
-    """Whether nothing can change its verdict any more."""
     no_rollout: str = ""
     """Why no rollout was rehearsed."""
-    is_waiting: bool = False
-    """Whether another night of its name still runs, whose outputs it has to leave alone."""
-    is_history_lost: bool = False
-    warnings: list[str] = field(default_factory=list)
-    rows: dict[str, Night] = field(default_factory=dict)
-    """The further examples, by name. They share the build, and are kept with this night or not at all."""
-    fingerprint: Fingerprint | None = None
-    """That of its working tree when it began."""
-    review: Review | None = None
-    is_untouched: bool = False
-    """Whether a review has found no change of this example's inputs, and so does not test it."""
+    investigation: Investigation | None = None
 
-    @property
-    def examples(self) -> list[Night]:
-        """It and its rows."""
-        return [self, *self.rows.values()]
-
-    @property
-    def touched(self) -> list[Night]:
-        """The examples that are tested."""
-        return [one for one in self.examples if not one.is_untouched]
+    def read_project(self) -> Project:
+        """Read its settings, which decide its places. Raise UsageError."""
+        self.project = read_project(self.request)
+        self.places = self.project.places
+        return self.project
 
     @property
     def planned(self) -> tuple[Project, Plan]:
@@ -78,25 +78,21 @@ class Night:
         return self.project, self.plan
 
     @property
-    def subject(self) -> tuple[Project, Plan, Built]:
-        """What it tests, once the build is done."""
-        assert self.built is not None
-        return (*self.planned, self.built)
+    def acceptances(self) -> list[Accepted]:
+        """The project's acceptances, and one for each inherited failure."""
+        return [*self.planned[0].acceptances, *inherited(self.inherited)]
+
+    @property
+    def report(self) -> RunReport:
+        """The report of its suites, once they have ended."""
+        assert self.tested is not None
+        return self.tested.require_verdict()
 
     @property
     def judged(self) -> tuple[RunReport, Verdict]:
         """What its suites have shown, once there is a verdict."""
-        assert self.tested is not None
         assert self.verdict is not None
-        return self.tested.require_verdict(), self.verdict
-
-    @contextmanager
-    def only_warning(self, what: str) -> Iterator[None]:
-        """Make a warning of whatever ends a block: the exit code has to agree with what was committed."""
-        try:
-            yield
-        except (Exception, KeyboardInterrupt) as error:
-            self.warnings.append(redact(f"{what}: {headline(error)}"))
+        return self.report, self.verdict
 
     @contextmanager
     def step(self, name: str) -> Iterator[Step]:
@@ -111,6 +107,59 @@ class Night:
         finally:
             step.seconds = time.time() - step.began
 
+
+@dataclass
+class Review:
+    """What the verdict of a review says beyond that of a night."""
+
+    base: MergeBase
+    change: Change
+    version: Version | None = None
+    """The base with its findings, once a night or a review has tested it."""
+    no_version: str = ""
+    """Why it has none."""
+    is_base_broken: bool = False
+
+
+@dataclass
+class Night:
+    """A whole night or review."""
+
+    first: ExampleRun
+    """The first example, which also has the steps and the files that all share."""
+    rows: list[ExampleRun] = field(default_factory=list)
+    """The further examples. They share the build, and are kept with this night or not at all."""
+    review: Review | None = None
+    warnings: list[str] = field(default_factory=list)
+    may_write: bool = True
+    """Whether the files of the verdict are this night's to replace."""
+    is_final: bool = False
+    """Whether nothing can change its verdict any more."""
+    resources: ExitStack = field(default_factory=ExitStack)
+    """Its lock and its temporary directories."""
+
+    def scratch(self) -> Path:
+        """Return a new directory for untracked and decrypted files, which CI must not cache with the state."""
+        return self.resources.enter_context(scratch_folder())
+
+    @property
+    def examples(self) -> list[ExampleRun]:
+        """All examples."""
+        return [self.first, *self.rows]
+
+    @property
+    def touched(self) -> list[ExampleRun]:
+        """The examples that are tested."""
+        return [one for one in self.examples if not one.is_untouched]
+
+    @contextmanager
+    def only_warning(self, what: str) -> Iterator[None]:
+        """Make a warning of whatever ends a block: the exit code has to agree with what was committed."""
+        try:
+            yield
+        except (Exception, KeyboardInterrupt) as error:
+            self.warnings.append(redact(f"{what}: {headline(error)}"))
+
     @property
     def failed_steps(self) -> list[Step]:
         """The steps with an error. A failed test is a result of its step, and no error."""
@@ -122,11 +171,6 @@ class Night:
         return any(isinstance(step.error, KeyboardInterrupt) for step in self.failed_steps)
 
     @property
-    def has_fatal_failure(self) -> bool:
-        """Whether its verdict has a failure that hides others, such as that of a deployment."""
-        return self.verdict is not None and any(one.is_fatal for one in self.verdict.failures)
-
-    @property
     def passed(self) -> bool:
         """Whether all steps and tests have passed."""
         return all(one.verdict and one.verdict.passed for one in self.touched) and not self.failed_steps
@@ -134,6 +178,6 @@ class Night:
     @property
     def is_releasable(self) -> bool:
         """Whether it is a night that has passed with all of its tests."""
-        if not self.request.may_release:
+        if not self.first.request.may_release:
             return False
         return self.passed and all(one.verdict and one.verdict.is_releasable for one in self.examples)

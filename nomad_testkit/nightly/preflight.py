@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import check_ami_set
@@ -43,8 +42,6 @@ class Plan:
     """The suites of a whole night, whichever the user has chosen."""
     versions: Mapping[str, str] = field(default_factory=dict)
     """Those of the providers and modules, as far as the validation has shown them."""
-    review_file: Path | None = None
-    """What the sessions of a review need to know; see `plugin.review_hooks`."""
 
     @property
     def boots_vendor_images(self) -> bool:

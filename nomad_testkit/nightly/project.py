@@ -15,10 +15,8 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.errors import SettingsError, UsageError
 from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.revisions.configurations import Configurations, stored_name
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import acceptances_in
-from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import Settings
 
 SUITE = "nomad_testkit.suite"
@@ -46,18 +44,6 @@ class Project:
     """Whether pytest may wait for the user, or was told to print at once."""
     ini_files: Sequence[Path] = ()
     conftests: Sequence[Path] = ()
-
-    @property
-    def storage_of_rows(self) -> Path:
-        """The directory in which each further example has one for what it keeps."""
-        return state_path() / "nights" / f"{stored_name(self.name, self.settings.target)}-examples"
-
-    @property
-    def configurations(self) -> Configurations:
-        """The stored copies of its example."""
-        if self.row:
-            return Configurations(self.storage_of_rows / self.row / "configurations")
-        return Configurations.of(self.name, self.settings.target)
 
     @property
     def has_template(self) -> bool:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from nomad_testkit.errors import UsageError
+from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.settings import ENV_PREFIX, Settings, table
 from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
@@ -76,6 +77,13 @@ class Request:
                 values = [given] if isinstance(given, str) else given
                 options += [f"{setting.option}={value}" for value in values]
         return [*options, *self.pytest_options]
+
+
+def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
+    """Return the options that name one AMI, or a set."""
+    if "" in amis:
+        return [f"--nomad-{option}={amis['']}"]
+    return [f"--nomad-{option}s={name}={ami}" for name, ami in amis.items()]
 
 
 def infrastructure_options(folder: Path) -> list[str]:
@@ -156,3 +164,9 @@ class Places:
     def packer_log(self) -> Path:
         """All output of a Packer that has failed."""
         return self.artifacts / "packer" / "packer.log"
+
+
+def write_artifact(file: Path, text: str) -> None:
+    """Write a file of the verdict, for its owner alone. Raise OSError."""
+    private_folder(file.parent)
+    replace_private(file, text, errors="replace")

@@ -6,13 +6,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.comparison import compare
-from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.bundled_suites import BOOT, ROLLOUT, UPGRADE
-from nomad_testkit.nightly.preflight import Plan
-from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.request import LOG, Request
-from nomad_testkit.nightly.revisions.baselines import start_subject
-from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.night import ExampleRun
+from nomad_testkit.nightly.request import LOG, Places
+from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.suite_record import suite_record
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport
@@ -25,19 +22,20 @@ from nomad_testkit.scenarios.boot import NO_KVM
 from nomad_testkit.substitutions import unused_image
 
 
-def judge_night(project: Project, plan: Plan, built: Built, report: RunReport) -> Verdict:
-    """Judge a night by the report of its suites."""
-    earlier = built.remembered.results if built.remembered else ()
-    results = [*results_of(report.tests), *of_problems(report), *built.results]
-    results += _of_the_session(built, report, results)
-    results += _of_the_baseline(project, built, report)
+def judge_example(example: ExampleRun) -> Verdict:
+    """Judge an example by the report of its suites."""
+    (_, plan), start, report = example.planned, example.start, example.report
+    earlier = start.baseline.results
+    results = [*results_of(report.tests), *of_problems(report), *example.results]
+    results += _of_the_session(example.candidate, report, results)
+    results += _of_the_baseline(example.places, start, report)
     if "boot" not in plan.whole and plan.example is not None:
         booted = [one for one in earlier if one.kind == TEST and one.subject.startswith(f"{BOOT.name}::")]
         results += [replace(one, outcome=NOT_JUDGED, cause=NO_KVM, excuse=NO_KVM) for one in booted]
-    verdict = judge(report.planned, results, earlier, project.acceptances, utc_today())
-    if left_suites(report):  # an acceptance may be for one of them
-        verdict = replace(verdict, spent=[], excused=[one for one in verdict.excused if one.excuse != LEFT])
-    return replace(verdict, spent=[one for one in verdict.spent if not one.is_inherited])
+    verdict = judge(report.planned, results, earlier, example.acceptances, utc_today())
+    if left := {test.nodeid for test in report.tests if test.is_left}:  # an acceptance may be for one of them
+        return replace(verdict, spent=[], excused=[one for one in verdict.excused if left.isdisjoint(one.tests)])
+    return verdict
 
 
 def left_suites(report: RunReport) -> list[str]:
@@ -46,45 +44,46 @@ def left_suites(report: RunReport) -> list[str]:
     return list(dict.fromkeys(module.removeprefix("test_") for module in modules))
 
 
-def _of_the_session(built: Built, report: RunReport, results: Sequence[Result]) -> list[Result]:
+def _of_the_session(candidate: Revision, report: RunReport, results: Sequence[Result]) -> list[Result]:
     """Return the failures that no test reports."""
     causes = {}
     if report.outcome != "passed" and not (report.problems or any(test.bad for test in report.tests)):
         causes["pytest"] = f"pytest has failed, although none of its tests has; see {LOG}"
-    unused = [ami for ami in built.amis.values() if unused_image(ami) in report.substitutions]
+    unused = [ami for ami in candidate.amis.values() if unused_image(ami) in report.substitutions]
     if unused and not any(one.is_fatal for one in results):
         remedy = "give the hosts their AMI from a variable"
         causes["the AMIs in use"] = f"no host of the cluster has {' or '.join(unused)}; {remedy}"
     return [Result(STEP, subject, FAILED, cause, is_fatal=True) for subject, cause in causes.items()]
 
 
-def _of_the_baseline(project: Project, built: Built, report: RunReport) -> Iterator[Result]:
+def _of_the_baseline(places: Places, start: Revision, report: RunReport) -> Iterator[Result]:
     """Yield the differences that no test can see, since they are in what the tests report."""
-    if built.start and built.baseline is None and project.places.baseline.exists():
+    if start.exists and start.baseline.file is None and places.baseline.exists():
         # A night that replaces the last good one without a comparison would make its losses the new baseline.
-        cause = f"tonight's cluster has no baseline to be compared with: {built.no_baseline}"
+        cause = f"tonight's cluster has no baseline to be compared with: {start.baseline.why_missing}"
         remedy = "Accept this if the old version can no longer be deployed."
-        value = f"the version {digest(start_subject(built.start))} cannot be recorded"
+        value = f"the version {digest(start.subject)} cannot be recorded"
         yield Result(STEP, "baseline", FAILED, cause, remedy, (value,), is_loss=True)
-    if built.remembered:
+    if start.baseline.suites:
         has_run_all = report.outcome == "passed" and set(report.planned) <= {test.subject for test in report.tests}
         has_run_all &= not left_suites(report)
-        for one in compare(built.remembered, suite_record(report)).differences:
+        for one in compare(start.baseline.suites, suite_record(report)).differences:
             if one.new is not None or has_run_all:
                 yield one.result()
 
 
-def why_no_rollout(request: Request, project: Project, plan: Plan, built: Built, report: RunReport) -> str:
+def why_no_rollout(example: ExampleRun) -> str:
     """Return why no rollout was rehearsed; empty if one was, or if none was planned."""
+    (project, plan), start, report = example.planned, example.start, example.report
     if "rollout" not in plan.suites or "rollout" in left_suites(report):
         return ""
-    if request.base is not None and not built.start:
+    if start.origin == "base" and not start.exists:
         return "the base has nothing else to start from"
-    if project.row and not built.start:
+    if project.row and not start.exists:
         return "no earlier night has passed with this example"
-    if request.expect_last_good and not built.start:
+    if example.request.expect_last_good and not start.exists:
         return f"earlier nights of {project.name!r} have passed, but what they kept is lost, as with an evicted cache"
-    if not built.start:
+    if not start.exists:
         return (
             f"no earlier night of {project.name!r} has passed here, or the cache that kept it is lost; "
             "--from-ami names an AMI to start from"

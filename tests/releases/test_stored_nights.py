@@ -24,10 +24,9 @@ from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import Record, read_record
 from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.revisions.baselines import Stored
-from nomad_testkit.nightly.revisions.configurations import stored_name
+from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.nightly.revisions.suite_record import from_text, inputs_in, row_in, suites_in
-from nomad_testkit.nightly.revisions.versions import KnownVersions, amis_for
+from nomad_testkit.nightly.revisions.versions import amis_for
 from nomad_testkit.provision.terraform.stored import Inputs, as_stored
 from nomad_testkit.provision.terraform.versions import pin_versions, pinned_source
 from nomad_testkit.results.acceptances import accepting, utc_today
@@ -49,7 +48,7 @@ def state(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 def test_the_last_good_ami_has_its_baseline(state: Path) -> None:
     good = last_good_ami()
     assert good.ami_id == json.loads((state / "night.json").read_text())["ami"]
-    file = Stored(stored_name(NAME, "embedded")).find(good.ami_id)
+    file = store().records().find(good.ami_id)
     assert file is not None
     suites = suites_in(read_record(file))
     assert suites is not None
@@ -85,13 +84,17 @@ def project(request: pytest.FixtureRequest, release: Path) -> Project:
     return Project(NAME, settings, Mock(), {}, False, False, acceptances=acceptances, row=row)
 
 
+def store() -> Store:
+    return Store(NAME, Settings(), print)
+
+
 def last_good_ami() -> NightlyAmi:
     (good,) = last_good(NightlyAmis.of(Settings(), NAME, print).every())
     return good
 
 
 def baseline_of(project: Project) -> Path:
-    file = Stored.of(project).find(last_good_ami().ami_id)
+    file = store().records(project.row).find(last_good_ami().ami_id)
     assert file is not None
     return file
 
@@ -102,10 +105,10 @@ def test_each_example_has_its_baseline(project: Project) -> None:
     assert_whole(read_record(file), json.loads(file.read_text()))
 
 
-def test_each_example_has_its_configuration_with_the_versions_of_modules(project: Project) -> None:
-    stored = project.configurations.of_amis([last_good_ami().ami_id])
+def test_each_example_has_its_configuration_with_the_versions_of_modules(project: Project, tmp_path: Path) -> None:
+    stored = store().configurations(project.row).of_amis([last_good_ami().ami_id])
     assert stored is not None
-    folder, _ = project.configurations.deployable(stored, Path("terraform"))
+    folder, _ = store().configurations(project.row).deployable(stored, Path("terraform"), tmp_path / "start")
     inputs = Inputs.read(folder)
     assert inputs is not None
     settings = as_stored(Settings(), folder)
@@ -124,7 +127,7 @@ def test_the_tags_of_the_ami_have_what_a_runner_without_state_needs(project: Pro
     assert in_tags is not None
     assert in_tags == in_state
     assert Result(JOB, "reindex", PASSED) in in_tags.results
-    stored = project.configurations.of_amis([ami.ami_id])
+    stored = store().configurations(project.row).of_amis([ami.ami_id])
     assert stored is not None
     assert inputs_in(text) == Inputs.read(stored)
 
@@ -134,7 +137,7 @@ def test_the_versions_that_reviews_reuse_are_read_whole(release: Path) -> None:
     ami = json.loads((release / "red-night/night.json").read_text())["ami"]
     (file,) = shutil.copytree(release / "red-night/versions", state_path() / "versions").glob("*/*.json")
     stored = json.loads(file.read_text())
-    (version,) = KnownVersions.of(NAME, "embedded").usable([ami])
+    (version,) = store().versions.usable([ami])
     assert amis_for(stored["fingerprint"], [version]) == {"": ami}
     assert version.examples.keys() == {"", FURTHER}
     for name, findings in version.examples.items():

@@ -20,6 +20,7 @@ from nomad_testkit.baseline.record import Group, Record, read_record, write_reco
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import differences, preflight
 from nomad_testkit.nightly.session import launcher, suites
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.model import RunReport, TestRecord
@@ -84,8 +85,10 @@ class Nights:
         monkeypatch.setattr(self.ec2, action, refused)
         monkeypatch.setattr(patience, "INTERVAL", 0.001)
 
-    def run_session(self, options: Sequence[str], *, quiet: bool, watch: object = None) -> launcher.Tested:
-        self.options = options
+    def run_session(
+        self, options: Sequence[str], asked: SessionRequest | None = None, *, quiet: bool, watch: object = None
+    ) -> launcher.Tested:
+        self.options, self.asked = options, asked or SessionRequest()
         only_records = "--maxfail=0" in options
         if only_records and not self.is_recordable:
             return launcher.Tested(1, RunReport("failed", 0, 1, (TestRecord("a", "error", headline="no leader"),)))

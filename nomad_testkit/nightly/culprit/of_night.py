@@ -17,14 +17,12 @@ from nomad_testkit.nightly.culprit.session import workspace
 from nomad_testkit.nightly.culprit.sizes import smallest
 from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.culprit.trials import Trials, Versions
+from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output.screen import Screen
-from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.revisions.build import Built
-from nomad_testkit.nightly.session.suites import start_options, trial_options
+from nomad_testkit.nightly.revisions.revision import Revision
+from nomad_testkit.nightly.session.suites import session_request, start_options, trial_options
 from nomad_testkit.redaction import redact
-from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import format_duration
 from nomad_testkit.results.result import STEP
 from nomad_testkit.targets.embedded.imported import imported_image
@@ -34,32 +32,26 @@ from nomad_testkit.wait import Deadline
 DEFAULT_SECONDS = 600.0
 
 
-def investigate(
-    request: Request,
-    project: Project,
-    plan: Plan,
-    built: Built,
-    report: RunReport,
-    screen: Screen,
-) -> Investigation | None:
+def investigate(example: ExampleRun, screen: Screen) -> Investigation | None:
     """Search for the cause of a red night. Return None if that is turned off, or if there is nothing to compare with.
 
     Only KeyboardInterrupt is raised; other trouble is a result.
     """
+    (project, plan), request, start, report = example.planned, example.request, example.start, example.report
     is_embedded = project.settings.target == EmbeddedTarget.name
     seconds = request.culprit_seconds
     if seconds is None:
         seconds = DEFAULT_SECONDS if is_embedded else 0.0
-    gate = Gate(built.remembered.results if built.remembered else (), project.acceptances)
-    failures = [*gate.failures(*report.tests), *gate.unaccepted(built.results)]
+    gate = Gate(start.baseline.results, example.acceptances)
+    failures = [*gate.failures(*report.tests), *gate.unaccepted(example.results)]
     failures = [one for one in failures if one.kind != STEP]  # no change has caused those
-    if not (seconds and built.start and failures):
+    if not (seconds and start.exists and failures):
         return None
-    start = "the last good night" if request.base is None else "the base"
-    repository = partial(changes_since, built.commit, Path.cwd(), artifacts=project.places.artifacts, start=start)
-    versions = _versions(request, project, built)
+    earlier = "the base" if start.origin == "base" else "the last good night"
+    repository = partial(changes_since, start.commit, Path.cwd(), artifacts=project.places.artifacts, start=earlier)
+    versions = _versions(project, start, example.candidate)
     if versions is None:
-        sentence = f"No culprit is searched: {start} has no counterpart to what was tested."
+        sentence = f"No culprit is searched: {earlier} has no counterpart to what was tested."
         return Investigation("inconclusive", sentence, tuple(repository()))
 
     why_no_mixes = ""
@@ -74,49 +66,50 @@ def investigate(
     screen.failures(project.row, failures)  # those that no test has shown must not wait for the search
     screen.step("culprit", f"searching for the culprit, for at most {format_duration(seconds)}")
     try:
-        with workspace(project.settings.target, screen.detail) as space:
-            options = [*trial_options(request, plan), *start_options(built.start)]
-            if built.baseline:
-                options.append(f"--nomad-baseline={built.baseline}")
+        with workspace(project.settings.target, screen.detail, session_request(example)) as space:
+            options = [*trial_options(request, plan), *start_options(start, project.settings)]
+            if start.baseline.file:
+                options.append(f"--nomad-baseline={start.baseline.file}")
             trials = Trials(space, versions, options, project.settings.timeout, Deadline.after(seconds), gate)
-            of_hunks = _hunk_search(project, plan, built, trials) if is_embedded else None
+            of_hunks = _hunk_search(example, trials) if is_embedded else None
             tonight = read_record(project.places.baseline) if project.places.baseline.exists() else None
-            if of_hunks and (found := QuickTrials(of_hunks, built, tonight, project.recipes).investigate(failures)):
+            quick = QuickTrials(of_hunks, start, example.candidate, tonight, project.recipes) if of_hunks else None
+            if quick and (found := quick.investigate(failures)):
                 return found
             if not symptoms(report, gate):
                 return None
             size = smallest(plan.example, project.settings)
             found = Inquiry(trials, report, size, why_no_mixes, repository, of_hunks).run()
-            return traced(found, built.commit, Path.cwd())
+            return traced(found, start.commit, Path.cwd())
     except (TestkitError, OSError) as error:
         return Investigation("inconclusive", redact(f"No culprit is proven: the search failed: {headline(error)}"))
 
 
-def _hunk_search(project: Project, plan: Plan, built: Built, trials: Trials) -> HunkSearch | None:
-    if not (built.start.example and built.copy and plan.example):
+def _hunk_search(example: ExampleRun, trials: Trials) -> HunkSearch | None:
+    (project, plan), start, candidate = example.planned, example.start, example.candidate
+    if not (start.configuration and candidate.configuration and plan.example):
         return None
-    hunks = Hunks.between(built.start.example, plan.example.folder, built.copy)
+    hunks = Hunks.between(start.configuration, plan.example.folder, candidate.configuration)
     if hunks is None or not hunks.every:
         return None
-    return HunkSearch(hunks, trials, project.settings, built.commit)
+    return HunkSearch(hunks, trials, project.settings, start.commit)
 
 
-def _versions(request: Request, project: Project, built: Built) -> Versions | None:
-    start = built.start
-    earlier, new = "the given" if start.is_given else "the last good", "tonight's"
-    if request.base is not None:
+def _versions(project: Project, start: Revision, candidate: Revision) -> Versions | None:
+    earlier, new = f"the {start.origin}", "tonight's"
+    if start.origin == "base":
         earlier, new = "the base's", "the branch's"
-    if not built.amis:
-        if start.example is None or project.overrides_example:
+    if not candidate.amis:
+        if start.configuration is None or project.overrides_example:
             return None
-        return Versions({}, {}, f"{earlier} configuration", f"{new} configuration", start.example)
+        return Versions({}, {}, f"{earlier} configuration", f"{new} configuration", start.configuration)
     # One AMI for all hosts may have become a set.
-    amis = start.amis or built.amis  # only the configuration may have changed
-    old = {role: amis.get(role) or amis.get("", "") for role in built.amis}
+    amis = start.amis or candidate.amis  # only the configuration may have changed
+    old = {role: amis.get(role) or amis.get("", "") for role in candidate.amis}
     if not all(old.values()):
         return None
     noun = "AMI" if len(old) == 1 else "set of AMIs"
-    return Versions(old, built.amis, f"{'the old' if start.is_given else earlier} {noun}", f"{new} {noun}")
+    return Versions(old, candidate.amis, f"{'the old' if start.origin == 'given' else earlier} {noun}", f"{new} {noun}")
 
 
 def _first_pair(versions: Versions) -> str:

@@ -24,7 +24,7 @@ from nomad_testkit.nightly.culprit.search import OutOfTimeError
 from nomad_testkit.nightly.culprit.symptom import keys_of
 from nomad_testkit.nightly.culprit.trials import Tried
 from nomad_testkit.nightly.differences import interface_differences
-from nomad_testkit.nightly.revisions.build import Built
+from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.provision.base import Request
 from nomad_testkit.provision.terraform.changes.plan_verdict import OF_THE_PLAN
 from nomad_testkit.provision.terraform.changes.second_plan import OF_A_SECOND_PLAN, as_failure, plan
@@ -54,7 +54,8 @@ class QuickTrials:
     """The quick trials of one night, on the embedded target and with tonight's AMIs."""
 
     of_hunks: HunkSearch
-    built: Built
+    start: Revision
+    candidate: Revision
     tonight: Record | None
     recipes: Mapping[str, Recipe]
 
@@ -113,7 +114,7 @@ class QuickTrials:
     @cached_property
     def _settings(self) -> Settings:
         """The night's, as its session had them."""
-        new, old = self.built.amis, self.built.start.amis
+        new, old = self.candidate.amis, self.start.amis
         return replace(
             self.of_hunks.settings,
             ami=new.get(""),
@@ -121,7 +122,7 @@ class QuickTrials:
             ami_labels=labels_of(self.recipes),
             from_ami=old.get(""),
             from_amis={} if "" in old else old,
-            from_example=self.built.start.example,
+            from_example=self.start.configuration,
             source_required=self.of_hunks.settings.source_required or not new,
             artifacts=self.of_hunks.trials.workspace.folder / "artifacts",
         )
@@ -129,8 +130,8 @@ class QuickTrials:
     @contextmanager
     def _reading(self, failures: Sequence[Result]) -> Iterator[Try]:
         def observe(directory: Path) -> list[Result]:
-            assert self.built.start.example is not None
-            return [one.result() for one in interface_differences(self.built.start.example, directory)]
+            assert self.start.configuration is not None
+            return [one.result() for one in interface_differences(self.start.configuration, directory)]
 
         yield self.of_hunks.validated(self._trial(observe, failures))
 
@@ -163,8 +164,8 @@ class QuickTrials:
         example, results = Example.load(directory).with_settings(settings), []
         with new_run(settings, [], target=target, progress=_quiet) as run:
             Terraform(run, target).create(Request(settings, deadline, _quiet, _quiet, example))
-            if self.built.baseline and self.tonight:
-                old = read_record(self.built.baseline)
+            if self.start.baseline.file and self.tonight:
+                old = read_record(self.start.baseline.file)
                 roles = {name: group.roles for name, group in {**old.groups, **self.tonight.groups}.items()}
                 new = Record({}, views=views_without_hosts(run, target, roles))
                 results += [one.result() for one in compare_views(old, new).losses]

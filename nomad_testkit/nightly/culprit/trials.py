@@ -17,8 +17,7 @@ from nomad_testkit.files.git.secret_files import decrypted_digests
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
 from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
 from nomad_testkit.nightly.culprit.symptom import Gate, Key, Symptom, failed_in_setup, keys_of
-from nomad_testkit.nightly.request import infrastructure_options
-from nomad_testkit.nightly.session.suites import ami_options
+from nomad_testkit.nightly.request import ami_options, infrastructure_options
 from nomad_testkit.report.words import format_duration
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.wait import Deadline

@@ -5,126 +5,119 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
-from nomad_testkit.errors import PackerError
-from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.output import news, remarks, summary
+from nomad_testkit.nightly.night import ExampleRun, Night
+from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import objections
-from nomad_testkit.nightly.review import wording
-from nomad_testkit.nightly.review.change import Review
-from nomad_testkit.provision.terraform.changes.plan_verdict import OF_THE_PLAN
+from nomad_testkit.nightly.output.review_lines import acceptance_lines, example_lines, inherited_failures
+from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
 from nomad_testkit.report.closing import Closing, Objection, Remark, listed, of_example
-from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import counted
-
-Examples = Mapping[str, tuple[Night, RunReport]]
-"""By name; the first has none."""
 
 _WIDTH_OF_TOPICS = 50
 _LINES_OF_PACKER = 8
 """Its log has all."""
 
 
-def closing_of(night: Night) -> Closing:
+def closing_of(summary: Summary) -> Closing:
     """Return the closing of a night, however far it got."""
-    judged = {"": night, **summary.judged_rows(night)}
-    examples = {name: (one, summary.report_of(one)) for name, one in judged.items()}
-    failures = _failures(night, examples)
-    outcome, reason, shipping = _verdict(night, examples, failures)
-    further = list(dict.fromkeys(_further_lines(night, examples, failures)))
+    night, failures = summary.night, _failures(summary)
+    outcome, reason, shipping = _verdict(summary, failures)
+    further = list(dict.fromkeys(_further_lines(summary, failures)))
+    added = set(night.review.change.added_acceptances) if night.review else set()
     return Closing(
         outcome=outcome,
         reason=reason,
         shipping=shipping,
-        versions=_versions(night, examples[""][1]),
-        error=_error_lines(night, [reason, *further]),
+        versions=_versions(summary),
+        error=_error_lines(summary, [reason, *further]),
         failures=failures,
         further=further,
-        accepted=_of_all(examples, remarks.accepted),
-        changed=_of_all(examples, remarks.changed),
-        warnings=_of_all(examples, remarks.warnings),
+        accepted=_of_all(summary, partial(remarks.accepted, shown=added)),
+        changed=_of_all(summary, remarks.changed),
+        warnings=_of_all(summary, remarks.warnings),
         audit=_audit_line(night),
-        untested=_of_all(examples, remarks.untested),
+        untested=_of_all(summary, remarks.untested),
         files=_files(night),
         search=[line for one in night.examples if one.investigation for line in one.investigation.lines()],
-        differences=news.all_change_lines(night.verdict) if night.verdict else [],
+        differences=news.all_change_lines(night.first.verdict) if night.first.verdict else [],
     )
 
 
-def _verdict(night: Night, examples: Examples, failures: Sequence[Objection]) -> tuple[str, str, str]:
+def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str, str]:
     """Return the parts of the first line: the outcome, its reason, and whether it may ship."""
+    night = summary.night
     if night.failed_steps:
-        step = night.failed_steps[-1]
+        step = summary.first.steps[-1]
         if night.is_interrupted:
             return f"interrupted in the step {step.name}", "nothing may ship", ""
-        return f"failed in the step {step.name}", summary.as_test(step, night).headline, ""
-    if night.review:
-        return _verdict_of_review(night, night.review, examples, failures)
+        return f"failed in the step {step.name}", step.headline, ""
     if not night.passed:
-        return "failed", _why_failed(failures), "it must not ship"
-    reason = _why_passed(examples)
-    if not (night.is_releasable and night.built and night.project):
-        return "passed", reason, "it must not ship, since not all tests ran"
-    if not (night.built.new or night.built.configuration):
-        return "passed", reason, "it may ship"
-    noun = {0: "configuration", 1: "AMI"}.get(len(night.built.new), "set of AMIs")
-    return "passed", reason, f"it may ship, and is the last good {noun} of {night.project.name!r}"
-
-
-def _verdict_of_review(
-    night: Night, review: Review, examples: Examples, failures: Sequence[Objection]
-) -> tuple[str, str, str]:
-    if not night.passed:
-        return "failed", _why_failed(failures), "do not merge it yet"
-    reason = _why_passed(examples)
+        return "failed", _why_failed(failures), "do not merge it yet" if night.review else "it must not ship"
+    reason = _why_passed(summary.examples)
+    if night.review is None:
+        return "passed", reason, _shipping(night)
     if not night.touched:
-        reason = f"no input has changed since {review.base}, so all is left to the night"
-    elif review.is_base_broken:
+        reason = f"no input has changed since {night.review.base}, so all is left to the night"
+    elif night.review.is_base_broken:
         reason += ", but nothing was compared"
     return "passed", reason, "only a night can ship it"
 
 
-def _versions(night: Night, report: RunReport) -> str:
+def _shipping(night: Night) -> str:
+    project, candidate = night.first.project, night.first.candidate
+    if not (night.is_releasable and project):
+        return "it must not ship, since not all tests ran"
+    if not candidate.is_new:
+        return "it may ship"
+    noun = {0: "configuration", 1: "AMI"}.get(len(candidate.built), "set of AMIs")
+    return f"it may ship, and is the last good {noun} of {project.name!r}"
+
+
+def _versions(summary: Summary) -> str:
     """Return the second line: what was tested against what."""
-    if (built := night.built) is None:
+    candidate, start = summary.first.run.candidate, summary.first.run.start
+    if not candidate.exists:
         return ""
-    new = _version(built.amis, report.origin.commit)
-    if not built.amis:
+    new = _version(candidate.amis, summary.first.report.origin.commit)
+    if not candidate.amis:
         new = f"the {new}"
-    if review := night.review:
+    if review := summary.night.review:
         old = review.version.amis if review.version else {}
-        own_amis = f", with {_version(old, '')}" if old and old != built.amis else ""
+        own_amis = f", with {_version(old, '')}" if old and old != candidate.amis else ""
         return f"{new} against {review.base}{own_amis}"
-    if not built.start and built.baseline:
-        return f"{new} against the baseline {built.baseline.name}"
-    if not built.start:
-        return f"{new}, with no earlier version to compare it with"
-    which = "given" if built.start.is_given else "last good"
-    return f"{new} against the {which} {_version(built.start.amis, built.commit)}"
+    if start.exists:
+        return f"{new} against the {start.origin} {_version(start.amis, start.commit)}"
+    if start.baseline.file:
+        return f"{new} against the baseline {start.baseline.file.name}"
+    return f"{new}, with no earlier version to compare it with"
 
 
-def _further_lines(night: Night, examples: Examples, failures: Sequence[Objection]) -> Iterator[str]:
+def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[str]:
     """Yield the lines that follow the failures, and are never left out."""
+    night = summary.night
     shown = {culprit.name for one in failures for culprit in one.culprits}
-    for name, (example, report) in examples.items():
-        found = example.investigation
+    for example in summary.examples:
+        found = example.run.investigation
         if found and not (found.culprits and shown.issuperset(found.culprits)):
-            yield of_example(name, found.sentence)
+            yield of_example(example.name, found.sentence)
         if found and found.suspects:
             yield f"suspects, the likely ones first: {listed(found.suspects, 2 * _WIDTH_OF_TOPICS)}"
-        yield from summary.stand_ins(example, report)
-        yield from (of_example(name, line) for line in summary.warning_lines(example))
-        yield from (of_example(name, line) for line in wording.closing_lines(example, report))
+        yield from (*example.stand_ins, *example.warnings)
+        if night.review:
+            yield from (
+                of_example(example.name, line) for line in example_lines(night.review, example.run, example.report)
+            )
     if night.review:
-        yield from wording.acceptance_lines(night.review)
-    if night.rows and night.project:
-        first = Path(str(night.project.settings.example)).resolve().name
-        every = [(first, night), *night.rows.items()]
-        yield f"examples: {', '.join(f'{name} {_outcome_of(one)}' for name, one in every)}"
+        yield from acceptance_lines(night.review)
+    if summary.table:
+        every = zip(summary.table, night.examples, strict=True)
+        yield f"examples: {', '.join(f'{row.name} {_outcome_of(run)}' for row, run in every)}"
 
 
-def _outcome_of(example: Night) -> str:
+def _outcome_of(example: ExampleRun) -> str:
     if example.is_untouched:
         return "unchanged"
     if example.verdict:
@@ -132,15 +125,15 @@ def _outcome_of(example: Night) -> str:
     return "failed" if any(step.error for step in example.steps) else "not judged"
 
 
-def _failures(night: Night, examples: Examples) -> list[Objection]:
-    """List those of all examples, first those of the upgrade's plan, and then the ones with a culprit."""
-    ended_by = [summary.as_test(step, night) for step in night.failed_steps[-1:]]
+def _failures(summary: Summary) -> list[Objection]:
+    """List those of all examples, first those of Terraform's plans, and then the ones with a culprit."""
+    ended_by = (summary.first.steps[-1].nodeid,) if summary.night.failed_steps else None
     found = [
-        replace(one, example=name, is_the_reason=any(test in one.cause.tests for test in ended_by))
-        for name, example in examples.items()
-        for one in objections(*example)
+        replace(one, example=example.name, is_the_reason=any(result.tests == ended_by for result in one.cause.results))
+        for example in summary.examples
+        for one in objections(example.run, example.report)
     ]
-    return sorted(found, key=lambda one: (one.topic != OF_THE_PLAN, not one.culprits))
+    return sorted(found, key=lambda one: (not any(result.is_of_plan for result in one.cause.results), not one.culprits))
 
 
 def _why_failed(failures: Sequence[Objection]) -> str:
@@ -151,13 +144,13 @@ def _why_failed(failures: Sequence[Objection]) -> str:
     return " and ".join(parts) or "it has no verdict"
 
 
-def _why_passed(examples: Examples) -> str:
-    tests = sum(report.count("passed", "xpassed", "xfailed") for _, report in examples.values())
+def _why_passed(examples: Sequence[ExampleSummary]) -> str:
+    tests = sum(one.report.count("passed", "xpassed", "xfailed") for one in examples)
     if not tests:
         return "no test ran"
-    if any(wording.inherited_failures(one) for one, _ in examples.values()):
+    if any(inherited_failures(one.run) for one in examples):
         return f"{counted(tests, 'test')} found no new failure"
-    if any(one.verdict and one.verdict.accepted for one, _ in examples.values()):
+    if any(one.run.verdict and one.run.verdict.accepted for one in examples):
         return f"{counted(tests, 'test')} found only what is accepted"
     return f"{counted(tests, 'test')} found no failure"
 
@@ -170,19 +163,19 @@ def _version(amis: Mapping[str, str], commit: str) -> str:
     return f"{names} at commit {found[1]}{' with uncommitted changes' if found[2] else ''}"
 
 
-def _error_lines(night: Night, said: Sequence[str]) -> list[str]:
+def _error_lines(summary: Summary, said: Sequence[str]) -> list[str]:
     """Return the lines of a failed step's error that are not `said` elsewhere."""
-    if not night.failed_steps or night.is_interrupted:
+    if not summary.night.failed_steps or summary.night.is_interrupted:
         return []
-    step = night.failed_steps[-1]
-    lines = summary.as_test(step, night).message.splitlines()
+    step = summary.first.steps[-1]
+    lines = step.message.splitlines()
     lines = [line for line in lines if not any(" ".join(line.split()).lstrip("│|- ") in text for text in said)]
-    return lines[-_LINES_OF_PACKER:] if isinstance(step.error, PackerError) and step.error.log else lines
+    return lines[-_LINES_OF_PACKER:] if step.artifacts else lines
 
 
-def _of_all(examples: Examples, of_one: Callable[[Night, RunReport], Iterable[Remark]]) -> list[Remark]:
+def _of_all(summary: Summary, of_one: Callable[[ExampleSummary], Iterable[Remark]]) -> list[Remark]:
     """Gather remarks; one that all examples have is made once."""
-    each = {name: dict.fromkeys(of_one(*example)) for name, example in examples.items()}
+    each = {example.name: dict.fromkeys(of_one(example)) for example in summary.examples}
     return [
         replace(remark, example=name)
         for name, own in each.items()
@@ -203,9 +196,9 @@ def _audit_line(night: Night) -> str:
 
 
 def _files(night: Night) -> dict[str, Path]:
-    files = {}
-    if night.places.packer_log.exists():
-        files["Packer's log"] = night.places.packer_log
-    if night.is_releasable and summary.named_amis(night):
-        files["var file"] = night.places.var_file
-    return {**files, "report": night.places.report}
+    places, files = night.first.places, {}
+    if places.packer_log.exists():
+        files["Packer's log"] = places.packer_log
+    if night.is_releasable and night.first.candidate.amis:
+        files["var file"] = places.var_file
+    return {**files, "report": places.report}

@@ -7,54 +7,57 @@ import xml.etree.ElementTree as ET
 from collections.abc import Sequence
 from pathlib import Path
 
-from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.report.model import TestRecord
+from nomad_testkit.nightly.output.summary import ExampleSummary, StepFailure, Summary
+from nomad_testkit.nightly.request import write_artifact
 
 _NOT_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
-def add_failures(file: Path, failures: Sequence[TestRecord]) -> None:
-    """Add a suite with these failed tests to pytest's file, or create one. Raise OSError."""
-    suites = _read(file)
-    count = str(len(failures))
+def write_junit(summary: Summary) -> None:
+    """Complete the file of each example, and add those of the further ones to the first. Raise OSError."""
+    suites = _completed(summary.first)
+    for row in summary.rows:
+        own = _completed(row)
+        _write(row.run.places.junit, own)
+        for suite in own.iter("testsuite"):
+            suite.set("name", row.name)
+            for case in suite.iter("testcase"):
+                case.set("classname", f"{row.name}.{case.get('classname')}")
+            suites.append(suite)
+    for file in [summary.first.run.places.junit]:
+        _write(file, suites)
+
+
+def _completed(example: ExampleSummary) -> ET.Element:
+    run = example.run
+    try:
+        suites = ET.parse(run.places.junit).getroot()  # noqa: S314 - this night's session wrote it
+    except (FileNotFoundError, ET.ParseError):
+        suites = ET.Element("testsuites")
+    if example.steps or run.is_untouched:  # CI expects a suite
+        _add_steps(suites, example.steps)
+    elif run.verdict and run.verdict.passed:
+        _mark_accepted(suites)
+    return suites
+
+
+def _add_steps(suites: ET.Element, steps: Sequence[StepFailure]) -> None:
+    count = str(len(steps))
     suite = ET.SubElement(suites, "testsuite", name="nightly", tests=count, failures=count, errors="0", skipped="0")
-    for test in failures:
-        classname, _, name = test.nodeid.partition("::")
-        case = ET.SubElement(suite, "testcase", classname=classname, name=name, time=f"{test.seconds:.3f}")
-        failure = ET.SubElement(case, "failure", message=_NOT_XML.sub("?", test.headline))
-        failure.text = _NOT_XML.sub("?", test.message)
-    _write(file, suites)
+    for step in steps:
+        case = ET.SubElement(suite, "testcase", classname="nightly", name=step.name, time=f"{step.seconds:.3f}")
+        failure = ET.SubElement(case, "failure", message=_NOT_XML.sub("?", step.headline))
+        failure.text = _NOT_XML.sub("?", step.message)
 
 
-def mark_accepted(file: Path) -> None:
-    """Turn all failures into expected ones; the session does that only for those with an error. Raise OSError."""
-    suites = ET.parse(file).getroot()  # noqa: S314 - this night's session wrote it
+def _mark_accepted(suites: ET.Element) -> None:
+    """Turn all failures into expected ones; the session does that only for those with an error."""
     for suite in suites.iter("testsuite"):
         for failure in (*suite.iter("failure"), *suite.iter("error")):
             failure.tag = "skipped"
             failure.set("message", f"accepted: {failure.get('message', '')}")
         suite.attrib |= {"failures": "0", "errors": "0", "skipped": str(len(list(suite.iter("skipped"))))}
-    _write(file, suites)
-
-
-def add_example(file: Path, own: Path, name: str) -> None:
-    """Add the suites in a further example's own file, under its name. Raise OSError."""
-    suites = _read(file)
-    for suite in _read(own).iter("testsuite"):
-        suite.set("name", name)
-        for case in suite.iter("testcase"):
-            case.set("classname", f"{name}.{case.get('classname')}")
-        suites.append(suite)
-    _write(file, suites)
-
-
-def _read(file: Path) -> ET.Element:
-    try:
-        return ET.parse(file).getroot()  # noqa: S314 - this night's session wrote it
-    except (FileNotFoundError, ET.ParseError):
-        return ET.Element("testsuites")
 
 
 def _write(file: Path, suites: ET.Element) -> None:
-    private_folder(file.parent)
-    replace_private(file, '<?xml version="1.0" encoding="utf-8"?>' + ET.tostring(suites, encoding="unicode"))
+    write_artifact(file, '<?xml version="1.0" encoding="utf-8"?>' + ET.tostring(suites, encoding="unicode"))

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference, by_line
-from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
@@ -15,7 +15,7 @@ from nomad_testkit.report.words import short
 from nomad_testkit.results.result import ERROR, FACT, JOB, LOSS_REMEDY, TEST, Result
 
 
-def objections(example: Night, report: RunReport) -> list[Objection]:
+def objections(example: ExampleRun, report: RunReport) -> list[Objection]:
     """List the failures in an example's report."""
     changes = news.changes(example.verdict) if example.verdict else []
     proven = example.investigation.proven if example.investigation else ()

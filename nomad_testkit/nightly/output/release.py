@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 from nomad_testkit.amis.sets import ami_variables
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.output.summary import Summary
+from nomad_testkit.nightly.request import write_artifact
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.values import Values
 
 
+def write_release(summary: Summary) -> None:
+    """Write the files of a night whose AMIs may ship. Raise OSError."""
+    night = summary.night
+    if night.is_releasable and night.first.candidate.amis:
+        write_artifact(night.first.places.var_file, json.dumps(terraform_variables(night), indent=2) + "\n")
+        write_artifact(night.first.places.dotenv, dotenv(night))
+
+
 def job_outputs(night: Night) -> dict[str, str]:
     """Return the outputs of a CI job; only a night that may be released has AMIs among them."""
     outputs = {"passed": "true" if night.passed else "false"}
-    if night.is_releasable and night.built and (amis := night.built.amis):
+    if night.is_releasable and (amis := night.first.candidate.amis):
         outputs |= {_variable(name): ami for name, ami in amis.items()}
         outputs["amis"] = " ".join(amis.values())
     return outputs
@@ -28,11 +39,8 @@ def dotenv(night: Night) -> str:
 
 def terraform_variables(night: Night) -> dict[str, str]:
     """Return the AMIs by the variables that took them; an AMI that reached its hosts otherwise gets a likely name."""
-    assert night.project is not None
-    assert night.plan is not None
-    assert night.built is not None
-    amis, example = night.built.amis, night.plan.example
-    settings, recipes = night.project.settings, night.project.recipes
+    (project, plan), amis = night.first.planned, night.first.candidate.amis
+    example, settings, recipes = plan.example, project.settings, project.recipes
     taken: dict[str, str] = {}
     if isinstance(example, TerraformExample) and "" in amis:
         values = Values(example, Module.read(example.folder), settings, embedded=False)

@@ -18,13 +18,16 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.nightly.mode import Mode
+from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.request import LOG, Places, Request
-from nomad_testkit.nightly.review.change import Review
+from nomad_testkit.nightly.review.remembering import version_of
+from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
 from nomad_testkit.results.result import STEP
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.settings import ENV_PREFIX, every_spelling
+from nomad_testkit.settings import ENV_PREFIX, Settings, every_spelling
 
 _GIVEN_AMIS = ("ami", "amis")
 
@@ -38,13 +41,34 @@ class Task:
     environ: Mapping[str, str] = field(repr=False)
 
 
-def run_base_night(review: Review, request: Request, amis: Mapping[str, str], screen: Screen) -> tuple[str, bool]:
+class BaseMode(Mode):
+    """Starts from nothing, and stores its findings for the review."""
+
+    def _take_turn(self, settings: Settings) -> None:
+        """The review holds the lock."""
+
+    def read_inputs(self) -> Mapping[str, str]:
+        """Return the AMIs that the review has found."""
+        return self.request.reused
+
+    def start(self, example: ExampleRun) -> Revision:
+        """Return an empty start."""
+        return Revision()
+
+    def keep(self) -> None:
+        """Store the version; the review deletes the rest."""
+        assert self.request.as_base is not None
+        self.nights.versions.add(version_of(self.night, self.request.as_base, with_findings=True))
+
+
+def run_base_night(
+    review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, str], screen: Screen
+) -> tuple[str, bool]:
     """Run it, so that it stores its version. Return its first failure, and whether it got to build or to deploy.
 
     `amis` are those of its template, if they exist. Raise TestkitError and OSError.
     """
-    project, top = review.repository.project, review.base.top
-    checkout = review.repository.check_out(review.base.commit, review.scratch / "base")
+    (project, _), request, top = first.planned, first.request, review.base.top
     folder = checkout / Path.cwd().relative_to(top)
     folder.mkdir(parents=True, exist_ok=True)
 
@@ -69,7 +93,7 @@ def run_base_night(review: Review, request: Request, amis: Mapping[str, str], sc
     # A branch that leaves AWS must not have its base deployed there.
     options = [*moved(request.pytest_options), *places.options(), f"--nomad-target={project.settings.target}"]
     own = Request(request.night_name(), request.suites, settings, options, verbose=True, culprit_seconds=0)
-    run_task(Task(replace(own, as_base=review.of_base, reused=amis), folder, environ), screen)
+    run_task(Task(replace(own, as_base=review.change.of_base, reused=amis), folder, environ), screen)
     return _outcome(places.facts)
 
 

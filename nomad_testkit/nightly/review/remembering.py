@@ -1,74 +1,59 @@
-"""Store what a night has built and seen, so that a review of a later change can start from it."""
+"""Describe what a night has built and seen, so that a review of a later change can start from it."""
 
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
-from nomad_testkit.baseline.record import read_record
 from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import repository_of
-from nomad_testkit.nightly.night import Night
-from nomad_testkit.nightly.review.fingerprint import Fingerprint, fingerprint
-from nomad_testkit.nightly.review.reach import reaches
-from nomad_testkit.nightly.review.tree import Repository
-from nomad_testkit.nightly.revisions.suite_record import suite_record, with_suites
-from nomad_testkit.nightly.revisions.versions import Findings, KnownVersions, Version
+from nomad_testkit.nightly.night import ExampleRun, Night
+from nomad_testkit.nightly.review.fingerprint import Fingerprint
+from nomad_testkit.nightly.review.inputs import repository_for, working_fingerprint
+from nomad_testkit.nightly.revisions.keep import records_of
+from nomad_testkit.nightly.revisions.versions import Findings, Version
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.results.result import STEP, Result
 
 
-def repository_for(night: Night, top: Path) -> Repository:
-    """Return the checkout of a night that has planned its examples. Raise TestkitError and OSError."""
-    examples = [one.planned for one in night.examples]
-    return Repository(top, examples[0][0], reaches(top, examples))
-
-
 def todays_fingerprint(night: Night) -> Fingerprint | None:
-    """Return that of a night's working tree; None if git cannot tell, which only costs a review its shortcut."""
-    if night.request.as_base:
-        return night.request.as_base
+    """Return the checksums of the working tree; None if git cannot tell, which only costs a review its shortcut."""
     with suppress(TestkitError, OSError):
         if top := repository_of(Path.cwd()):
-            repository = repository_for(night, top)
-            return fingerprint(repository, repository.working_tree(), night.request)
+            repository = repository_for(top, [one.planned for one in night.examples])
+            return working_fingerprint(repository, night.first.request)
     return None
 
 
-def known_versions(night: Night) -> KnownVersions:
-    """Return the store that nights and reviews of one name share."""
-    return KnownVersions.of(night.request.night_name(), night.planned[0].settings.target)
+def is_of_working_tree(night: Night, fingerprint: Fingerprint) -> bool:
+    """Return whether a night has tested the inputs with which it began, and nobody has edited them meanwhile."""
+    project, plan = night.first.planned
+    if plan.given and project.has_template:  # the AMI may be of any version
+        return False
+    return fingerprint == todays_fingerprint(night)
 
 
-def remember(night: Night) -> None:
-    """Store a night's version, with its findings if it has run all suites. Raise TestkitError and OSError."""
-    project, plan, built = night.subject
-    if plan.given and project.has_template and not night.request.as_base:  # the AMI may be of any version
-        return
-    if night.fingerprint is None or night.fingerprint != todays_fingerprint(night):  # it was edited meanwhile
-        return
-    version = Version(night.fingerprint, built.amis, is_built=bool(plan.recipes))
-    if not night.review and all(one.verdict and not one.has_fatal_failure for one in night.examples):
-        version = replace(version, examples={one.planned[0].row: _findings(one) for one in night.examples})
-    known_versions(night).add(version)
+def version_of(night: Night, fingerprint: Fingerprint, *, with_findings: bool) -> Version:
+    """Return a night's version. It has no findings if a failure has hidden others. Raise TestkitError."""
+    findings = {}
+    if with_findings and not any(failure.is_fatal for one in night.examples for failure in one.judged[1].failures):
+        findings = {one.name: _findings(one) for one in night.examples}
+    return Version(fingerprint, night.first.candidate.amis, findings, is_built=bool(night.first.planned[1].recipes))
 
 
-def _findings(example: Night) -> Findings:
-    (project, _, built), (report, verdict) = example.subject, example.judged
-    record = suite_record(report, verdict.remembered)
-    if project.places.baseline.exists():
-        record = with_suites(read_record(project.places.baseline), record)
+def _findings(example: ExampleRun) -> Findings:
+    (report, verdict), (suites, record) = example.judged, records_of(example)
+    baseline, copy = example.start.baseline.file, example.candidate.configuration
     # What only the way from the last good night has caused, a branch can cause again.
     of_the_way = {test.nodeid for test in report.tests if test.bundled_module == ROLLOUT.name}
-    has_fixed_baseline = built.baseline is not None and built.baseline == project.settings.baseline
+    has_fixed_baseline = baseline is not None and baseline == example.planned[0].settings.baseline
     own = [
         one
         for one in verdict.failures
         if one.kind != STEP and (has_fixed_baseline or not one.is_loss) and not _is_only_in(one, of_the_way)
     ]
-    return Findings(record, Inputs.read(built.copy) if built.copy else None, {one.id: one.values for one in own})
+    return Findings(record or suites, Inputs.read(copy) if copy else None, {one.id: one.values for one in own})
 
 
 def _is_only_in(failure: Result, tests: set[str]) -> bool:

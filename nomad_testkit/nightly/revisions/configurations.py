@@ -10,18 +10,18 @@ import hashlib
 import json
 import re
 import shutil
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+from typing import Any, TypeVar
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import numbered, read_stored
 from nomad_testkit.files.git import check_out, repository_of
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly.revisions.encrypted import plain_texts
-from nomad_testkit.nightly.revisions.start_folders import start_folder
 from nomad_testkit.nightly.revisions.untracked import Withheld, borrow, complete, copy_tracked
 from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.config.interface import published_modules
@@ -29,6 +29,8 @@ from nomad_testkit.provision.terraform.config.module_tree import source_files
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import Settings
+
+T = TypeVar("T")
 
 _FACTS = "last-good.json"
 _UNTRACKED = ".untracked.json"
@@ -85,16 +87,8 @@ class Configurations:
 
     def last_good(self) -> Path | None:
         """Return the directory of the configuration that passed last, or None."""
-        file = self.folder / _FACTS
-        try:
-            facts = json.loads(file.read_text())
-            require_format(file, facts)
-            directory: Path = self.folder / facts["directory"]
-        except FileNotFoundError:
-            return None
-        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            raise TestkitError(f"{file} cannot be read: {error}; remove {self.folder} to start anew") from error
-        return directory if directory.is_dir() else None
+        directory = self._read(self.folder / _FACTS, lambda facts: Path(self.folder, facts["directory"]))
+        return directory if directory and directory.is_dir() else None
 
     def of_amis(self, amis: Iterable[str]) -> Path | None:
         """Return the directory of the configuration that was tested with some AMIs, or None."""
@@ -117,16 +111,18 @@ class Configurations:
             with self._writing():
                 replace(inputs, versions=versions).write(stored)
 
-    def from_git(self, commit: str, inputs: Inputs, today: Path, tonight: Path) -> tuple[Path, list[str]]:
+    def from_git(
+        self, commit: str, inputs: Inputs, today: Path, tonight: Path, scratch: Path
+    ) -> tuple[Path, list[str]]:
         """Return a commit's configuration, with the files that the copy `tonight` has left out, and notes on it."""
-        top, (night, *_) = project_top(today), tonight.relative_to(self.folder).parts
-        withheld, notes = self._withheld(self.folder / night / _UNTRACKED).files, []
+        top, tonights_top = project_top(today), project_top(tonight)
+        withheld, notes = self._withheld(tonights_top.parent / _UNTRACKED).files, []
         with self._writing():
-            copy = start_folder() / top.name
+            copy = scratch / top.name
             written = check_out(top, commit, copy, may_fetch=True)
             for path, why in written.unavailable.items():
                 name = str(path.relative_to(copy))
-                if not (name in withheld or (self.folder / night / top.name / name).exists()):
+                if not (name in withheld or (tonights_top / name).exists()):
                     continue
                 if path.is_dir():
                     raise TestkitError(f"{name} is missing: {why}")
@@ -141,7 +137,7 @@ class Configurations:
             inputs.write(copy / inputs.directory)
         return copy / inputs.directory, notes
 
-    def deployable(self, stored: Path, today: Path) -> tuple[Path, list[str]]:
+    def deployable(self, stored: Path, today: Path, scratch: Path) -> tuple[Path, list[str]]:
         """Return a stored configuration with the files that it has left out, and a note for each changed one."""
         earlier, top, *below = stored.relative_to(self.folder).parts
         withheld = self._withheld(self.folder / earlier / _UNTRACKED)
@@ -151,7 +147,7 @@ class Configurations:
         if Inputs.read(stored):  # a copy of release 0.6 begins above the modules, and not at the project's top
             todays_top = project_top(today)
         with self._writing():
-            copy = start_folder() / top
+            copy = scratch / top
             shutil.copytree(self.folder / earlier / top, copy, ignore_dangling_symlinks=True)
             return copy.joinpath(*below), complete(withheld, todays_top, copy)
 
@@ -175,14 +171,11 @@ class Configurations:
         return removed
 
     def _withheld(self, file: Path) -> Withheld:
-        try:
-            facts = json.loads(file.read_text())
-            require_format(file, facts)
-            return Withheld(dict(facts["files"]), dict(facts.get("encrypted", {})))
-        except FileNotFoundError:  # a copy of release 0.6 has links instead
-            return Withheld()
-        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            raise TestkitError(f"{file} cannot be read: {error}; remove {self.folder} to start anew") from error
+        found = self._read(file, lambda facts: Withheld(dict(facts["files"]), dict(facts.get("encrypted", {}))))
+        return found or Withheld()  # a copy of release 0.6 has links instead
+
+    def _read(self, file: Path, parse: Callable[[dict[str, Any]], T]) -> T | None:
+        return read_stored(file, parse, remedy=f"remove {self.folder} to start anew")
 
     def mark_good(self, stored: Path) -> None:
         """Make a stored configuration the last good one."""

@@ -6,25 +6,22 @@ import shutil
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError, headline
-from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.revisions.configurations import Configurations
-from nomad_testkit.nightly.revisions.versions import KnownVersions
+from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.redaction import redact
+from nomad_testkit.settings import Settings
 
 
-def remove_plain_text(project: Project, name: str) -> list[str]:
-    """Remove those of the nights of a name, and return a warning if there were any. Never raise TestkitError."""
-    settings = project.settings
-    first = Configurations.of(name, settings.target)
-    rows = first.folder.with_name(f"{first.folder.name}-examples").glob("*/configurations")
+def remove_plain_text(store: Store, settings: Settings) -> list[str]:
+    """Remove those in a store, and return a warning if there were any. Never raise TestkitError."""
+    rows = ["", *(folder.name for folder in store.rows.glob("*"))]
     today = Path(settings.example or ".").resolve()
     try:
-        removed = {file for one in (first, *map(Configurations, rows)) for file in one.remove_plain_text(today)}
+        removed = {file for row in rows for file in store.configurations(row).remove_plain_text(today)}
     except TestkitError as error:
         return [redact(f"the state directory cannot be searched for decrypted files: {headline(error)}")]
     if not removed:
         return []
     # Their records may have words of those files. They are only a cache.
-    shutil.rmtree(KnownVersions.of(name, settings.target).folder, ignore_errors=True)
+    shutil.rmtree(store.versions.folder, ignore_errors=True)
     what = f"removed the decrypted {', '.join(sorted(removed))}, which an earlier release kept in the state directory"
     return [f"{what}; delete CI's earlier caches of it, and replace those secrets if forks could read them"]

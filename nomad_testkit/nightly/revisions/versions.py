@@ -13,13 +13,11 @@ from pathlib import Path
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.nightly.review.fingerprint import Fingerprint
-from nomad_testkit.nightly.review.reach import TEMPLATE
-from nomad_testkit.nightly.revisions.configurations import stored_name
+from nomad_testkit.nightly.review.fingerprint import TEMPLATE, Fingerprint
+from nomad_testkit.nightly.revisions.revision import Failures
 from nomad_testkit.provision.terraform.stored import Inputs
-from nomad_testkit.runs.run import state_path
 
 _MOST = 12
 
@@ -31,8 +29,8 @@ class Findings:
     record: Record
     inputs: Inputs | None
     """Those of its Terraform configuration."""
-    failures: Mapping[str, Sequence[str]]
-    """The values of each failure that the version has not accepted, by its id."""
+    failures: Failures
+    """Those that the version has not accepted."""
 
 
 @dataclass(frozen=True)
@@ -52,11 +50,6 @@ class KnownVersions:
     """Those of one name on one target."""
 
     folder: Path
-
-    @classmethod
-    def of(cls, name: str, target: str) -> KnownVersions:
-        """Return those in the state directory."""
-        return cls(state_path() / "versions" / stored_name(name, target))
 
     def usable(self, amis: Collection[str]) -> list[Version]:
         """List those that need no other AMIs, the latest first."""
@@ -85,8 +78,7 @@ class KnownVersions:
 
 def _read(file: Path) -> Version | None:
     try:
-        facts = json.loads(file.read_text())
-        require_format(file, facts)
+        facts = read_facts(file)
         examples = {
             name: Findings(
                 Record.from_description(one["record"]), one["inputs"] and Inputs(**one["inputs"]), dict(one["failures"])
@@ -94,8 +86,13 @@ def _read(file: Path) -> Version | None:
             for name, one in facts["examples"].items()
         }
         return Version(dict(facts["fingerprint"]), dict(facts["amis"]), examples, facts["is_built"])
-    except (TestkitError, OSError, KeyError, TypeError, ValueError, AttributeError):
+    except (TestkitError, *UNREADABLE):
         return None
+
+
+def tested_version(fingerprint: Fingerprint, versions: Sequence[Version]) -> Version | None:
+    """Return the first version with the same inputs that has findings."""
+    return next((one for one in versions if one.examples and one.fingerprint == fingerprint), None)
 
 
 def amis_for(fingerprint: Fingerprint, versions: Sequence[Version]) -> Mapping[str, str]:

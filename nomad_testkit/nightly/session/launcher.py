@@ -12,6 +12,7 @@ from typing import IO
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.files.orphans import removed_if_orphaned
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.project import SUITE
 from nomad_testkit.nightly.request import LOG
@@ -71,6 +72,7 @@ def run_session(
     replies = _Replies(watch)
     with (
         scratch_folder() as scratch,
+        removed_if_orphaned(scratch),
         followed(whole_lines(watch.output or print)) as output,
         followed(replies.read) as channel,  # it has no name, so only the session can write it
     ):

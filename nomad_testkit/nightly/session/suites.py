@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from nomad_testkit.bundled_suites import SUITES
 from nomad_testkit.examples.example import Example
+from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.request import Places, Request, infrastructure_options
-from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.request import Places, Request, ami_options, infrastructure_options
+from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.launcher import Tested, Watch, run_session
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED
+from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -24,42 +27,45 @@ _SPARE_BYTES = 3 * 2**30
 """For two clouds, and two runs of Terraform with the AWS provider."""
 
 
-def run_suites(request: Request, project: Project, plan: Plan, built: Built, screen: Screen) -> Tested:
-    """Run the plan's suites on what was built."""
-    places, start = project.places, built.start
-    options = [
-        *plan_options(plan),
-        *start_options(start),
-        "-ra",
-        f"--nomad-report={places.report}",
-        f"--junitxml={places.junit}",
-        f"--nomad-substitutions={places.artifacts}",
-    ]
+def run_suites(example: ExampleRun, screen: Screen) -> Tested:
+    """Run the plan's suites on the candidate."""
+    (project, plan), request, places, start = example.planned, example.request, example.places, example.start
+    asked = replace(session_request(example), substitutions=str(places.artifacts))
+    options = [*plan_options(plan), *start_options(start, project.settings), "-ra"]
+    options += [f"--nomad-report={places.report}", f"--junitxml={places.junit}"]
     if "boot" in plan.suites and not request.suites and not project.settings.boot:
         options.append("--nomad-may-skip=boot")  # nobody asked for it, and the AMI may have no kernel
     if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name:
         store_substitutions(places.artifacts, [_why_not_booted(request, plan)])
-    if built.amis and not plan.given:
-        options += ami_options("ami", built.amis)
-    if not (start.is_given or request.suites):  # nobody asked for it, and a single server cannot be rolled
+    if not plan.given:
+        options += ami_options("ami", example.candidate.amis)
+    if not (start.origin == "given" or request.suites):  # nobody asked for it, and a single server cannot be rolled
         options.append("--nomad-may-skip=rollout")
     # With one server only a configuration is upgraded, and otherwise a worker would only cost its start.
-    if start and "rollout" in plan.suites and len(plan.suites) > 1 and (start.example or project.settings.servers != 1):
+    has_rollout = start.configuration or (start.amis and project.settings.servers != 1)
+    if has_rollout and "rollout" in plan.suites and len(plan.suites) > 1:
         if reason := _why_in_turn(project, plan):
             screen.say(f"the rollout runs before the other suites: {reason}")
         else:
-            options += ["--numprocesses=2", "--nomad-apart=rollout"]
+            options.append("--numprocesses=2")
+            asked = replace(asked, apart="rollout")
     if "compare" in plan.suites:
         options.append(f"--nomad-new-baseline={places.baseline}")
     options += request.session_options()
-    if built.baseline:  # last, since the setting may name a file that does not exist yet
-        options.append(f"--nomad-baseline={built.baseline}")
-    awaits_plan = request.base is not None and bool(start.example) and "rollout" in plan.suites
-    watch = replace(watch_of(project, screen), test=LiveTests(screen, project.acceptances, project.row, awaits_plan))
-    tested = run_session(options, quiet=request.quiet, watch=watch)
+    if start.baseline.file:  # last, since the setting may name a file that does not exist yet
+        options.append(f"--nomad-baseline={start.baseline.file}")
+    awaits_plan = asked.plans_first and bool(start.configuration) and "rollout" in plan.suites
+    watch = replace(watch_of(project, screen), test=LiveTests(screen, example.acceptances, example.name, awaits_plan))
+    tested = run_session(options, asked, quiet=request.quiet, watch=watch)
     if tested.report and not tested.report.planned:
         return replace(tested, report=replace(tested.report, planned=("the bundled tests",)))
     return tested
+
+
+def session_request(example: ExampleRun) -> SessionRequest:
+    """Return what the suites and the trials of an example are asked alike."""
+    plans_first = example.start.origin == "base"  # the author of a change waits for its plan
+    return SessionRequest(inherited=example.inherited, may_leave=example.may_leave, plans_first=plans_first)
 
 
 def watch_of(project: Project, screen: Screen) -> Watch:
@@ -72,16 +78,14 @@ def plan_options(plan: Plan) -> list[str]:
     options = ["-m", " or ".join(plan.suites), *(f"--nomad-planned={suite}" for suite in plan.whole)]
     if plan.boots_vendor_images:
         options.append("--nomad-source-required")
-    if plan.review_file:
-        options.append(f"--nomad-review={plan.review_file}")
     return options
 
 
-def start_options(start: Start) -> list[str]:
+def start_options(start: Revision, settings: Settings) -> list[str]:
     """Return what a rollout starts from, unless the settings say it."""
-    options = [] if start.is_given else ami_options("from-ami", start.amis)
-    if start.example and not start.is_example_given:
-        options.append(f"--nomad-from-infrastructure={start.example}")
+    options = [] if start.origin == "given" else ami_options("from-ami", start.amis)
+    if start.configuration and not settings.from_example:
+        options.append(f"--nomad-from-infrastructure={start.configuration}")
     return options
 
 
@@ -98,34 +102,32 @@ def _why_not_booted(request: Request, plan: Plan) -> str:
     return f"{NOT_BOOTED}: {NO_KVM}"
 
 
-def record_start(request: Request, project: Project, plan: Plan, built: Built, file: Path, screen: Screen) -> Tested:
-    """Deploy what tonight's rollout would start from, run the plan's suites on it, and record how it behaves."""
-    start = built.start
-    options = trial_options(request, plan, "from_ami", "from_amis", "from_example")
-    options += ami_options("ami", start.amis or built.amis)
-    if start.example:
-        options += infrastructure_options(start.example)
+def record_start(example: ExampleRun, start: Revision, file: Path, screen: Screen) -> Tested:
+    """Deploy what the rollout would start from, and record it. Its suites run too, unless their results are known."""
+    project, plan = example.planned
+    whole = [suite.name for suite in SUITES if suite.runs_on_start and suite.name in plan.whole]
+    if start.baseline.suites:
+        whole = ["compare"]
+    plan = replace(plan, suites=[suite for suite in whole if suite in plan.suites] or ["compare"], whole=whole)
+    options = trial_options(example.request, plan, "from_ami", "from_amis", "from_example")
+    options += ami_options("ami", start.amis or example.candidate.amis)
+    if start.configuration:
+        options += infrastructure_options(start.configuration)
     # These come last, in place of the user's. The night's session writes its own JUnit XML afterwards.
     options += ["-m", " or ".join(plan.suites), "-k", "", "--maxfail=0"]
     options += [f"--nomad-new-baseline={file}", f"--nomad-report={project.places.report}"]
-    return run_session(options, quiet=request.quiet, watch=watch_of(project, screen))
+    return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
 
 
-def roll_start(request: Request, project: Project, plan: Plan, built: Built, screen: Screen) -> Tested:
+def roll_start(example: ExampleRun, screen: Screen) -> Tested:
     """Replace each host of the earlier configuration by one that is the same."""
-    start = built.start
-    assert start.example is not None
-    options = trial_options(request, replace(plan, suites=["rollout"], review_file=None))
-    options += [*ami_options("ami", start.amis), *infrastructure_options(start.example), *start_options(start)]
+    (project, plan), start = example.planned, example.start
+    assert start.configuration is not None
+    options = trial_options(example.request, replace(plan, suites=["rollout"]))
+    options += ami_options("ami", start.amis or example.candidate.amis)
+    options += [*infrastructure_options(start.configuration), *start_options(start, project.settings)]
     options += Places.within(project.places.of_base).options()
-    return run_session(options, quiet=request.quiet, watch=watch_of(project, screen))
-
-
-def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
-    """Return the options that name one AMI, or a set."""
-    if "" in amis:
-        return [f"--nomad-{option}={amis['']}"]
-    return [f"--nomad-{option}s={name}={ami}" for name, ami in amis.items()]
+    return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
 
 
 def _why_in_turn(project: Project, plan: Plan) -> str:

@@ -32,7 +32,7 @@ class Sessions:
         self.nights, self.verdicts, self.classes = nights, {}, {"first": "web", "second": "batch"}
         self.amis, self.starts, self.marks = {}, {}, {}
 
-    def __call__(self, options, *, quiet, watch):
+    def __call__(self, options, *_, quiet, watch):
         nights, name = self.nights, "second" if "--nomad-row=second" in options else "first"
         nights.verdict, nights.node_class = self.verdicts.get(name, True), self.classes[name]
         tested = nights.run_session(options, quiet=quiet)

@@ -19,8 +19,7 @@ from nomad_testkit.errors import Cause, PackerError
 from nomad_testkit.nightly import steps
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.revisions.baselines import Stored
-from nomad_testkit.nightly.revisions.keep import locked_name
+from nomad_testkit.nightly.revisions.store import Records, Store
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.accepted_file import FOLDER, read_accepted
 from nomad_testkit.results.of_errors import from_cause
@@ -153,10 +152,10 @@ class Killed(BaseException):
 @pytest.mark.parametrize(
     ("owner", "name", "is_committed"),
     [
-        (Stored, "write", False),
+        (Records, "write", False),
         (NightlyAmis, "attach", False),
         (NightlyAmis, "mark_good", False),
-        (Stored, "prune", True),
+        (Records, "prune", True),
         (NightlyAmis, "delete", True),
     ],
 )
@@ -191,7 +190,7 @@ def test_a_night_does_not_replace_one_that_has_passed_meanwhile(
 def test_a_night_waits_for_another_of_its_name(nights: Nights) -> None:
     request, built_before = Request(settings={"target": "aws"}), []
     with ExitStack() as other:
-        other.enter_context(locked_name(request, read_project(request), print))
+        other.enter_context(Store(request.night_name(), read_project(request).settings, print).locked(print))
 
         def progress(line: str) -> None:
             if "another night" in line:
@@ -207,7 +206,7 @@ def test_every_output_is_green_if_only_the_verdict_accepts_a_failure(
 ) -> None:
     junit = Path("nomad-artifacts/junit.xml")
 
-    def run_session(options: list[str], *, quiet: bool, watch: object = None) -> Any:
+    def run_session(options: list[str], *_: object, quiet: bool, watch: object = None) -> Any:
         junit.write_text("<testsuites><testsuite><testcase><failure/></testcase></testsuite></testsuites>")
         return nights.run_session(options, quiet=quiet)
 

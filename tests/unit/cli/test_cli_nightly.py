@@ -23,7 +23,7 @@ from nomad_testkit.baseline.record import read_record
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import DeployError, ExampleError, PackerError
 from nomad_testkit.nightly import preflight, steps
-from nomad_testkit.nightly.culprit import Investigation
+from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.session import launcher, suites
 from nomad_testkit.results.result import FACT, id_of
 from nomad_testkit.runs.run import Run
@@ -79,7 +79,7 @@ def test_a_sweep_deletes_the_snapshot_that_a_night_could_not(nights: Nights, mon
 def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
     nights.substituted = ["consul 1.16.3 stands in for 1.9.6"]
     assert "\nnot tested: consul 1.16.3 stands in for 1.9.6\n" in call("nightly", "--target", "aws").stdout
-    assert "--nomad-substitutions=nomad-artifacts" in nights.options
+    assert nights.asked.substitutions == "nomad-artifacts"
     nights.substituted = []
     assert nights.night(True)["substitutions"] == []
 
@@ -88,7 +88,7 @@ def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
 def test_a_night_fails_if_its_cluster_has_other_amis(
     options: tuple[str, ...], nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run_session(given: Sequence[str], *, quiet: bool, watch: object = None) -> launcher.Tested:
+    def run_session(given: Sequence[str], *_: object, quiet: bool, watch: object = None) -> launcher.Tested:
         (ami,) = (one.removeprefix("--nomad-ami=") for one in given if one.startswith("--nomad-ami="))
         store_substitutions(Path("nomad-artifacts"), [unused_image(ami)])
         return nights.run_session(given, quiet=quiet)
@@ -477,9 +477,9 @@ def test_the_rollout_runs_beside_the_other_suites_where_there_is_room(
     monkeypatch.setattr(capacity, "memory", lambda: SimpleNamespace(hosts=hosts))
     monkeypatch.setattr(capacity, "inotify", lambda: None)
     assert call("nightly", "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd", *options).exit_code == 0
-    assert ("--nomad-apart=rollout" in nights.options) == beside
+    assert (nights.asked.apart == "rollout") == beside
     nights.night(True, "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd")
-    assert "--nomad-apart=rollout" not in nights.options  # in an account
+    assert nights.asked.apart is None  # in an account
 
 
 def test_a_night_is_compared_with_the_last_good_one(nights: Nights) -> None:
@@ -563,9 +563,9 @@ def test_every_output_has_the_result_of_the_search(nights: Nights, monkeypatch: 
     found = Investigation("culprit", "The culprit is /etc/a.conf.", ("  + ProtectSystem=<strict>",), ("/etc/a.conf",))
     written_before: list[bool] = []
 
-    def investigate(request: Any, *others: Any) -> Investigation:
+    def investigate(example: Any, *others: Any) -> Investigation:
         written_before.append(Path("nomad-artifacts/night.json").exists())
-        assert request.culprit_seconds == 90
+        assert example.request.culprit_seconds == 90
         return found
 
     monkeypatch.setattr(steps, "investigate", investigate)

@@ -1,7 +1,6 @@
 # mypy: allow-untyped-defs, allow-untyped-calls
 """Reviews in a real repository, with made-up builds and sessions that behave as the files of their directory say."""
 
-import json
 import shutil
 from contextlib import chdir
 from dataclasses import replace
@@ -43,16 +42,15 @@ class Sessions:
     """A file `defect`, `outage` or `dead` in the deployed directory fails a test, the rollout or the deployment."""
 
     def __init__(self, nights):
-        self.nights, self.deployed, self.told, self.meanwhile = nights, [], {}, {}
+        self.nights, self.deployed, self.told, self.meanwhile = nights, [], None, {}
 
-    def __call__(self, options, *, quiet, watch):
+    def __call__(self, options, asked=None, *, quiet, watch):
         nights = self.nights
         nights.options = options
         folder = Path(["infra", *nights.given("--nomad-infrastructure")][-1])
         files = {file.name: file.read_text() for file in folder.iterdir()}
         self.deployed.append(files)
-        for file in nights.given("--nomad-review"):
-            self.told = json.loads(Path(file).read_text())
+        self.told = asked
         nights.node_class, nights.tests = files["class"], []
         if "defect" in files:
             nights.tests.append(failing("test_cluster", "a", files["defect"]))
@@ -105,7 +103,7 @@ def test_the_base_is_tested_once_and_shares_its_ami(nights, sessions):
     first = review({"infra/new.tf": "", "infra/secret.auto.tfvars": ""})
     assert (first["passed"], first["releasable"], first["from_ami"]) == (True, False, first["ami"])
     assert sessions.deployed[1].keys() - sessions.deployed[0].keys() == {"new.tf"}
-    assert (nights.old_user_data, sessions.told["may_leave"]) == (["first"], True)
+    assert (nights.old_user_data, sessions.told.may_leave) == (["first"], True)
 
     second = review({"infra/boot.sh": "third", "infra/class": ""}, exits=1)
     assert [one["key"] for one in second["losses"]] == ["node_class"]
@@ -124,7 +122,7 @@ def test_a_night_is_reused_and_stays_the_last_good_one(nights, sessions):
     before = contents()
     built = [review({"packer/install.sh": text}) for text in ("a", "b", "b")]
     assert [one["from_ami"] for one in built] == [good["ami"]] * 3
-    assert (len(sessions.deployed), sessions.told["may_leave"], built[0].keys()) == (4, False, good.keys())
+    assert (len(sessions.deployed), sessions.told.may_leave, built[0].keys()) == (4, False, good.keys())
     assert (contents(), nights.amis() - nights.others) == (before, {good["ami"], built[1]["ami"]})
     assert nights.night(True)["from_ami"] == good["ami"]
 
@@ -162,7 +160,7 @@ def test_a_failure_of_the_base_is_not_the_branchs(sessions):
     on_main({"infra/defect": "slow"})
     answer = review({"infra/boot.sh": "second"})
     assert ([one["cause"] for one in answer["review"]["inherited"]], answer["acceptances"]) == (["it is slow"], [])
-    assert sessions.told["inherited"][0]["values"] == ["slow"]
+    assert list(sessions.told.inherited.values()) == [["slow"]]
     assert [line for line in screen().splitlines() if "slow" in line] == ["the base fails too: it is slow"]
     review({"infra/defect": "down"}, exits=1)
 

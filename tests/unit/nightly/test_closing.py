@@ -6,15 +6,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from judged_nights import closing_lines, facts, judged_night
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.nightly.culprit import Investigation
+from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.repository import traced
-from nomad_testkit.nightly.night import Night, Step
-from nomad_testkit.nightly.output.all_examples import facts, last_lines
-from nomad_testkit.nightly.output.outputs import write_outputs
-from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.output.files import write_outputs
+from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.closing import Culprit
 from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord
@@ -46,11 +45,7 @@ def night_with(*results: Result, accepted: Sequence[Result] = (), substituted: s
     tests = (TestRecord("a", "passed", findings=FINDINGS),)
     report = RunReport("passed", 0, 1, tests, origin=Origin("b" * 40), substitutions=(substituted,))
     acceptances = [Accepted(one.id, one.values, "Known.") for one in accepted]
-    return Night(
-        Request(),
-        Places.within(Path("out")),
-        [Step("suites", 0)],
-        built=Built({"": "ami-2"}, Start({"": "ami-1"}), commit="a" * 40),
+    return judged_night(
         tested=launcher.Tested(0, report),
         verdict=judge((), [*results, *accepted], (), acceptances, utc_today()),
     )
@@ -60,11 +55,12 @@ def red_night() -> Night:
     slower = Difference("clients", "config nomad", "Client.GCInterval", 60 * 10**9, 90 * 10**9, is_loss=False)
     twice = [defect(name, "it leaks") for name in ("a", "b")]
     night = night_with(defect("dns"), GONE, slower.result(), NEW, accepted=twice)
-    return replace(night, investigation=Investigation("culprit", "Proof.", culprits=(CULPRIT.name,), proven=(CULPRIT,)))
+    night.first.investigation = Investigation("culprit", "Proof.", culprits=(CULPRIT.name,), proven=(CULPRIT,))
+    return night
 
 
 def test_a_red_night_says_everything_once_and_in_order() -> None:
-    assert last_lines(red_night()) == [
+    assert closing_lines(red_night()) == [
         "failed: 1 failure (dns) and 1 loss (units); it must not ship",
         "tested: ami-2 at commit bbbbbbb against the last good ami-1 at commit aaaaaaa",
         "lost: on clients, units: old.service is gone",
@@ -94,15 +90,16 @@ def test_github_and_the_report_have_the_same_closing(monkeypatch: pytest.MonkeyP
         "error title=failure%3A dns",
         "warning title=swap-on",
     ]
-    assert Path("summary.md").read_text().split() == ["##", *" ".join(last_lines(night)).split()]
-    page = night.places.report.read_text().partition("<body>")[2]
+    assert Path("summary.md").read_text().split() == ["##", *" ".join(closing_lines(night)).split()]
+    page = night.first.places.report.read_text().partition("<body>")[2]
     texts = ["it must not ship", "ami-1 at commit", "unit = &lt;old&gt;", "Mend it.", "90 s", "a for b", "tests passed"]
     assert sorted(texts, key=page.index) == texts
+    assert "Other failed tests" not in page  # the step is the evidence of its failure
 
 
 def test_many_failures_fit_and_none_is_silent() -> None:
     many = [Difference("clients", f"part{number:02}", "x", 1, 2, number < 20).result() for number in range(60)]
-    lines = last_lines(night_with(*many))
+    lines = closing_lines(night_with(*many))
     assert len(lines) <= 16
     assert all(f"part{number:02}" in "".join(lines) for number in range(20))
     assert lines[2].endswith(f"[{many[0].id}]")
@@ -121,24 +118,27 @@ def test_many_failures_fit_and_none_is_silent() -> None:
 )
 def test_a_cause_does_not_end_where_its_subject_begins(cause: str, details: str, parts: list[str]) -> None:
     night = night_with(replace(defect("a", cause), details=details))
-    assert last_lines(night)[2:4] == [f"failure: {parts[0]}", f"   also: {parts[1]}"]
+    assert closing_lines(night)[2:4] == [f"failure: {parts[0]}", f"   also: {parts[1]}"]
     assert [facts(night)[key][0]["cause"] for key in ("failures", "results")] == ["; ".join(parts)] * 2
 
 
 @pytest.mark.parametrize(
-    ("failure", "is_blamed"), [(defect("dns"), True), (defect("upgrade plan: a"), False), (GONE, False)]
+    ("failure", "is_blamed"), [(defect("dns"), True), (replace(defect("a"), is_of_plan=True), False), (GONE, False)]
 )
 def test_a_stand_in_is_blamed_only_for_what_an_image_can_cause(failure: Result, is_blamed: bool) -> None:
-    (line,) = (one for one in last_lines(night_with(failure, substituted=of_stand_in("Debian"))) if "Debian" in one)
+    (line,) = (one for one in closing_lines(night_with(failure, substituted=of_stand_in("Debian"))) if "Debian" in one)
     assert line.startswith("this failed on a stand-in") == is_blamed
 
 
 def test_a_night_may_pass_without_a_build_or_a_test(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Night, "passed", True)
     monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
-    night = replace(night_with(), built=None, tested=None, verdict=None)
+    night = Night(replace(night_with().first, candidate=Revision(), tested=None, verdict=None))
     write_outputs(night, print)
-    assert [line.partition(";")[0] for line in last_lines(night)] == ["passed: no test ran", "report: out/report.html"]
+    assert [line.partition(";")[0] for line in closing_lines(night)] == [
+        "passed: no test ran",
+        "report: out/report.html",
+    ]
 
 
 @pytest.mark.parametrize(

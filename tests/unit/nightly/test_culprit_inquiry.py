@@ -15,15 +15,18 @@ from nomad_testkit import Example, Settings
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.errors import Cause
 from nomad_testkit.events import JobEvent
-from nomad_testkit.nightly.culprit import Investigation, investigate
+from nomad_testkit.nightly.culprit.investigation import Investigation
+from nomad_testkit.nightly.culprit.of_night import investigate
 from nomad_testkit.nightly.culprit.repository import changes_since
 from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
 from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
+from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.revisions.revision import Baseline, Revision
+from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.targets.embedded import imported
@@ -77,7 +80,8 @@ class Night:
         self.request = Request()
         self.project = Project("a", Settings(), Places.within(folder), {}, False, True)
         self.plan = Plan(Example.load("nomad-consul-colocated-cluster"), ["colocated", "rollout"], {}, {})
-        self.built = Built({"": self.new}, Start({"": self.old}), baseline=Path("record.json"))
+        self.candidate = Revision({"": self.new})
+        self.start = Revision({"": self.old}, origin="last good", baseline=Baseline(Path("record.json")))
         self.behaves: Callable[[Session], TestRecord | None] = strict_fails
         self.sessions: list[Session] = []
 
@@ -88,7 +92,9 @@ class Night:
 
     def searched(self, *tests: TestRecord) -> Investigation | None:
         report = report_of(*(tests or [failed("a")]))
-        return investigate(self.request, self.project, self.plan, self.built, report, Screen(print, verbose=True))
+        example = ExampleRun(self.request, self.project.places, project=self.project, plan=self.plan)
+        example.candidate, example.start, example.tested = self.candidate, self.start, launcher.Tested(1, report)
+        return investigate(example, Screen(print, verbose=True))
 
     def found(self, *tests: TestRecord) -> Investigation:
         found = self.searched(*tests)
@@ -207,7 +213,7 @@ def test_the_time_limit_leaves_suspects(
 
 
 def test_a_set_has_a_mix_for_each_role(night: Night) -> None:
-    night.built = Built({"server": night.new, "client": night.new}, Start({"": night.old}))
+    night.candidate = Revision({"server": night.new, "client": night.new})
     night.behaves = lambda session: failed("a") if session.is_strict("server") else PASSED
     found = night.found()
     assert (found.culprits, found.lines()[1]) == ((UNIT,), f"~ {UNIT} in the AMI server")
@@ -231,7 +237,7 @@ def test_aws_has_only_the_reruns_and_only_on_request(night: Night) -> None:
 
 
 def test_a_night_without_amis_tries_the_last_good_configuration(night: Night) -> None:
-    night.built = Built({}, Start({}, Path("earlier")), configuration=Path("copy"))
+    night.candidate, night.start = Revision(), Revision({}, Path("earlier"), "last good")
     night.behaves = lambda session: PASSED if session.given("example") == ["earlier"] else failed("a")
     assert night.found().lines()[0].startswith("The cause is in tonight's configuration")
 
@@ -239,7 +245,7 @@ def test_a_night_without_amis_tries_the_last_good_configuration(night: Night) ->
 def test_nothing_is_searched_if_it_is_off_or_without_a_last_good_night(night: Night) -> None:
     night.request = Request(culprit_seconds=0)
     assert night.searched() is None
-    night.request, night.built = Request(), replace(night.built, start=Start({}))
+    night.request, night.start = Request(), Revision()
     assert (night.searched(), night.sessions) == (None, [])
 
 
@@ -258,7 +264,7 @@ def test_trouble_of_the_search_is_a_result(night: Night) -> None:
     ("test", "result", "trials"), [(PASSED.nodeid, "reproducible", 2), ("test_rollout.py::a", "inconclusive", 0)]
 )
 def test_the_bundled_ami_is_not_mixed(night: Night, test: str, result: str, trials: int) -> None:
-    night.built = replace(night.built, start=Start({"": "ami-bundled"}))
+    night.start = replace(night.start, amis={"": "ami-bundled"})
     night.behaves = lambda session: PASSED if session.given("ami") == ["ami-bundled"] else failed("a")
     found = night.found(failed("a", test=test))
     assert (found.result, len(night.sessions)) == (result, trials)
@@ -330,6 +336,6 @@ def test_another_failure_of_a_job_does_not_clear_the_ami(night: Night) -> None:
 
 
 def test_a_job_that_is_no_longer_judged_has_a_culprit(night: Night) -> None:
-    night.built = replace(night.built, remembered=Record({}, results=with_job("works").results))
+    night.start = replace(night.start, baseline=Baseline(suites=Record({}, results=with_job("works").results)))
     night.behaves = lambda session: with_job("not judged" if session.is_strict() else "works")
     assert night.found(with_job("not judged")).culprits == (UNIT,)

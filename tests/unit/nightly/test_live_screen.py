@@ -1,7 +1,6 @@
 # mypy: allow-untyped-defs, allow-untyped-calls
 """What the terminal and the log get while a real session of pytest runs."""
 
-import json
 from pathlib import Path
 
 import pytest
@@ -9,6 +8,7 @@ import pytest
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.session.launcher import Watch, run_session
 from nomad_testkit.nightly.verdict import left_suites
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.result import ERROR, id_of
 
@@ -60,9 +60,8 @@ def test_a_reviews_session_leaves_the_ami_alone_and_expects_the_bases_failure(py
     pytester.makepyfile(test_ours=OURS)
     pytester.makeconftest("import pytest\n@pytest.fixture(scope='session')\ndef nomad_target(): raise OSError")
     Path("shown").touch()
-    known = {"id": id_of(ERROR, "test_ours.py::test_first"), "values": ["ValueError: broken"], "reason": "the base"}
-    Path("review").write_text(json.dumps({"may_leave": True, "inherited": [known]}))
-    report = run_session([*OPTIONS, "-m", "ami or nomad_tests", "--nomad-review=review"]).require_verdict()
+    asked = SessionRequest(inherited={id_of(ERROR, "test_ours.py::test_first"): ["ValueError: broken"]}, may_leave=True)
+    report = run_session([*OPTIONS, "-m", "ami or nomad_tests"], asked).require_verdict()
     assert (report.outcome, report.count("xfailed"), left_suites(report)) == ("passed", 1, ["ami"])
 
 

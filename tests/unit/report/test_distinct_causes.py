@@ -7,19 +7,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from judged_nights import closing_lines, facts, judged_night
 from recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.checks import AllocationsRunning, Broken, Check, NodesReady, require
 from nomad_testkit.errors import Cause, TestkitError, headline
 from nomad_testkit.nightly.accepting import chosen_failures
-from nomad_testkit.nightly.night import Night, Step
-from nomad_testkit.nightly.output.all_examples import facts
-from nomad_testkit.nightly.output.all_examples import last_lines as closing_lines
+from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output.closing import closing_of
-from nomad_testkit.nightly.output.outputs import write_outputs
+from nomad_testkit.nightly.output.files import write_outputs
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
-from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.revisions.build import Built, Start
+from nomad_testkit.nightly.output.summary import summarize
 from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.causes import causes, last_lines
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
@@ -108,11 +106,7 @@ def failed(*bodies: Body, place: str = "") -> RunReport:
 
 
 def night_of(report: RunReport, *acceptances: Accepted) -> Night:
-    return Night(
-        Request(),
-        Places.within(Path("out")),
-        [Step("suites", 0)],
-        built=Built({"": "ami-2"}, Start({"": "ami-1"})),
+    return judged_night(
         tested=launcher.Tested(1, report),
         verdict=judge((), results_of(report.tests), (), acceptances, utc_today()),
     )
@@ -251,7 +245,7 @@ def test_the_cause_that_is_not_accepted_is_shown(tests: list[list[Works]]) -> No
 def test_each_accepted_cause_has_its_own_reason() -> None:
     report = failed(checks(SHOP), checks(MAIL))
     acceptances = [Accepted(test.results[0].id, test.results[0].values, test.nodeid) for test in report.tests]
-    closing = closing_of(night_of(report, *acceptances))
+    closing = closing_of(summarize(night_of(report, *acceptances)))
     assert [one.text for one in closing.accepted] == [f"{test.headline} ({test.nodeid})" for test in report.tests]
 
 
@@ -266,7 +260,7 @@ def test_every_output_of_a_night_has_both_causes(monkeypatch: pytest.MonkeyPatch
     for test in report.tests:
         screen(test)
     summary = [line for line in Path("summary.md").read_text().splitlines() if "failure: " in line]
-    headings = [line for line in night.places.report.read_text().splitlines() if '<h3 id="cause-' in line]
+    headings = [line for line in night.first.places.report.read_text().splitlines() if '<h3 id="cause-' in line]
     for shop, mail in (annotations, live, summary, headings):
         assert SHOP.seen in shop
         assert MAIL.seen in mail
@@ -277,6 +271,6 @@ def test_accepting_an_id_covers_all_its_causes_with_one_entry() -> None:
     report = failed(checks(SHOP), checks(MAIL))
     night = night_of(report)
     write_outputs(night, print)
-    (accepted,) = chosen_failures(night.places.facts, [report.tests[0].results[0].id], "Known.", None)
+    (accepted,) = chosen_failures(night.first.places.facts, [report.tests[0].results[0].id], "Known.", None)
     assert accepted.values == (SHOP.seen, MAIL.seen)
     assert night_of(report, accepted).passed

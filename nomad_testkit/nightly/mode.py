@@ -1,0 +1,120 @@
+"""Where a night starts from, and what it keeps. A review differs in both, and has its own mode."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from functools import cached_property
+
+from nomad_testkit.nightly.night import ExampleRun, Night
+from nomad_testkit.nightly.output.files import begin_outputs
+from nomad_testkit.nightly.output.screen import Screen
+from nomad_testkit.nightly.preflight import validated
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.review.fingerprint import Fingerprint
+from nomad_testkit.nightly.review.remembering import is_of_working_tree, todays_fingerprint, version_of
+from nomad_testkit.nightly.revisions.keep import delete_earlier, update_own_baseline
+from nomad_testkit.nightly.revisions.last_good import last_good_night
+from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
+from nomad_testkit.nightly.revisions.revision import Revision
+from nomad_testkit.nightly.revisions.store import Store
+from nomad_testkit.settings import Settings
+
+
+class Mode(ABC):
+    """The decisions that `steps` leaves open, in the order in which it calls them. Methods raise TestkitError."""
+
+    def __init__(self, night: Night, screen: Screen) -> None:
+        self.night, self.request, self.screen = night, night.first.request, screen
+
+    @cached_property
+    def store(self) -> Store:
+        """The store for what this run builds."""
+        return self._store(self.request.kept_name())
+
+    @cached_property
+    def nights(self) -> Store:
+        """The store of the project's nights."""
+        return self._store(self.request.night_name())
+
+    def _store(self, name: str) -> Store:
+        assert self.night.first.project is not None
+        return Store(name, self.night.first.project.settings, self.screen.detail)
+
+    def begin(self) -> Project:
+        """Read the project, and take over the files of the last verdict."""
+        try:
+            project = self.night.first.read_project()
+            self._take_turn(project.settings)
+        finally:
+            if self.night.may_write:  # a pipeline must not take yesterday's verdict for that of a refused night
+                begin_outputs(self.night, self.screen)
+        return project
+
+    def _take_turn(self, settings: Settings) -> None:
+        night, may_write = self.night, self.night.may_write
+
+        def wait(line: str) -> None:
+            night.may_write = False  # the files are the other night's
+            self.screen.say(line)
+
+        only_reads = self.request.may_release and bool(settings.ami or settings.amis)
+        night.resources.enter_context(self.nights.locked(wait, only_reads=only_reads))
+        night.may_write = may_write
+        night.warnings += remove_plain_text(self.nights, settings)
+
+    def check(self, example: ExampleRun) -> None:  # noqa: B027 - it is optional
+        """Finish the preflight of an example."""
+
+    def _validate(self, example: ExampleRun) -> None:
+        example.plan = validated(*example.planned, self.screen.detail)
+
+    @abstractmethod
+    def read_inputs(self) -> Mapping[str, str]:
+        """Decide which examples are tested, and return the AMIs that spare a build."""
+
+    def provide_start(self) -> None:  # noqa: B027 - as above
+        """Do what the starts of all examples need."""
+
+    @abstractmethod
+    def start(self, example: ExampleRun) -> Revision:
+        """Return what an example is compared with."""
+
+    def attribute(self, example: ExampleRun) -> None:  # noqa: B027 - as above
+        """Find out which of an example's failures its start has too."""
+
+    @abstractmethod
+    def keep(self) -> None:
+        """Store what later runs can reuse, and delete the rest. The verdict is final by then."""
+
+
+class NightMode(Mode):
+    """Starts from the last good night."""
+
+    _fingerprint: Fingerprint | None = None
+
+    def check(self, example: ExampleRun) -> None:
+        """Let Terraform validate it, before a build takes minutes."""
+        self._validate(example)
+
+    def read_inputs(self) -> Mapping[str, str]:
+        """Test and build everything: packages change without a commit."""
+        self._fingerprint = todays_fingerprint(self.night)
+        return {}
+
+    def start(self, example: ExampleRun) -> Revision:
+        """Return the last good night, unless the user has named another start."""
+        return last_good_night(self.night, example, self.store)
+
+    def keep(self) -> None:
+        """Update the repository's baseline, and delete the earlier nights."""
+        night = self.night
+        for example in night.examples if night.is_releasable else ():
+            with night.only_warning("the repository's baseline is not updated"):
+                update_own_baseline(example, self.screen.say)
+        with night.only_warning("no review can reuse these results"):
+            if self._fingerprint and is_of_working_tree(night, self._fingerprint):
+                is_whole = not any(one.judged[1].missing for one in night.examples)
+                self.nights.versions.add(version_of(night, self._fingerprint, with_findings=is_whole))
+        with night.only_warning("earlier nights are not all deleted"):
+            delete_earlier(night, self.store)

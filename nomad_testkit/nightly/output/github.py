@@ -1,0 +1,52 @@
+"""Give GitHub Actions a verdict: annotations, the summary of the job, and its outputs."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from nomad_testkit.events import Progress
+from nomad_testkit.nightly.output.closing import closing_of
+from nomad_testkit.nightly.output.release import job_outputs
+from nomad_testkit.nightly.output.remarks import audit_warnings
+from nomad_testkit.nightly.output.summary import Summary
+from nomad_testkit.report import github
+from nomad_testkit.report.closing import Objection
+from nomad_testkit.report.screen import screen_lines
+
+
+def tell_github(summary: Summary, progress: Progress) -> None:
+    """Annotate each failure and each new warning of the audit, and write the job's summary."""
+    if os.environ.get("GITHUB_ACTIONS") != "true":
+        return
+    night, closing = summary.night, closing_of(summary)
+    for failure in closing.failures:
+        progress(_annotation(failure))
+    new = [entry for one in night.examples for entry in audit_warnings(one) if not entry.get("known")]
+    for line in dict.fromkeys(map(github.warning, new)):
+        progress(line)
+    if night.first.no_rollout and night.first.request.expect_last_good and not night.first.start.exists:
+        progress(github.warning({"rule": "no rollout", "hosts": [], "found": night.first.no_rollout}))
+    verdict, *lines = screen_lines(closing)
+    _append("GITHUB_STEP_SUMMARY", github.heading(verdict) + github.verbatim(lines))
+
+
+def _annotation(failure: Objection) -> str:
+    file, line = next(((one.file, one.line) for one in failure.culprits if one.file), ("", 0))
+    lines = [failure.cause.sentence, *(f"culprit: {one.title}" for one in failure.culprits)]
+    advice = {"remedy": failure.remedy, f"to accept {failure.what_is_accepted}": failure.accept}
+    lines += [f"{name}: {text}" for name, text in advice.items() if text]
+    text = "\n".join(lines)
+    return github.annotation(github.Failure(f"{failure.label}: {failure.topic}", file, line, text))
+
+
+def write_job_outputs(summary: Summary) -> None:
+    """Give later jobs the verdict, and the AMIs that may ship."""
+    if os.environ.get("GITHUB_ACTIONS") == "true":
+        _append("GITHUB_OUTPUT", "".join(f"{name}={value}\n" for name, value in job_outputs(summary.night).items()))
+
+
+def _append(variable: str, text: str) -> None:
+    if place := os.environ.get(variable):
+        with Path(place).open("a", encoding="utf-8", errors="replace") as file:
+            file.write(text)

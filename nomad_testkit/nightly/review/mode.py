@@ -1,0 +1,178 @@
+"""A review starts from its merge base, and keeps only what the next review can reuse."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from nomad_testkit.baseline.record import write_record
+from nomad_testkit.bundled_suites import ROLLOUT, UPGRADE
+from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.nightly.mode import Mode
+from nomad_testkit.nightly.night import ExampleRun, Review
+from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.review.base_night import run_base_night
+from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, TEMPLATE, TESTS
+from nomad_testkit.nightly.review.inputs import Change, Repository, repository_for
+from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
+from nomad_testkit.nightly.review.remembering import is_of_working_tree, version_of
+from nomad_testkit.nightly.revisions.revision import Baseline, Revision
+from nomad_testkit.nightly.revisions.suite_record import suites_in
+from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
+from nomad_testkit.nightly.session.suites import roll_start
+from nomad_testkit.report.results import results_of
+from nomad_testkit.results.acceptances import utc_today
+from nomad_testkit.results.result import FAILED, STEP, Result
+from nomad_testkit.results.verdict import judge
+from nomad_testkit.settings import STARTS, Settings
+
+
+class ReviewMode(Mode):
+    """Tests what has changed since the base."""
+
+    _base: MergeBase
+    _repository: Repository
+    _review: Review
+
+    def begin(self) -> Project:
+        """Find the base too."""
+        project = super().begin()
+        self._base = merge_base(Path.cwd(), self.request.base or "")
+        return project
+
+    def read_inputs(self) -> Mapping[str, str]:
+        """Test only the examples that have changed, and build only if the template's inputs are new."""
+        night = self.night
+        with night.first.step("change"):
+            _refuse_another_start(night.first.planned[0].settings)
+            with self._reading():
+                self._repository = repository_for(self._base.top, [one.planned for one in night.examples])
+                change = Change.since(self._base.commit, self._repository, self.request)
+            review = self._review = night.review = Review(self._base, change)
+            for example in night.examples:
+                example.is_untouched = not change.touches(example.name)
+            if not night.touched:
+                return {}
+            versions = self._versions()
+            review.version = tested_version(change.of_base, versions)
+            if not (review.version and change.is_only_terraform):  # else the deployment comes next, and does that
+                for example in night.touched:
+                    self._validate(example)
+            return amis_for(change.of_branch, [review.version, *versions] if review.version else versions)
+
+    def _versions(self) -> list[Version]:
+        amis = [ami.ami_id for store in (self.nights, self.store) for ami in store.amis.every()]
+        return self.nights.versions.usable(amis)
+
+    def provide_start(self) -> None:
+        """Test the base, unless a night or a review has."""
+        with self.night.first.step("base"), self._reading():
+            if self._review.version:
+                self.screen.step("base", f"reusing the results of {self._base}")
+            else:
+                self._test_base()
+
+    def _test_base(self) -> None:
+        review, first = self._review, self.night.first
+        self.screen.step("base", f"testing {self._base} first, since no night or review here has")
+        amis = amis_for(review.change.of_base, self._versions())
+        if first.planned[1].recipes and TEMPLATE not in review.change.parts:
+            amis = first.candidate.amis
+        why, is_broken = run_base_night(review, first, self._check_out(), amis, self.screen)
+        review.version = tested_version(review.change.of_base, self._versions())
+        if review.version is None:
+            review.no_version, review.is_base_broken = why, is_broken
+
+    def _check_out(self) -> Path:
+        top = self._repository.check_out(self._base.commit, self.night.scratch())
+        for name, why in self._repository.unavailable.items():
+            warning = f"the base is tested without the content of {name}: {why}"
+            if warning not in self.night.warnings:
+                self.night.warnings.append(warning)
+        return top
+
+    def start(self, example: ExampleRun) -> Revision:
+        """Return the base, whose failures the example inherits."""
+        version, candidate = self._review.version, example.candidate
+        if version is None:
+            return self._untested_base()
+        if example.name not in version.examples:
+            return Revision(origin="base", baseline=Baseline(why_missing="the base does not have this example"))
+        findings, amis = version.examples[example.name], candidate.counterparts(version.amis)
+        has_same_amis = amis == candidate.amis
+        example.inherited = findings.failures
+        example.may_leave = self._review.change.is_only_terraform and has_same_amis and not self.request.suites
+        with self._reading():
+            file, folder = self.night.scratch() / "record.json", None
+            write_record(findings.record, file)
+            if findings.inputs and candidate.configuration:
+                folder = self._check_out() / findings.inputs.directory
+                findings.inputs.write(folder)
+            elif has_same_amis:
+                amis = {}  # there is nothing to roll out
+        baseline = Baseline(file, suites_in(findings.record))
+        return Revision(amis, folder, "base", self._base.commit, self._base.commit[:7], baseline=baseline)
+
+    def _untested_base(self) -> Revision:
+        review = self._review
+        if review.is_base_broken:
+            return Revision(
+                origin="base", baseline=Baseline(why_missing=f"the base gives no cluster: {review.no_version}")
+            )
+        cause = f"the base, {review.base}, cannot be tested: {review.no_version}"
+        remedy = "Accept this if the branch is meant to repair it."
+        failure = Result(STEP, "the base", FAILED, cause, remedy, (f"{review.base.commit[:12]} cannot be tested",))
+        return Revision(origin="base", baseline=Baseline(why_missing="the base has no results"), gaps=[failure])
+
+    def attribute(self, example: ExampleRun) -> None:
+        """If the rollout has failed, repeat it on the base, to see whether the branch is the cause."""
+        if example.report.outcome == "passed":
+            return
+        with example.step("attribution"):
+            if any(test.reporter for test in example.report.tests):  # without a cluster, the review is red anyway
+                if not example.planned[1].versions:
+                    self._validate(example)  # an invalid configuration is bad input, as in a night
+            # That session has today's settings, so they have to be the base's.
+            elif _has_failed_after_the_plan(example) and self._review.change.parts.isdisjoint((TESTS, ACCEPTANCES)):
+                self.screen.step("base", "rolling it out over itself, to see whether that fails too")
+                tests = roll_start(example, self.screen).require_verdict().tests
+                known = example.inherited = dict(example.inherited)
+                for one in judge((), results_of(tests), (), (), utc_today()).failures:
+                    if one.kind != STEP:
+                        known[one.id] = [*known.get(one.id, ()), *one.values]
+
+    def keep(self) -> None:
+        """Keep the AMIs of this review's two sides, and no configuration."""
+        night, review = self.night, self._review
+        with night.only_warning("no review can reuse these results"):
+            if is_of_working_tree(night, review.change.of_branch):
+                self.nights.versions.add(version_of(night, review.change.of_branch, with_findings=False))
+        needed = {*night.first.candidate.amis.values(), *night.first.planned[0].settings.var.values()}
+        if review.version:
+            needed.update(review.version.amis.values())
+        with night.only_warning("earlier nights are not all deleted"):
+            for folder in (self.store.configurations().folder, self.store.rows):
+                shutil.rmtree(folder, ignore_errors=True)
+            for ami in self.store.amis.every():
+                if ami.ami_id not in needed:
+                    self.store.amis.delete(ami)
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise TestkitError(f"the working tree cannot be compared with {self._base}: {error}") from error
+
+
+def _refuse_another_start(settings: Settings) -> None:
+    for name, source in settings.sources.items():
+        if name.partition(" ")[0] in STARTS:
+            raise UsageError(f"{source}: a review starts from its base; leave it out, or choose another with --base")
+
+
+def _has_failed_after_the_plan(example: ExampleRun) -> bool:
+    failed = {test.subject for test in example.report.tests if test.bundled_module == ROLLOUT.name and test.bad}
+    return bool(failed and example.start.configuration) and UPGRADE not in failed
