@@ -74,10 +74,13 @@ def read_project(request: Request) -> Project:
     inputs = [*settings.var_file, *settings.job_var_file, *(file for one in recipes.values() for file in one.var_files)]
     if settings.baseline:
         inputs.append(settings.baseline)
+    places = replace(places, inputs=frozenset(file.resolve() for file in inputs))
+    if request.base is not None and not row_of(config):  # a row's places are below the first example's
+        places = places.for_review()
     return Project(
         name=name,
         settings=settings,
-        places=replace(places, inputs=frozenset(file.resolve() for file in inputs)),
+        places=places,
         recipes=recipes,
         overrides_example=any(hasattr(conftest, "nomad_example") for conftest in conftests),
         acceptances=acceptances_in(Path.cwd(), settings, row_of(config)),

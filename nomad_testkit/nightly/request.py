@@ -6,7 +6,7 @@ import os
 import re
 import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from nomad_testkit.errors import UsageError
@@ -15,6 +15,7 @@ from nomad_testkit.settings import ENV_PREFIX, Settings, table
 from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
 LOG = "pytest.log"
+_OF_REVIEWS = "review"
 _NAME = re.compile(r"[\w .:/=+@-]{1,128}")
 """What the value of a tag may have in every service of AWS."""
 
@@ -100,9 +101,26 @@ class Places:
     junit: Path
     inputs: frozenset[Path] = frozenset()
     """The resolved paths of the files that the night reads, and so must neither delete nor overwrite."""
+    shared: Places | None = None
+    """In a review, the places of a night. They get a copy of its verdict, since pipelines and `accept` look there."""
+
+    @property
+    def folder(self) -> Path:
+        """The directory of this run's own files."""
+        return self.artifacts / _OF_REVIEWS if self.shared else self.artifacts
+
+    @property
+    def with_shared(self) -> list[Places]:
+        """All places that get the verdict."""
+        return [self, self.shared] if self.shared else [self]
+
+    def for_review(self) -> Places:
+        """Return the places of a review, given those of a night."""
+        own = Places.within(self.artifacts / _OF_REVIEWS)
+        return replace(self, report=own.report, junit=own.junit, shared=self)
 
     def _unless_input(self, name: str) -> Path:
-        file = self.artifacts / name
+        file = self.folder / name
         return file.with_stem(f"{file.stem}-tonight") if file.resolve() in self.inputs else file
 
     @classmethod
@@ -118,7 +136,7 @@ class Places:
 
     def options(self) -> list[str]:
         """Return the options with which a session uses these places."""
-        return [f"--nomad-artifacts={self.artifacts}", f"--nomad-report={self.report}", f"--junitxml={self.junit}"]
+        return [f"--nomad-artifacts={self.folder}", f"--nomad-report={self.report}", f"--junitxml={self.junit}"]
 
     @property
     def of_base(self) -> Path:
@@ -128,17 +146,17 @@ class Places:
     @property
     def facts(self) -> Path:
         """What `--json` prints."""
-        return self.artifacts / "night.json"
+        return self.folder / "night.json"
 
     @property
     def log(self) -> Path:
         """The output of pytest, between the progress of the other steps."""
-        return self.artifacts / LOG
+        return self.folder / LOG
 
     @property
     def of_rows(self) -> Path:
         """The directory in which each further example has one for its report and evidence."""
-        return self.artifacts / "examples"
+        return self.folder / "examples"
 
     @property
     def baseline(self) -> Path:
@@ -153,17 +171,17 @@ class Places:
     @property
     def var_file(self) -> Path:
         """A green night's AMIs as Terraform variables."""
-        return self.artifacts / "amis.tfvars.json"
+        return self.folder / "amis.tfvars.json"
 
     @property
     def dotenv(self) -> Path:
         """A green night's AMIs as environment variables."""
-        return self.artifacts / "amis.env"
+        return self.folder / "amis.env"
 
     @property
     def packer_log(self) -> Path:
         """All output of a Packer that has failed."""
-        return self.artifacts / "packer" / "packer.log"
+        return self.folder / "packer" / "packer.log"
 
 
 def write_artifact(file: Path, text: str) -> None:

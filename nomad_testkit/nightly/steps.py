@@ -40,8 +40,7 @@ def run_night(request: Request, progress: Progress) -> Night:
                 raise
         finally:
             with night.only_warning("while the verdict was written"), deferred(progress):
-                if night.may_write:
-                    write_outputs(night, progress)
+                write_outputs(night, progress)
     return night
 
 

@@ -40,7 +40,7 @@ def closing_of(summary: Summary) -> Closing:
         warnings=_of_all(summary, remarks.warnings),
         audit=_audit_line(night),
         untested=_of_all(summary, remarks.untested),
-        files=_files(night),
+        files=_files(night) if night.may_write else {},
         search=[line for one in night.examples if one.investigation for line in one.investigation.lines()],
         differences=news.all_change_lines(night.first.verdict) if night.first.verdict else [],
     )

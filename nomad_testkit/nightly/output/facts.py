@@ -34,8 +34,9 @@ _MOST_MISSING = 3
 
 def write_facts(summary: Summary) -> None:
     """Write the file. Raise OSError."""
-    for file in [summary.first.run.places.facts]:
-        write_artifact(file, json.dumps(facts_of(summary), indent=2) + "\n")
+    text = json.dumps(facts_of(summary), indent=2) + "\n"
+    for places in summary.first.run.places.with_shared:
+        write_artifact(places.facts, text)
 
 
 def facts_of(summary: Summary) -> dict[str, Any]:

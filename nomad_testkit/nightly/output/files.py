@@ -17,7 +17,7 @@ from nomad_testkit.nightly.output.junit import write_junit
 from nomad_testkit.nightly.output.release import write_release
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.output.summary import Summary, summarize
-from nomad_testkit.nightly.request import LOG, write_artifact
+from nomad_testkit.nightly.request import LOG, Places, write_artifact
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.substituted import forget_substitutions
 
@@ -26,8 +26,26 @@ Writer = Callable[[Summary], None]
 
 def begin_outputs(night: Night, screen: Screen) -> None:
     """Take over the files of the last verdict, and begin the log. Raise TestkitError."""
+    night.may_write = True
+    if shared := night.first.places.shared:
+        _set_night_aside(shared)
     clear_verdict(night.first)
     screen.begin_log(night.first.places.log)
+
+
+def _set_night_aside(places: Places) -> None:
+    """Make room for the copy of a review's verdict, and keep that of a night."""
+    files = [file for file in (places.facts, places.report, places.junit) if file.resolve() not in places.inputs]
+    own = places.for_review().facts
+    with suppress(OSError):  # there is no verdict
+        if places.facts.read_bytes() != (own.read_bytes() if own.exists() else None):
+            for file in filter(Path.is_file, files):
+                file.replace(_aside(file))
+    _delete(files)
+
+
+def _aside(file: Path) -> Path:
+    return file.with_stem(f"{file.stem}-before-review")
 
 
 def clear_verdict(example: ExampleRun) -> None:
@@ -38,7 +56,8 @@ def clear_verdict(example: ExampleRun) -> None:
     _delete(file for file in files if file not in inputs)
     _delete(file for name in ("report.html", "junit.xml") for file in places.of_rows.glob(f"*/{name}"))
     _delete(places.of_base / name for name in ("report.html", "junit.xml", "night.json", LOG))
-    forget_substitutions(places.artifacts)
+    _delete(map(_aside, (places.facts, places.report, places.junit)))
+    forget_substitutions(places.folder)
     if inputs:
         raise UsageError(f"{inputs[0]} is an input of the night, and also one of its outputs; use a copy of it")
     if example.project:  # only the settings show that these are no inputs
@@ -65,7 +84,7 @@ def write_outputs(night: Night, progress: Progress) -> None:
     """Write all outputs. One that cannot be written is a warning in those that follow it."""
     to_github: list[Writer] = [partial(tell_github, progress=progress), write_job_outputs]
     writers: list[Writer] = [_write_packer_log, write_release, write_report, write_junit, *to_github, write_facts]
-    for write in writers:
+    for write in writers if night.may_write else to_github:
         with night.only_warning("a part of the verdict cannot be written"):
             write(summarize(night))
 

@@ -26,8 +26,8 @@ def write_report(summary: Summary) -> None:
             steps.append(step)
             failures.append(Result(STEP, f"the example {row.name}", FAILED, step.headline, tests=(step.nodeid,)))
     report = replace(_with_tests(first, steps), failures=tuple(failures), examples=tuple(summary.table))
-    for file in [night.first.places.report]:
-        page.write(report, page.prepare(file), closing)
+    for places in night.first.places.with_shared:
+        page.write(report, page.prepare(places.report), closing)
     for run in night.rows:
         alone = Night(run, review=night.review)
         if run.verdict or alone.failed_steps:

@@ -24,8 +24,8 @@ def write_junit(summary: Summary) -> None:
             for case in suite.iter("testcase"):
                 case.set("classname", f"{row.name}.{case.get('classname')}")
             suites.append(suite)
-    for file in [summary.first.run.places.junit]:
-        _write(file, suites)
+    for places in summary.first.run.places.with_shared:
+        _write(places.junit, suites)
 
 
 def _completed(example: ExampleSummary) -> ET.Element:

@@ -31,13 +31,14 @@ class Screen:
         self._terminal, self._verbose = terminal, verbose
         self._began = time.monotonic()
         self._log: Path | None = None
+        self._before_log: list[str] = []
         self._failed: set[tuple[str, str, Reason]] = set()
 
     def begin_log(self, file: Path) -> None:
-        """Write all further lines to a file too. If that fails, the terminal gets all."""
+        """Write all lines to a file too. If that fails, the terminal gets all."""
         try:
             private_folder(file.parent)
-            replace_private(file, "")
+            replace_private(file, "".join(f"{redact(text)}\n" for text in self._before_log), errors="replace")
             self._log = file.absolute()  # a build changes the working directory
         except OSError as error:
             self._lose_log(file, error)
@@ -76,6 +77,7 @@ class Screen:
 
     def _write(self, text: str) -> None:
         if self._log is None:
+            self._before_log.append(text)
             return
         try:
             with self._log.open("a", encoding="utf-8", errors="replace") as log:

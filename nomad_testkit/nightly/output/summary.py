@@ -113,7 +113,7 @@ def _session_report(run: ExampleRun) -> RunReport:
         settings=tuple(run.project.settings.in_force()) if run.project else (),
         software={"nomad_testkit": this_release()},
         origin=origin(os.environ, Path.cwd()),
-        substitutions=tuple(stored_substitutions(run.places.artifacts)),
+        substitutions=tuple(stored_substitutions(run.places.folder)),
     )
 
 
@@ -168,7 +168,7 @@ def _unused_sources(night: Night) -> list[str]:
     if not project or project.row or night.review or len(reports) < len(night.examples):
         return []
     of_sessions = [line for report in reports for line in report.substitutions]
-    stated = "\n".join([*of_sessions, *stored_substitutions(project.places.artifacts)])
+    stated = "\n".join([*of_sessions, *stored_substitutions(project.places.folder)])
     unused = [line for line in source_lines(project.settings) if redact(cited(line)) not in stated]
     return [f"the line {line.ami} of nomad_sources was not used tonight" for line in unused]
 

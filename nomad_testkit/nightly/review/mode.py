@@ -12,6 +12,7 @@ from nomad_testkit.bundled_suites import ROLLOUT, UPGRADE
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Review
+from nomad_testkit.nightly.output.files import begin_outputs
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.base_night import run_base_night
 from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, TEMPLATE, TESTS
@@ -37,16 +38,25 @@ class ReviewMode(Mode):
     _review: Review
 
     def begin(self) -> Project:
-        """Find the base too."""
-        project = super().begin()
+        """Refuse a wrong command before anything is changed."""
+        self.night.may_write = False
+        project = self.night.first.read_project()
+        _refuse_another_start(project.settings)
         self._base = merge_base(Path.cwd(), self.request.base or "")
+        self._take_turn(project.settings)
+        # A pipeline's fresh checkout still gets the report of a refused configuration.
+        self.night.may_write = not project.places.artifacts.exists()
         return project
+
+    def check(self, example: ExampleRun) -> None:
+        """Take over the files of the last verdict, now that there will be another."""
+        if example is self.night.first:
+            begin_outputs(self.night, self.screen)
 
     def read_inputs(self) -> Mapping[str, str]:
         """Test only the examples that have changed, and build only if the template's inputs are new."""
         night = self.night
         with night.first.step("change"):
-            _refuse_another_start(night.first.planned[0].settings)
             with self._reading():
                 self._repository = repository_for(self._base.top, [one.planned for one in night.examples])
                 change = Change.since(self._base.commit, self._repository, self.request)

@@ -42,7 +42,7 @@ def build_candidate(example: ExampleRun, reused: Mapping[str, str], store: Store
                 try:
                     built.append(store.amis.build(recipe.built, role=role, night=night))
                 finally:  # the report of a failed build needs them most
-                    store_substitutions(example.places.artifacts, substituted)
+                    store_substitutions(example.places.folder, substituted)
         return _candidate(example, {ami.role: ami.ami_id for ami in built}, built, store)
     except BaseException:
         store.discard(Revision(built=built))

@@ -30,13 +30,13 @@ _SPARE_BYTES = 3 * 2**30
 def run_suites(example: ExampleRun, screen: Screen) -> Tested:
     """Run the plan's suites on the candidate."""
     (project, plan), request, places, start = example.planned, example.request, example.places, example.start
-    asked = replace(session_request(example), substitutions=str(places.artifacts))
+    asked = replace(session_request(example), substitutions=str(places.folder))
     options = [*plan_options(plan), *start_options(start, project.settings), "-ra"]
     options += [f"--nomad-report={places.report}", f"--junitxml={places.junit}"]
     if "boot" in plan.suites and not request.suites and not project.settings.boot:
         options.append("--nomad-may-skip=boot")  # nobody asked for it, and the AMI may have no kernel
     if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name:
-        store_substitutions(places.artifacts, [_why_not_booted(request, plan)])
+        store_substitutions(places.folder, [_why_not_booted(request, plan)])
     if not plan.given:
         options += ami_options("ami", example.candidate.amis)
     if not (start.origin == "given" or request.suites):  # nobody asked for it, and a single server cannot be rolled
@@ -52,6 +52,8 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
     if "compare" in plan.suites:
         options.append(f"--nomad-new-baseline={places.baseline}")
     options += request.session_options()
+    if places.shared:  # these come last, in place of the user's
+        options += places.options()
     if start.baseline.file:  # last, since the setting may name a file that does not exist yet
         options.append(f"--nomad-baseline={start.baseline.file}")
     awaits_plan = asked.plans_first and bool(start.configuration) and "rollout" in plan.suites
@@ -113,9 +115,9 @@ def record_start(example: ExampleRun, start: Revision, file: Path, screen: Scree
     options += ami_options("ami", start.amis or example.candidate.amis)
     if start.configuration:
         options += infrastructure_options(start.configuration)
-    # These come last, in place of the user's. The night's session writes its own JUnit XML afterwards.
+    # These come last, in place of the user's.
     options += ["-m", " or ".join(plan.suites), "-k", "", "--maxfail=0"]
-    options += [f"--nomad-new-baseline={file}", f"--nomad-report={project.places.report}"]
+    options += [f"--nomad-new-baseline={file}", *project.places.options(), "--junitxml="]
     return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
 
 

@@ -283,3 +283,22 @@ def test_the_nights_start_is_not_the_reviews(nights):
     answer = review({"infra/boot.sh": "second"})
     assert (answer["from_ami"], nights.recorded) == (answer["ami"], [])
     assert "--base" in review({}, "--from-ami", answer["ami"], exits=2)["failures"][0]["cause"]
+
+
+def artifacts():
+    folder = Path("nomad-artifacts")
+    return {str(file.relative_to(folder)): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+
+
+def test_a_review_keeps_the_nights_files_and_a_refused_one_changes_nothing(nights):
+    nights.night(True)
+    before = artifacts()
+    for wrong in ("--base=mian", "--clients=many", "--infrastructure=inrfa", "--from-ami=ami-0123456789abcdef0"):
+        assert (call("review", "--target", "aws", wrong).exit_code, artifacts()) == (2, before), wrong
+    review({"NOTES.md": ""})
+    review({"infra/class": ""}, exits=1)
+    after = artifacts()
+    for name in ("night.json", "junit.xml", "report.html"):
+        assert (b"node_class" in after[name], b"node_class" in after[f"review/{name}"]) == (True, True)
+        after[name] = after[name.replace(".", "-before-review.")]
+    assert before.items() <= after.items()
