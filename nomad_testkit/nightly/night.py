@@ -118,7 +118,6 @@ class Review:
     """The base with its findings, once a night or a review has tested it."""
     no_version: str = ""
     """Why it has none."""
-    is_base_broken: bool = False
 
 
 @dataclass

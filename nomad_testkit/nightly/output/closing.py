@@ -11,10 +11,10 @@ from pathlib import Path
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import objections
-from nomad_testkit.nightly.output.review_lines import acceptance_lines, example_lines, inherited_failures
+from nomad_testkit.nightly.output.review_lines import change_lines, example_lines, inherited_failures
 from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
 from nomad_testkit.report.closing import Closing, Objection, Remark, listed, of_example
-from nomad_testkit.report.words import counted
+from nomad_testkit.report.words import counted, short
 
 _WIDTH_OF_TOPICS = 50
 _LINES_OF_PACKER = 8
@@ -61,8 +61,8 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
         return "passed", reason, _shipping(night)
     if not night.touched:
         reason = f"no input has changed since {night.review.base}, so all is left to the night"
-    elif night.review.is_base_broken:
-        reason += ", but nothing was compared"
+    elif any(one.start.origin == "base" and one.start.gaps for one in night.touched):
+        reason += ", but the base could not be tested"
     return "passed", reason, "only a night can ship it"
 
 
@@ -107,11 +107,12 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
             yield f"suspects, the likely ones first: {listed(found.suspects, 2 * _WIDTH_OF_TOPICS)}"
         yield from (*example.stand_ins, *example.warnings)
         if night.review:
-            yield from (
-                of_example(example.name, line) for line in example_lines(night.review, example.run, example.report)
-            )
+            yield from (of_example(example.name, line) for line in example_lines(example.run, example.report))
+        if example.run.verdict and (tests := example.run.verdict.cut_short):
+            which = listed(map(short, tests), 2 * _WIDTH_OF_TOPICS)
+            yield of_example(example.name, f"not judged: what follows the known failure in {which}")
     if night.review:
-        yield from acceptance_lines(night.review)
+        yield from change_lines(night.review)
     if summary.table:
         every = zip(summary.table, night.examples, strict=True)
         yield f"examples: {', '.join(f'{row.name} {_outcome_of(run)}' for row, run in every)}"

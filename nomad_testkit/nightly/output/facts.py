@@ -28,7 +28,7 @@ _SINGLE = "default"
 """The name of an AMI that is no part of a set."""
 _OF_EACH = ("steps", "failures", "losses", "changes", "acceptances", "results")
 """The facts that are lists of objects; those of a further example get its name."""
-_LINES = ("not_compared", "missing", "notes")
+_LINES = ("not_compared", "missing", "not_judged", "notes")
 _MOST_MISSING = 3
 
 
@@ -52,6 +52,8 @@ def facts_of(summary: Summary) -> dict[str, Any]:
         for key in ("culprits", "substitutions"):
             found[key] = list(dict.fromkeys([*found[key], *own[key]]))
         found["search"] = found["search"] or own["search"]
+    if night.review:
+        found["not_compared"] += night.review.change.not_compared
     return {**found, "examples": list(map(asdict, summary.table)), "review": _of_review(night)}
 
 
@@ -76,6 +78,7 @@ def _of_example(example: ExampleSummary) -> dict[str, Any]:
         "not_compared": news.not_compared(run, report),
         "acceptances": _described_acceptances(verdict) if verdict else [],
         "missing": list(verdict.missing) if verdict else [],
+        "not_judged": list(verdict.cut_short) if verdict else [],
         "jobs": {"judged": sum(row.is_judged for row in jobs), "total": len(jobs)},
         "notes": [*example.stand_ins, *_notes(run, jobs), *example.warnings],
         "report": str(run.places.report),
@@ -162,6 +165,7 @@ def _of_review(night: Night) -> dict[str, Any] | None:
         "base": review.base.ref,
         "commit": review.base.commit,
         "changed": sorted(review.change.parts),
+        "called_for_build": list(review.change.build_reasons),
         "left_to_night": left,
         "inherited": inherited,
         "added_acceptances": [

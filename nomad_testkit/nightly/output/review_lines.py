@@ -17,10 +17,8 @@ from nomad_testkit.results.result import Result
 _WIDTH = 100
 
 
-def example_lines(review: Review, example: ExampleRun, report: RunReport) -> Iterator[str]:
+def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
     """Yield the lines of one example that are never left out: the base's failures, and what is left to the night."""
-    if review.is_base_broken:
-        yield f"not compared: {example.start.baseline.why_missing}"
     causes = list(grouped(replace(report, clusters=(), failures=tuple(inherited_failures(example)))))
     if len(causes) == 1:
         yield f"the base fails too: {causes[0].sentence}"
@@ -31,12 +29,15 @@ def example_lines(review: Review, example: ExampleRun, report: RunReport) -> Ite
         yield f"left to the night: {', '.join(left)}, since {why}"
 
 
-def acceptance_lines(review: Review) -> list[str]:
-    """List what the branch accepts, and its base does not."""
+def change_lines(review: Review) -> list[str]:
+    """List why the AMI was built, what could not be compared, and what only the branch accepts."""
     by_reason: dict[str, list[str]] = {}
     for one in review.change.added_acceptances:
         by_reason.setdefault(one.reason, []).append(of_example(one.example, one.subject))
-    lines = [f"the branch accepts: {'; '.join(subjects)} ({reason})" for reason, subjects in by_reason.items()]
+    lines = [f"not compared: {line}" for line in review.change.not_compared]
+    if reasons := review.change.build_reasons:
+        lines.insert(0, f"called for a build: {listed(reasons, _WIDTH)}")
+    lines += [f"the branch accepts: {'; '.join(subjects)} ({reason})" for reason, subjects in by_reason.items()]
     return [redact(line) for line in (*lines, *(f"the branch waives: {line}" for line in review.change.added_waivers))]
 
 

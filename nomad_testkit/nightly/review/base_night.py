@@ -25,7 +25,6 @@ from nomad_testkit.nightly.request import LOG, Places, Request
 from nomad_testkit.nightly.review.remembering import version_of
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
-from nomad_testkit.results.result import STEP
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import ENV_PREFIX, Settings, every_spelling
 
@@ -61,10 +60,8 @@ class BaseMode(Mode):
         self.nights.versions.add(version_of(self.night, self.request.as_base, with_findings=True))
 
 
-def run_base_night(
-    review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, str], screen: Screen
-) -> tuple[str, bool]:
-    """Run it, so that it stores its version. Return its first failure, and whether it got to build or to deploy.
+def run_base_night(review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, str], screen: Screen) -> str:
+    """Run it, so that it stores its version. Return the failure that may have prevented that.
 
     `amis` are those of its template, if they exist. Raise TestkitError and OSError.
     """
@@ -94,7 +91,7 @@ def run_base_night(
     options = [*moved(request.pytest_options), *places.options(), f"--nomad-target={project.settings.target}"]
     own = Request(request.night_name(), request.suites, settings, options, verbose=True, culprit_seconds=0)
     run_task(Task(replace(own, as_base=review.change.of_base, reused=amis), folder, environ), screen)
-    return _outcome(places.facts)
+    return _fatal_failure(places.facts)
 
 
 def run_task(task: Task, screen: Screen) -> None:
@@ -107,12 +104,11 @@ def run_task(task: Task, screen: Screen) -> None:
             raise KeyboardInterrupt
 
 
-def _outcome(file: Path) -> tuple[str, bool]:
+def _fatal_failure(file: Path) -> str:
     if not file.exists():
-        return f"its night came to no verdict; see {LOG}", False
+        return f"its night came to no verdict; see {LOG}"
     facts = json.loads(file.read_text())
     fatal = [one for one in facts["failures"] if not one["accept"]]
     if not fatal:
-        return f"its results could not be stored; see {LOG}", False
-    steps = {one["subject"] for one in fatal[0]["results"] if one["kind"] == STEP}
-    return fatal[0]["cause"], steps <= {"build"}
+        return f"its results could not be stored; see {LOG}"
+    return str(fatal[0]["cause"])

@@ -7,9 +7,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from nomad_testkit.baseline.record import write_record
+from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.bundled_suites import ROLLOUT, UPGRADE
 from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.files import begin_outputs
@@ -23,6 +24,8 @@ from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.revisions.suite_record import suites_in
 from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
 from nomad_testkit.nightly.session.suites import roll_start
+from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result
@@ -87,13 +90,16 @@ class ReviewMode(Mode):
     def _test_base(self) -> None:
         review, first = self._review, self.night.first
         self.screen.step("base", f"testing {self._base} first, since no night or review here has")
-        amis = amis_for(review.change.of_base, self._versions())
-        if first.planned[1].recipes and TEMPLATE not in review.change.parts:
-            amis = first.candidate.amis
-        why, is_broken = run_base_night(review, first, self._check_out(), amis, self.screen)
+        shared = first.candidate.amis if first.planned[1].recipes and TEMPLATE not in review.change.parts else {}
+        self._try_base(shared or amis_for(review.change.of_base, self._versions()))
+        if review.version is None:  # a download or an election may fail once
+            self.screen.step("base", f"trying it again, since it has failed: {review.no_version}")
+            self._try_base(shared)
+
+    def _try_base(self, amis: Mapping[str, str]) -> None:
+        review = self._review
+        review.no_version = run_base_night(review, self.night.first, self._check_out(), amis, self.screen)
         review.version = tested_version(review.change.of_base, self._versions())
-        if review.version is None:
-            review.no_version, review.is_base_broken = why, is_broken
 
     def _check_out(self) -> Path:
         top = self._repository.check_out(self._base.commit, self.night.scratch())
@@ -107,7 +113,7 @@ class ReviewMode(Mode):
         """Return the base, whose failures the example inherits."""
         version, candidate = self._review.version, example.candidate
         if version is None:
-            return self._untested_base()
+            return self._untested_base(example)
         if example.name not in version.examples:
             return Revision(origin="base", baseline=Baseline(why_missing="the base does not have this example"))
         findings, amis = version.examples[example.name], candidate.counterparts(version.amis)
@@ -125,16 +131,20 @@ class ReviewMode(Mode):
         baseline = Baseline(file, suites_in(findings.record))
         return Revision(amis, folder, "base", self._base.commit, self._base.commit[:7], baseline=baseline)
 
-    def _untested_base(self) -> Revision:
-        review = self._review
-        if review.is_base_broken:
-            return Revision(
-                origin="base", baseline=Baseline(why_missing=f"the base gives no cluster: {review.no_version}")
-            )
-        cause = f"the base, {review.base}, cannot be tested: {review.no_version}"
+    def _untested_base(self, example: ExampleRun) -> Revision:
+        """Return the base's configuration alone: with the branch's AMIs, it can still be planned and compared."""
+        (project, plan), base, why = example.planned, self._base, self._review.no_version
+        cause = f"nothing was compared with the base's own cluster, since {base} cannot be tested: {why}"
         remedy = "Accept this if the branch is meant to repair it."
-        failure = Result(STEP, "the base", FAILED, cause, remedy, (f"{review.base.commit[:12]} cannot be tested",))
-        return Revision(origin="base", baseline=Baseline(why_missing="the base has no results"), gaps=[failure])
+        gap = Result(STEP, "the base", FAILED, cause, remedy, (f"{base.commit[:12]} cannot be tested",))
+        folder = None
+        if example.candidate.configuration and plan.example:
+            with self._reading():
+                folder = _configuration_in(self._check_out(), Inputs.of(plan.example.folder, project.settings))
+        # With the same AMIs, a third deployment would record as little as the first two.
+        may_record = folder and TEMPLATE in self._review.change.parts
+        baseline = Baseline(suites=Record({}), why_missing="" if may_record else f"the base has no results: {why}")
+        return Revision({}, folder, "base", base.commit, base.commit[:7], baseline=baseline, gaps=[gap])
 
     def attribute(self, example: ExampleRun) -> None:
         """If the rollout has failed, repeat it on the base, to see whether the branch is the cause."""
@@ -175,6 +185,18 @@ class ReviewMode(Mode):
             yield
         except OSError as error:
             raise TestkitError(f"the working tree cannot be compared with {self._base}: {error}") from error
+
+
+def _configuration_in(top: Path, inputs: Inputs) -> Path | None:
+    """Return the root module in a checkout; None if it is missing or cannot be read."""
+    folder = top / inputs.directory
+    try:
+        if not folder.resolve().is_relative_to(top) or not isinstance(Example.load(folder), TerraformExample):
+            return None
+    except UsageError:
+        return None
+    inputs.write(folder)
+    return folder
 
 
 def _refuse_another_start(settings: Settings) -> None:

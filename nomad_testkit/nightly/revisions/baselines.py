@@ -33,7 +33,7 @@ def find_baseline(example: ExampleRun, start: Revision, store: Store, screen: Sc
         return known
     if not start.exists:
         return replace(known, file=None, why_missing=known.why_missing or "there is no last good night")
-    if "compare" not in plan.suites:
+    if known.why_missing or "compare" not in plan.suites:
         return replace(known, file=None)
     screen.step("baseline", f"recording {start.subject} first: there is no baseline of it")
     return replace(_recorded(example, start, store, screen), notes=known.notes)

@@ -10,6 +10,7 @@ import pytest
 from command_line import call, json_answer
 from commits import commit_all, encrypt_in_git, save
 
+from nomad_testkit.bundled_suites import UPGRADE
 from nomad_testkit.errors import ExampleError, TestkitError
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly import preflight
@@ -18,7 +19,8 @@ from nomad_testkit.nightly.review.base_night import run_task
 from nomad_testkit.nightly.session import suites
 from nomad_testkit.nightly.steps import run_night
 from nomad_testkit.report.model import TestRecord
-from nomad_testkit.results.result import DEFECT, FAILED, Result
+from nomad_testkit.results.result import DEFECT, FAILED, STEP, Result
+from nomad_testkit.scenarios.rollout.change import UNDEPLOYABLE
 
 MAIN = 'variable "ami_id" {}\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
 INI = "[pytest]\nnomad_infrastructure = infra\nnomad_template = packer/a.pkr.hcl\n"
@@ -57,10 +59,15 @@ class Sessions:
         if "outage" in files and nights.given("--nomad-from-infrastructure"):
             nights.tests.append(TestRecord("test_rollout.py::a", "passed", subject="test_rollout::a"))
             nights.tests.append(failing("test_rollout", "b", files["outage"]))
+        if any(Path(old, "dead").exists() for old in nights.given("--nomad-from-infrastructure")):
+            gap = Result(STEP, UNDEPLOYABLE, FAILED, "no leader", values=("it cannot be applied",))
+            nights.tests.append(TestRecord("test_rollout.py::c", "error", subject=UPGRADE, results=(gap,)))
         if "dead" in files:
             nights.tests.append(TestRecord("a::b", "error", headline="no leader", reporter="a::b"))
         save(self.meanwhile)
         tested = nights.run_session(options, quiet=quiet)
+        if "deselected" in files:
+            return replace(tested, report=replace(tested.report, tests=tested.report.tests[1:]))
         return replace(tested, status=1, report=replace(tested.report, outcome="failed")) if nights.tests else tested
 
     @property
@@ -183,15 +190,28 @@ def test_an_added_acceptance_is_shown_and_a_withdrawn_one_is_tested():
     review({"nomad-accepted.toml": None}, exits=1)
 
 
-def test_a_branch_may_repair_its_base_but_not_share_a_fatal_failure():
+def subjects(answer):
+    return sorted(one["subject"] for failure in answer["failures"] for one in failure["results"])
+
+
+def test_a_branch_that_repairs_its_base_needs_one_acceptance(nights):
     on_main({"infra/dead": ""})
-    review({"infra/boot.sh": "second"}, exits=1)
-    assert review({"infra/dead": None})["not_compared"] == ["everything: the base gives no cluster: no leader"]
+    assert subjects(review({"infra/dead": None, "infra/boot.sh": "second"}, exits=1)) == ["the base"]
+    assert nights.old_user_data == ["first"]  # the upgrade is planned all the same
+    assert call("accept", "--all", "--reason", "It repairs main.").exit_code == 0
+    assert review({})["not_compared"][0] == "everything: the base has no results: no leader"
+    review({"infra/dead": ""}, exits=1)
 
 
-def test_a_branch_may_repair_the_build(nights):
-    nights.builds = [None, TestkitError("no such package")]
-    assert "no such package" in review({"packer/install.sh": ""})["not_compared"][0]
+@pytest.mark.parametrize(("failures", "expected"), [(1, ["node: node_class"]), (2, ["node: node_class", "the base"])])
+def test_a_failed_build_of_the_base_hides_no_loss(nights, failures, expected):
+    nights.builds = [None, *[TestkitError("the download has timed out")] * failures]
+    answer = review({"packer/install.sh": "", "infra/class": ""}, exits=1)
+    assert (subjects(answer), answer["review"]["called_for_build"]) == (expected, ["packer/install.sh"])
+
+
+def test_a_branch_cannot_deselect_a_test():
+    assert subjects(review({"infra/deselected": ""}, exits=1)) == ["test_a::test_a"]
 
 
 def test_a_base_that_cannot_be_tried_fails_closed(monkeypatch):
