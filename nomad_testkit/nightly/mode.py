@@ -13,6 +13,7 @@ from nomad_testkit.nightly.preflight import validated
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.fingerprint import Fingerprint
 from nomad_testkit.nightly.review.remembering import is_of_working_tree, todays_fingerprint, version_of
+from nomad_testkit.nightly.review.reverts import note_night
 from nomad_testkit.nightly.revisions.keep import delete_earlier, update_own_baseline
 from nomad_testkit.nightly.revisions.last_good import last_good_night
 from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
@@ -87,6 +88,9 @@ class Mode(ABC):
     def keep(self) -> None:
         """Store what later runs can reuse, and delete the rest. The verdict is final by then."""
 
+    def end(self) -> None:  # noqa: B027 - as above
+        """Note how the run has ended, however far it got."""
+
 
 class NightMode(Mode):
     """Starts from the last good night."""
@@ -118,3 +122,9 @@ class NightMode(Mode):
                 self.nights.versions.add(version_of(night, self._fingerprint, with_findings=is_whole))
         with night.only_warning("earlier nights are not all deleted"):
             delete_earlier(night, self.store)
+
+    def end(self) -> None:
+        """Let reviews know whether the nights are red."""
+        if self.night.first.project and self.night.may_write:
+            with self.night.only_warning("no review can recognize a revert"):
+                note_night(self.night, self.nights)

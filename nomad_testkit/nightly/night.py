@@ -118,6 +118,8 @@ class Review:
     """The base with its findings, once a night or a review has tested it."""
     no_version: str = ""
     """Why it has none."""
+    is_revert: bool = False
+    """Whether the branch only undoes what has made the nights red, and so starts from the last good night."""
 
 
 @dataclass

@@ -40,6 +40,7 @@ def run_night(request: Request, progress: Progress) -> Night:
                 raise
         finally:
             with night.only_warning("while the verdict was written"), deferred(progress):
+                mode.end()
                 write_outputs(night, progress)
     return night
 

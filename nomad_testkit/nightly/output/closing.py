@@ -84,7 +84,7 @@ def _versions(summary: Summary) -> str:
     new = _version(candidate.amis, summary.first.report.origin.commit)
     if not candidate.amis:
         new = f"the {new}"
-    if review := summary.night.review:
+    if (review := summary.night.review) and not review.is_revert:
         old = review.version.amis if review.version else {}
         own_amis = f", with {_version(old, '')}" if old and old != candidate.amis else ""
         return f"{new} against {review.base}{own_amis}"

@@ -166,6 +166,7 @@ def _of_review(night: Night) -> dict[str, Any] | None:
         "commit": review.base.commit,
         "changed": sorted(review.change.parts),
         "called_for_build": list(review.change.build_reasons),
+        "revert": review.is_revert,
         "left_to_night": left,
         "inherited": inherited,
         "added_acceptances": [

@@ -35,6 +35,8 @@ def change_lines(review: Review) -> list[str]:
     for one in review.change.added_acceptances:
         by_reason.setdefault(one.reason, []).append(of_example(one.example, one.subject))
     lines = [f"not compared: {line}" for line in review.change.not_compared]
+    if review.is_revert:
+        lines.append(f"not compared: {review.base}, since the branch only undoes changes that no night has shipped")
     if reasons := review.change.build_reasons:
         lines.insert(0, f"called for a build: {listed(reasons, _WIDTH)}")
     lines += [f"the branch accepts: {'; '.join(subjects)} ({reason})" for reason, subjects in by_reason.items()]

@@ -20,6 +20,8 @@ from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, TEMPLATE, TEST
 from nomad_testkit.nightly.review.inputs import Change, Repository, repository_for
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
 from nomad_testkit.nightly.review.remembering import is_of_working_tree, version_of
+from nomad_testkit.nightly.review.reverts import RedNight, only_undoes, red_night_before
+from nomad_testkit.nightly.revisions.last_good import last_good_night
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.revisions.suite_record import suites_in
 from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
@@ -39,6 +41,7 @@ class ReviewMode(Mode):
     _base: MergeBase
     _repository: Repository
     _review: Review
+    _red: RedNight | None = None
 
     def begin(self) -> Project:
         """Refuse a wrong command before anything is changed."""
@@ -82,10 +85,23 @@ class ReviewMode(Mode):
     def provide_start(self) -> None:
         """Test the base, unless a night or a review has."""
         with self.night.first.step("base"), self._reading():
-            if self._review.version:
+            self._red = self._reverted_night()
+            if self._red:
+                self._review.is_revert = True
+                self.screen.step("base", "starting from the last good night, since the branch reverts to it")
+            elif self._review.version:
                 self.screen.step("base", f"reusing the results of {self._base}")
             else:
                 self._test_base()
+
+    def _reverted_night(self) -> RedNight | None:
+        (project, plan), top = self.night.first.planned, self._base.top
+        if (red := red_night_before(self._base, self.nights)) is None:
+            return None
+        self.nights.read_earlier(plan)
+        good = last_good_night(self.night, self.night.first, self.nights)
+        settings = [str(file.relative_to(top)) for file in project.ini_files if file.is_relative_to(top)]
+        return red if only_undoes(self._base, self._review.change.files, settings, good.commit, red.commit) else None
 
     def _test_base(self) -> None:
         review, first = self._review, self.night.first
@@ -112,6 +128,9 @@ class ReviewMode(Mode):
     def start(self, example: ExampleRun) -> Revision:
         """Return the base, whose failures the example inherits."""
         version, candidate = self._review.version, example.candidate
+        if self._red:
+            example.inherited = self._red.failures.get(example.name, {})
+            return last_good_night(self.night, example, self.nights)
         if version is None:
             return self._untested_base(example)
         if example.name not in version.examples:

@@ -64,6 +64,7 @@ class Store:
         self._key = stored_name(name, settings.target)
         self.amis = NightlyAmis.of(settings, name, progress)
         self.versions = KnownVersions(state_path() / "versions" / self._key)
+        self.red_night = state_path() / "versions" / f"{self._key}-red.json"
         self.rows = state_path() / "nights" / f"{self._key}-examples"
         """The directory in which each further example has its own."""
         self.earlier: Sequence[NightlyAmi] = ()

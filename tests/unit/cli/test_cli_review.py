@@ -322,3 +322,20 @@ def test_a_review_keeps_the_nights_files_and_a_refused_one_changes_nothing(night
         assert (b"node_class" in after[name], b"node_class" in after[f"review/{name}"]) == (True, True)
         after[name] = after[name.replace(".", "-before-review.")]
     assert before.items() <= after.items()
+
+
+@pytest.mark.parametrize(
+    "bad", [{"infra/dead": "", "infra/class": "big"}, {"infra/defect": "slow", "infra/class": "big"}]
+)
+def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
+    on_main({"infra/class": ""})
+    good = nights.night(True)
+    on_main(bad)
+    revert = {**dict.fromkeys(bad), "infra/class": ""}
+    review(revert, exits=1)  # it may have shipped from another machine
+    save(bad)
+    nights.lost()
+    on_main({"infra/boot.sh": "a later commit"})
+    answer = review(revert)
+    assert (answer["review"]["revert"], answer["from_ami"], nights.old_user_data) == (True, good["ami"], ["first"])
+    assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
