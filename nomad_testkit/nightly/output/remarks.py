@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
@@ -78,11 +79,15 @@ def warnings(example: ExampleSummary) -> Iterator[Remark]:
         if (result.kind, result.outcome) == (CHECK, WARNED) and result.id not in said:
             yield Remark("warning", result.cause, result.cause.partition(": ")[0])
     for one in verdict.expired:
-        text = f"{one.id}, {one.subject}; extend or remove it in {NAME}"
+        text = f"{one.id}, {one.subject}; extend or remove it in {_file_of(one)}"
         yield Remark(f"expired on {one.until}", text, "expired acceptances")
     for one in verdict.spent:
-        text = f"{one.id}, {one.subject}, matches no failure; remove it from {NAME}"
+        text = f"{one.id}, {one.subject}, matches no failure; remove it from {_file_of(one)}"
         yield Remark("spent", text, "spent acceptances")
+
+
+def _file_of(acceptance: Accepted) -> str:
+    return os.path.relpath(acceptance.file) if acceptance.file else NAME
 
 
 def audit_warnings(example: ExampleRun) -> list[Mapping[str, Any]]:

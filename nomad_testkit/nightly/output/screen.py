@@ -18,7 +18,7 @@ from nomad_testkit.report.model import TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.reasons import Reason, reason_of
-from nomad_testkit.results.result import Result
+from nomad_testkit.results.result import FAILED, Result
 from nomad_testkit.results.verdict import judge
 
 _MOST_AT_ONCE = 8
@@ -110,7 +110,8 @@ class LiveTests:
             self.screen.step(module.name.removeprefix("test_") or "tests", module.activity)
         if test.reporter not in ("", test.nodeid):  # it only lacks another test's cluster
             return
-        failures = judge((), results_of([test]), (), self.acceptances, utc_today()).causes
+        failed = [one for one in results_of([test]) if one.outcome == FAILED]
+        failures = judge((), failed, (), self.acceptances, utc_today()).causes if failed else ()
         if test.bundled_module == ROLLOUT.name and (test.finished or failures):
             self.awaits_plan = False
         if self.awaits_plan:

@@ -162,7 +162,9 @@ class ReviewMode(Mode):
                 folder = _configuration_in(self._check_out(), Inputs.of(plan.example.folder, project.settings))
         # With the same AMIs, a third deployment would record as little as the first two.
         may_record = folder and TEMPLATE in self._review.change.parts
-        baseline = Baseline(suites=Record({}), why_missing="" if may_record else f"the base has no results: {why}")
+        added = set(self._review.change.added_acceptances)
+        spent = [one.receipt for one in project.acceptances if one.is_of_destruction and one not in added]
+        baseline = Baseline(None, Record({}, results=spent), "" if may_record else f"the base has no results: {why}")
         return Revision({}, folder, "base", base.commit, base.commit[:7], baseline=baseline, gaps=[gap])
 
     def attribute(self, example: ExampleRun) -> None:

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.formats import numbered, require_format
+from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.git import git, repository_of
 from nomad_testkit.files.git.command import answer
 from nomad_testkit.files.private import private_folder, replace_private
@@ -57,9 +57,8 @@ def note_night(night: Night, store: Store) -> None:
 
 def red_night_before(base: MergeBase, store: Store) -> RedNight | None:
     """Return the stored night if it is recent, and the base has its commit."""
-    with suppress(TestkitError, OSError, KeyError, TypeError, ValueError, AttributeError):
-        facts = json.loads(store.red_night.read_text())
-        require_format(store.red_night, facts)
+    with suppress(TestkitError, *UNREADABLE):
+        facts = read_facts(store.red_night)
         red = RedNight(facts["commit"], facts["ended"], dict(facts["failures"]))
         if time.time() - red.ended < _VALID_SECONDS and _is_ancestor(base.top, red.commit, base.commit):
             return red

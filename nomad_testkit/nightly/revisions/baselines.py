@@ -17,7 +17,7 @@ from nomad_testkit.nightly.session.suites import record_start
 from nomad_testkit.report.causes import causes
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import utc_today
-from nomad_testkit.results.result import JOB
+from nomad_testkit.results.result import JOB, ONCE
 from nomad_testkit.results.verdict import judge
 
 
@@ -43,8 +43,10 @@ def _from_repository(file: Path, stored: Record | None) -> Baseline:
     """Prefer the committed baseline; if release 0.6 wrote it, add the stored results that it is missing."""
     record = read_record(file)
     suites = suites_in(record)
-    if suites and stored and not record.results:
-        suites = replace(suites, results=[*suites.results, *(one for one in stored.results if one.kind != JOB)])
+    if suites and stored:
+        # The plan starts from the stored night however old the file is, so its accepted destructions are spent.
+        added = [one for one in stored.results if one.kind == ONCE or not (record.results or one.kind == JOB)]
+        suites = replace(suites, results=[*suites.results, *added])
     if not (suites or stored):
         return Baseline(file, notes=[f"tests and jobs are not compared: {file} is not from a whole green night"])
     return Baseline(file, suites or stored)
