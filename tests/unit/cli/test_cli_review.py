@@ -23,6 +23,10 @@ from nomad_testkit.results.result import DEFECT, FAILED, STEP, Result
 from nomad_testkit.scenarios.rollout.change import UNDEPLOYABLE
 
 MAIN = 'variable "ami_id" {}\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
+READ = ("boot.sh", "class", "defect", "outage", "dead", "deselected")
+MAIN += "".join(
+    f'output "o{at}" {{ value = try(file("${{path.module}}/{name}"), "") }}\n' for at, name in enumerate(READ)
+)
 INI = "[pytest]\nnomad_infrastructure = infra\nnomad_template = packer/a.pkr.hcl\n"
 FILES = {
     ".gitignore": "state\nnomad-artifacts\n*.auto.tfvars\n",
