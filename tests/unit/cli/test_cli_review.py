@@ -191,7 +191,8 @@ def test_an_added_acceptance_is_shown_and_a_withdrawn_one_is_tested():
     assert [line for line in lines if "Known." in line] == ["the branch accepts: a (Known.)"]
     assert (lines[0][:7], "the branch waives: no-drain: By hand." in lines) == ("passed:", True)
     on_main({})
-    review({"nomad-accepted.toml": None}, exits=1)
+    shutil.rmtree("nomad-accepted")
+    review({}, exits=1)
 
 
 def subjects(answer):
@@ -252,6 +253,7 @@ def test_the_base_is_decrypted_and_a_missing_input_is_named(sessions):
     Path("infra/.gitattributes").write_text("*.bin filter=lfs\n")
     on_main(
         {
+            "pytest.ini": f"{INI}nomad_review_ignore = app\n",
             "infra/boot.sh": "swordfish",
             "infra/a.bin": pointer,
             "app/.gitattributes": "*.bin filter=lfs",
