@@ -191,7 +191,7 @@ def test_the_baseline_has_its_own_checksum():
     on_main({"pytest.ini": f"{INI}nomad_baseline = a.json", "a.json": ""})
     save({"a.json": None})
     found = change()
-    assert (found.parts, dict(found.of_base.items() - found.of_branch.items()).keys()) == ({"tests"}, {"baseline"})
+    assert (found.parts, set(dict(found.of_base.items() - found.of_branch.items()))) == ({"tests"}, {"baseline"})
 
 
 def test_acceptances_are_compared_by_meaning(monkeypatch):
