@@ -8,7 +8,6 @@ import re
 from collections.abc import Iterable, Iterator
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Any
 
 from nomad_testkit.nightly.review.mentions import paths_in, variables_in
 from nomad_testkit.nightly.revisions.untracked import is_by_product
@@ -27,11 +26,6 @@ _LARGEST = 2**20
 def configuration_of(example: str) -> str:
     """Return the name of the part for a further example, or for the first one."""
     return f"configuration {example}".strip()
-
-
-def reaches(top: Path, examples: Any) -> Any:
-    """Return the third argument of `Repository`, for callers that do not use `repository_for`."""
-    return examples
 
 
 class Reach:
