@@ -134,7 +134,7 @@ def statements(text: str) -> Iterator[Statement]:
         names = re.compile(_NAME).finditer(shape, position, header.end(2))
         name, *labels = (text[one.start() : one.end()].strip('"') for one in names)
         is_block = header[3] == "{"
-        end = _level_end(shape, header.end(), "}" if is_block else ",\n")
+        end = level_end(shape, header.end(), "}" if is_block else ",\n")
         if is_block:
             first, last, end = header.end(3), end, end + 1
         else:
@@ -144,7 +144,7 @@ def statements(text: str) -> Iterator[Statement]:
         position = end
 
 
-def _level_end(shape: str, start: int, ends: str) -> int:
+def level_end(shape: str, start: int, ends: str) -> int:
     """Return the position of the first of some characters that is in no brackets, or else the end."""
     depth = 0
     for token in _STRUCTURE.finditer(shape, start):
@@ -169,7 +169,7 @@ def first_argument(arguments: str) -> str:
     '"a,${f(1, 2)}"'
     """
     shape = outline(arguments)
-    argument = shape[: _level_end(shape, 0, ",)")].rstrip()
+    argument = shape[: level_end(shape, 0, ",)")].rstrip()
     return arguments[len(argument) - len(argument.lstrip()) : len(argument)]
 
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from nomad_testkit.hcl.scanning import code_of, first_argument
+from nomad_testkit.hcl.scanning import code_of, first_argument, level_end
 from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module, source_files
 
 _EXPECT = r"(?:bootstrap[-_]expect|num[-_]servers)"
@@ -23,7 +23,6 @@ _SERVER_BLOCK = re.compile(r"""\bserver\\?"?\s*:?\s*\{(?:[^{}]|\{[^{}]*\})*\Z"""
 _INTERPOLATION = re.compile(rf"(?i){_EXPECT}{_GAP}\$\{{((?:var\.|local\.|length\()[^{{}}\n]*)\}}")
 _TEMPLATE = re.compile(r"\btemplatefile\(|\b\w*vars\s*=\s*\{")
 _NUMBER = re.compile(r"""["']?(\d+)\b""")
-_BRACKET = re.compile(r"[(){}]")
 _LARGEST = 1 << 18
 
 
@@ -83,7 +82,7 @@ def _expressions(text: str, names: Collection[str]) -> dict[int, str]:
     """Return the expressions of a Terraform file by their positions; `names` count only as variables of templates."""
     code = code_of(text)
     found = {one.start(1): one[1] for one in _INTERPOLATION.finditer(text)}
-    templates = [range(one.end(), _closing(code, one.end())) for one in _TEMPLATE.finditer(code)]
+    templates = [range(one.end(), level_end(code, one.end(), ")}")) for one in _TEMPLATE.finditer(code)]
     for one in _ASSIGNMENT.finditer(code):
         is_of_a_template = any(one.start() in span for span in templates)
         if is_count_name(one[1], names if is_of_a_template else ()):
@@ -103,20 +102,10 @@ def _shell_numbers(text: str, code: str) -> dict[int, str]:
     return found
 
 
-def _closing(code: str, start: int) -> int:
-    """Return the position of the bracket that closes the one before `start`."""
-    depth = 0
-    for bracket in _BRACKET.finditer(code, start):
-        depth += 1 if bracket[0] in "({" else -1
-        if depth < 0:
-            return bracket.start()
-    return len(code)
-
-
 def _first_line(text: str) -> str:
     """Return a text up to the end of its line, or to the brace that closes the object around it."""
     line = text.partition("\n")[0]
-    return line[: _closing(code_of(line), 0)]
+    return line[: level_end(code_of(line), 0, ")}")]
 
 
 def _text(file: Path) -> str:
