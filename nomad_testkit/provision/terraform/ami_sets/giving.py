@@ -16,9 +16,10 @@ from typing import Any
 from nomad_testkit.errors import DeployError, ExampleError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import write_private
+from nomad_testkit.hcl.nested import with_item
 from nomad_testkit.hcl.syntax import expression
 from nomad_testkit.provision.terraform.ami_sets.matching import Matching, match
-from nomad_testkit.provision.terraform.ami_sets.places import AMI_LOOKUPS, Kind, Place, with_item
+from nomad_testkit.provision.terraform.ami_sets.places import AMI_LOOKUPS, Kind, Place
 from nomad_testkit.provision.terraform.config.evaluation import Instance
 from nomad_testkit.provision.terraform.config.module_tree import GENERATED
 from nomad_testkit.provision.terraform.variables.values import Values

@@ -12,6 +12,7 @@ from typing import Any
 
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.hcl.evaluation import UnknownError
+from nomad_testkit.hcl.nested import with_item
 from nomad_testkit.provision.terraform.ami_sets.words import AGENTS, ROLES, words_of
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope
 from nomad_testkit.provision.terraform.config.origins import ANY
@@ -95,19 +96,6 @@ def find_places(values: Values) -> Places:
             places.append(_lookup(instance))
     hidden = [one for one in instances if one.block.kind == "module" and not _resources(one) and _may_launch(one)]
     return Places([*places, *resources], not hidden and not any(module.unread for module in values.root.walk()))
-
-
-def with_item(value: Any, keys: Keys, item: str) -> Any:
-    """Return a copy of nested maps and lists with another item.
-
-    >>> with_item({"amis": ["a", "b"]}, ("amis", 1), "c")
-    {'amis': ['a', 'c']}
-    """
-    if not keys:
-        return item
-    if isinstance(value, list):
-        return [with_item(one, keys[1:], item) if index == keys[0] else one for index, one in enumerate(value)]
-    return {**value, keys[0]: with_item(value.get(keys[0]), keys[1:], item)}
 
 
 def _item(value: Any, keys: Keys) -> Any:

@@ -16,6 +16,7 @@ from typing import Any
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.nested import with_item
 from nomad_testkit.hcl.scanning import code_of
 from nomad_testkit.hcl.syntax import expression, read_text, source_of
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope
@@ -182,7 +183,7 @@ class Resizing:
     def _set(self, site: Site, size: int) -> str:
         self._sites.add(site)
         if site.kind == "variable":
-            self.variables[site.name] = _with_item(self.variables.get(site.name), site.path, size)
+            self.variables[site.name] = with_item(self.variables.get(site.name), site.path, size)
             self.changed.add(site.name)
             return f"the variable {'.'.join([site.name, *site.path])}"
         whole = replace(site, path=(), key="")
@@ -265,13 +266,6 @@ def _violated(bounds: Mapping[str, int | None], size: int) -> list[str]:
     least, most = bounds.get("min_size"), bounds.get("max_size")
     names = ["min_size"] if least is not None and least > size else []
     return [*names, "max_size"] if most is not None and most < size else names
-
-
-def _with_item(value: Any, path: tuple[str, ...], item: int) -> Any:
-    if not path:
-        return item
-    items = value if isinstance(value, dict) else {}
-    return {**items, path[0]: _with_item(items.get(path[0]), path[1:], item)}
 
 
 def _merged(source: str, path: tuple[str, ...], item: int) -> str:
