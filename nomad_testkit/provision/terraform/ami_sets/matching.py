@@ -66,7 +66,7 @@ def match(values: Values, names: Collection[str]) -> Matching:
 
 def found_by(place: Place, labels: Mapping[str, Mapping[str, str]]) -> list[str]:
     """List the builds whose AMI a lookup would find in production."""
-    if not (place.lookup.is_by_name or place.tags) or place.is_of_vendor:
+    if not (place.lookup.is_by_name or place.tags) or place.lookup.is_of_vendor:
         return []
     return [name for name, own in labels.items() if _finds(place, own)]
 
@@ -155,7 +155,7 @@ class _Matcher:
         """List the AMIs that fit a variable or lookup."""
         if explicit := self._explicit(place):
             return explicit
-        if place.is_of_vendor:
+        if place.lookup.is_of_vendor:
             return [NONE]
         labels = {name: self.labels[name] for name in self.names if name in self.labels}
         return found_by(place, labels) or named_in(place.criteria, self.names) or self._by_address(place)

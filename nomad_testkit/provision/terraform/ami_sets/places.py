@@ -59,11 +59,6 @@ class Place:
         patterns = [pattern for patterns in self.tags.values() for pattern in patterns]
         return " ".join([*self.lookup.names, *self.lookup.regexes, self.lookup.parameter, *patterns]).strip()
 
-    @property
-    def is_of_vendor(self) -> bool:
-        """Whether it looks up an image that the team does not build."""
-        return self.lookup.is_of_vendor
-
 
 @dataclass(frozen=True)
 class Places:
@@ -123,9 +118,6 @@ class _TracingScope(Scope):
     def instances(self, kind: str, *labels: str) -> list[Instance]:
         return [_TracingInstance(one.scope, one.block, one.index) for one in super().instances(kind, *labels)]
 
-    def apply(self, function: str, arguments: list[Any]) -> Any:
-        return arguments[0] if function in ("sensitive", "nonsensitive") else super().apply(function, arguments)
-
 
 class _TracingInstance(Instance):
     def attribute(self, name: str) -> Any:
@@ -133,10 +125,6 @@ class _TracingInstance(Instance):
             return super().attribute(name)
         mark = _id_filter(self) or _MARK + self.address + self.index
         return [mark] if name == "ids" else mark
-
-    def called(self) -> Scope | None:
-        scope = super().called()
-        return None if scope is None else _TracingScope(scope.module, scope.inputs, self)
 
 
 def _resources(instance: Instance) -> list[Place]:

@@ -69,7 +69,7 @@ class Instance:
     def called(self) -> Scope | None:
         """Return the scope in the module that it calls; None if that is not installed."""
         child = self.scope.module.children.get(self.block.labels[0])
-        return None if child is None else Scope(child, self.scope.inputs, self)
+        return None if child is None else type(self.scope)(child, self.scope.inputs, self)
 
 
 @dataclass(frozen=True)
