@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
 from nomad_testkit.files.formats import numbered, read_facts
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.planned import without_indices
-from nomad_testkit.provision.terraform.state import Resource
+from nomad_testkit.provision.terraform.state import Resource, instances_in
 
 Json = dict[str, Any]
 
@@ -24,9 +24,9 @@ _FILES = "forgotten-*.json"
 def note_forgotten(folder: Path, state: Mapping[str, Any], addresses: Collection[str]) -> None:
     """Store some instances of a state, each with the resources that depend on it."""
     entries = []
-    for block, instance in _instances(state):
+    for block, instance in instances_in(state):
         if (address := _address(block, instance)) in addresses:
-            users = [_address(*one) for one in _instances(state) if _depends_on(one[1], address)]
+            users = [_address(*one) for one in instances_in(state) if _depends_on(one[1], address)]
             entries.append({"resource": {**block, "instances": [instance]}, "users": users})
     file = folder / _FILES.replace("*", secrets.token_hex(4))
     replace_private(file, json.dumps(numbered({"forgotten": entries})))
@@ -54,7 +54,7 @@ def with_forgotten(state: Json, entries: Collection[Json]) -> Json:
     for block in state["resources"]:
         block["instances"] = [one for one in block["instances"] if _identity(block, one) not in identities]
     state["resources"] = [block for block in state["resources"] if block["instances"]]
-    by_address = {_address(*one): one[1] for one in _instances({"resources": [*state["resources"], *blocks]})}
+    by_address = {_address(*one): one[1] for one in instances_in({"resources": [*state["resources"], *blocks]})}
     for entry in entries:
         block = entry["resource"]
         block["name"] = f"{block['name']}{FORGOTTEN}{secrets.token_hex(2)}"
@@ -66,12 +66,6 @@ def with_forgotten(state: Json, entries: Collection[Json]) -> Json:
         for user in filter(None, map(by_address.get, entry["users"])):
             user["dependencies"] = [*user.get("dependencies", ()), f"{block['type']}.{block['name']}"]
     return {**state, "resources": [*state["resources"], *blocks], "serial": state["serial"] + 1}
-
-
-def _instances(state: Mapping[str, Any]) -> Iterator[tuple[Json, Json]]:
-    for block in state["resources"]:
-        if block["mode"] == "managed":
-            yield from ((block, instance) for instance in block["instances"])
 
 
 def _address(block: Json, instance: Json) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -48,19 +48,7 @@ class State:
     def parse(cls, text: str) -> State:
         """Parse a state file of version 4. Raise ValueError or KeyError if it is none, or is encrypted."""
         document = json.loads(text)
-        resources = tuple(
-            Resource(
-                block.get("module", ""),
-                block["type"],
-                block["name"],
-                one.get("index_key"),
-                one["attributes"],
-                _marked(one),
-            )
-            for block in document["resources"]
-            if block["mode"] == "managed"
-            for one in block["instances"]
-        )
+        resources = tuple(_resource(block, instance) for block, instance in instances_in(document))
         outputs = document.get("outputs", {})
         sensitive = frozenset(name for name, output in outputs.items() if output.get("sensitive"))
         return cls(resources, {name: output["value"] for name, output in outputs.items()}, sensitive, outputs)
@@ -79,8 +67,17 @@ class State:
         return {name: value for name, value in self.outputs.items() if name not in self.sensitive}
 
 
-def _marked(instance: Mapping[str, Any]) -> frozenset[str]:
-    return frozenset(str(path[0]["value"]) for path in instance.get("sensitive_attributes") or () if path)
+def instances_in(state: Mapping[str, Any]) -> Iterator[tuple[dict[str, Any], dict[str, Any]]]:
+    """Yield each instance of a managed resource in a state's JSON, after its block."""
+    for block in state["resources"]:
+        if block["mode"] == "managed":
+            yield from ((block, instance) for instance in block["instances"])
+
+
+def _resource(block: Mapping[str, Any], one: Mapping[str, Any]) -> Resource:
+    marked = frozenset(str(path[0]["value"]) for path in one.get("sensitive_attributes") or () if path)
+    module = block.get("module", "")
+    return Resource(module, block["type"], block["name"], one.get("index_key"), one["attributes"], marked)
 
 
 @dataclass(frozen=True)
