@@ -47,7 +47,6 @@ from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs, stand_in_line
-from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.process import Runner
@@ -67,7 +66,7 @@ from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.provision.terraform.variables.choices import choices_of
 from nomad_testkit.provision.terraform.variables.values import Values, key_pair_name
 from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_images
-from nomad_testkit.provision.terraform.versions import pin_versions
+from nomad_testkit.provision.terraform.versions import drop_verified_hashes, pin_versions
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG

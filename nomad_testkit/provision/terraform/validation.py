@@ -22,13 +22,12 @@ from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import refused_providers
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs
-from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import original_names
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.tool import Tool, find_tool
 from nomad_testkit.provision.terraform.variables.values import Values
-from nomad_testkit.provision.terraform.versions import versions_in
+from nomad_testkit.provision.terraform.versions import drop_verified_hashes, versions_in
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import Settings
 from nomad_testkit.ssh.keys import write_key_pair

@@ -19,6 +19,7 @@ from nomad_testkit.provision.terraform.tool import LOCK_FILE
 PROVIDER, MODULE = "provider ", "module "
 """How the names of versions begin."""
 _LOCKED = re.compile(r'provider "([^"]+)" \{\s*version\s*=\s*"([^"]+)".*?\n\}\n?', re.DOTALL)
+_HASHES = re.compile(r'^[ \t]*hashes\s*=\s*\[(\s*"[^"]*",?)*\s*\]\n', re.MULTILINE)
 _OVERRIDE = f"{GENERATED}modules_override.tf.json"
 _COMMIT = re.compile("[0-9a-f]{40}")
 
@@ -62,6 +63,16 @@ def pin_versions(directory: Path, versions: Mapping[str, str]) -> None:
             lock.append(blocks.get((address, version), f'provider "{address}" {{\n  version = "{version}"\n}}\n'))
     replace_private(directory / LOCK_FILE, "\n".join(lock))
     pin_calls(Module.read(directory).walk(), versions)
+
+
+def drop_verified_hashes(directory: Path) -> None:
+    """Remove the providers' checksums once `init` has verified them; their versions stay locked.
+
+    Otherwise each later command hashes the same cached files again, which takes seconds for the AWS provider.
+    """
+    file = directory / LOCK_FILE
+    if file.is_file():
+        replace_private(file, _HASHES.sub("", file.read_text(encoding="utf-8")))
 
 
 def pin_calls(modules: Iterable[Module], versions: Mapping[str, str]) -> bool:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from nomad_testkit.provision.terraform.lock_file import drop_verified_hashes
+from nomad_testkit.provision.terraform.versions import drop_verified_hashes
 
 PROVIDER = 'provider "example.com/team/{name}" {{\n  version     = "6.46.0"\n  constraints = "~> 6.0"\n{hashes}}}\n'
 HASHES = '  hashes = [\n    "h1:klwmTRBW+/A=",\n    "zh:0a1b",\n  ]\n'
