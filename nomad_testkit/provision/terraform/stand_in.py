@@ -16,8 +16,8 @@ from nomad_testkit.errors import DeployError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.syntax import expression
-from nomad_testkit.provision.terraform.config.module_tree import Module
-from nomad_testkit.provision.terraform.config.providers import PREFIX, aws_providers
+from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module
+from nomad_testkit.provision.terraform.config.providers import aws_providers
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import STATE, Workspace
 from nomad_testkit.targets.base import Target, is_real_account
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from nomad_testkit.provision.apply import Context
 
 
-OVERRIDE = f"{PREFIX}ami_override.tf"
+OVERRIDE = f"{GENERATED}ami_override.tf"
 _IMAGE = "stand-in"
 """The file with the image's id, in the workspace's folder: later commands need the same answers as the apply."""
 _VARIABLE = "TF_APPEND_USER_AGENT"

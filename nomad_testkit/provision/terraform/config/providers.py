@@ -14,10 +14,9 @@ from typing import Any
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import unquoted
-from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module, blocks_in
+from nomad_testkit.provision.terraform.config.module_tree import Module, blocks_in
 from nomad_testkit.provision.terraform.overrides import yield_to_overrides
 
-PREFIX = GENERATED
 _BEGINNING = re.compile(r"""^[ \t]*(provider\s+"?[\w-]+"?|terraform)\s*\{""", re.MULTILINE)
 
 

@@ -6,17 +6,15 @@ destroy resources that nobody confirmed. The AWS provider itself refuses every a
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import ExampleError
-from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.syntax import expression, literal
-from nomad_testkit.provision.terraform.config.providers import PREFIX, Provider, configured_providers
+from nomad_testkit.provision.terraform.config.providers import Provider, configured_providers
+from nomad_testkit.provision.terraform.overrides import write_override
 
-OVERRIDE = f"{PREFIX}account_override.tf.json"
 _ALLOWED, _FORBIDDEN = "allowed_account_ids", "forbidden_account_ids"
 _NO_ACCOUNT = "000000000000"
 
@@ -33,7 +31,7 @@ def guard_account(directory: Path, account: str) -> None:
             limit: dict[str, Any] = {_ALLOWED: _limit(folder, provider, account)}
             limit |= {_FORBIDDEN: None} if _FORBIDDEN in provider.arguments else {}  # the provider takes only one
             limits.setdefault(provider.name, []).append(limit | ({"alias": provider.alias} if provider.alias else {}))
-        write_private(folder / OVERRIDE, json.dumps({"provider": limits}, indent=1))
+        write_override(folder, "account", {"provider": limits})
 
 
 def unlimited_providers(plan: Mapping[str, Any], directory: Path, account: str) -> Iterator[str]:

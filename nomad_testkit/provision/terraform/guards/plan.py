@@ -19,7 +19,6 @@ from nomad_testkit.provision.tag_in_use import AUTO_JOIN, bearers_of, others_bea
 from nomad_testkit.provision.terraform.account.first_stage import applied_so_far
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
-from nomad_testkit.provision.terraform.config.providers import PREFIX
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import unlimited_providers
 from nomad_testkit.provision.terraform.guards.adopted import Existing, can_be_listed, clients_in, identity, scope_of
@@ -28,6 +27,7 @@ from nomad_testkit.provision.terraform.guards.listings import LISTINGS
 from nomad_testkit.provision.terraform.guards.ownership import Lookup, Objection, Ownership
 from nomad_testkit.provision.terraform.guards.resource_types import PROTECTIONS
 from nomad_testkit.provision.terraform.messages import Output
+from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.planned import Planned
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import Workspace
@@ -42,7 +42,6 @@ _DEVICES = (
 )
 _HOSTS = ("aws_autoscaling_group", "aws_instance", "aws_spot_instance_request")
 _AFTER_CONSENT = "The teardown leaves what it can tell was there before, but restores nothing."
-_DESTROY_OVERRIDE = f"{PREFIX}destroy_override.tf.json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +124,7 @@ def lift_prevent_destroy(workspace: Workspace) -> None:
             for type_, name in (labels for labels, own in blocks.items() if own):
                 resources.setdefault(type_, {})[name] = {"lifecycle": {"prevent_destroy": False}}
             if resources and folder.resolve().is_relative_to(workspace.folder.resolve()):
-                write_private(folder / _DESTROY_OVERRIDE, json.dumps({"resource": resources}))
+                write_override(folder, "destroy", {"resource": resources})
 
 
 def _prevents_destroy(block: Block) -> bool:

@@ -6,16 +6,14 @@ profile, keys, roles and accounts are those of AWS, with which it would fail.
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.blocks import Block
-from nomad_testkit.provision.terraform.config.providers import PREFIX, Provider, aws_providers
+from nomad_testkit.provision.terraform.config.providers import Provider, aws_providers
+from nomad_testkit.provision.terraform.overrides import write_override
 
-OVERRIDE = f"{PREFIX}proxy_override.tf.json"
 _ARGUMENT = re.compile(
     r"https?_proxy|no_proxy|custom_ca_bundle|profile|shared_(config|credentials)_files?|allowed_account_ids"
 )
@@ -48,7 +46,7 @@ def guard_proxy(directory: Path) -> list[str]:
                     unset | ({"alias": provider.alias} if provider.alias else {})
                 )
         if blocks:
-            write_private(folder / OVERRIDE, json.dumps({"provider": blocks}, indent=1))
+            write_override(folder, "proxy", {"provider": blocks})
     return list(dict.fromkeys(without_role))
 
 

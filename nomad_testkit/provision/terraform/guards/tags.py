@@ -12,15 +12,11 @@ from pathlib import Path
 
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.syntax import expression
-from nomad_testkit.provision.terraform.config.providers import (
-    PREFIX,
-    Provider,
-    configured_providers,
-    installed_versions,
-)
+from nomad_testkit.provision.terraform.config.module_tree import GENERATED
+from nomad_testkit.provision.terraform.config.providers import Provider, configured_providers, installed_versions
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG
 
-OVERRIDE = f"{PREFIX}tags_override.tf"
+OVERRIDE = f"{GENERATED}tags_override.tf"
 _IGNORED = json.dumps([RUN_TAG, GROUP_TAG, EXPIRES_TAG])
 _WITH_DEFAULT_TAGS, _READS_ENVIRONMENT = (3, 38), (5, 62)
 """The first versions of the AWS provider that have `default_tags`, and that take them from the environment."""

@@ -8,9 +8,10 @@ import pytest
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.provision.terraform.guards import proxy as proxy_guard
-from nomad_testkit.provision.terraform.guards.account import OVERRIDE, guard_account, unlimited_providers
+from nomad_testkit.provision.terraform.guards.account import guard_account, unlimited_providers
 from nomad_testkit.provision.terraform.overrides import require_own_backend
 
+PROXY_OVERRIDE = "zzz_nomad_testkit_proxy_override.tf.json"
 ACCOUNT = "123456789012"
 ONLY = {"allowed_account_ids": [ACCOUNT]}
 OTHER = 'provider "aws" {\n  alias = "b"\n  profile = "prod"\n}\n'
@@ -30,7 +31,7 @@ def configuration(folder: Path, provider: str = "hashicorp/aws", **modules: str)
 
 
 def limits(folder: Path) -> Any:
-    file = folder / OVERRIDE
+    file = folder / "zzz_nomad_testkit_account_override.tf.json"
     return json.loads(file.read_text())["provider"] if file.exists() else None
 
 
@@ -122,7 +123,7 @@ def test_a_providers_own_proxy_is_unset_for_the_embedded_ec2(tmp_path: Path) -> 
     root = 'provider "aws" {}\nprovider "aws" {\n  alias = "b"\n  no_proxy = "*"\n  https_proxy = var.proxy\n}\n'
     child = json.dumps({"provider": {"aws": {"custom_ca_bundle": "ca.pem"}, "vault": {"http_proxy": "x"}}})
     proxy_guard.guard_proxy(configuration(tmp_path, root=root, child=child))
-    written = [json.loads((folder / proxy_guard.OVERRIDE).read_text()) for folder in (tmp_path, tmp_path / "child")]
+    written = [json.loads((folder / PROXY_OVERRIDE).read_text()) for folder in (tmp_path, tmp_path / "child")]
     assert [override["provider"] for override in written] == [
         {"aws": [{"alias": "b", "no_proxy": None, "https_proxy": None}]},
         {"aws": [{"custom_ca_bundle": None}]},
@@ -142,5 +143,5 @@ def test_a_providers_own_proxy_is_unset_for_the_embedded_ec2(tmp_path: Path) -> 
 )
 def test_credentials_for_aws_are_unset_for_the_embedded_ec2(tmp_path: Path, line: str, unset: list[str]) -> None:
     proxy_guard.guard_proxy(configuration(tmp_path, root=f'provider "aws" {{\n  {line}\n}}\n'))
-    written = [json.loads(file.read_text())["provider"]["aws"][0] for file in tmp_path.glob(proxy_guard.OVERRIDE)]
+    written = [json.loads(file.read_text())["provider"]["aws"][0] for file in tmp_path.glob(PROXY_OVERRIDE)]
     assert [name for block in written for name in block] == unset
