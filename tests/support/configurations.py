@@ -43,7 +43,7 @@ class Applying:
     def apply(self, deadline: Deadline | None = None) -> dict[str, Any]:
         self.prepare()
         self.workspace.apply(self.runner, deadline=deadline or Deadline.after(60), progress=self.said.append)
-        return self.workspace.outputs(self.runner)
+        return self.workspace.state(self.runner).public_outputs
 
     def destroy(self, seconds: float = 60) -> list[str]:
         return self.workspace.destroy(

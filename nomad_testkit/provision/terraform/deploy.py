@@ -10,12 +10,12 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.downloads.cache import Cache
@@ -54,8 +54,8 @@ from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.stand_in import (
     choose_stand_in,
     report_recorded,
+    report_stand_in,
     report_unused_image,
-    reporting_stand_in,
     stand_in_variables,
 )
 from nomad_testkit.provision.terraform.state import Applied, State
@@ -110,7 +110,7 @@ def apply_terraform(
         context.progress(f"{name} is ignored, with its -var and -var-file; use a *.auto.tfvars file or --nomad-var")
 
     workspace, needs_key_pair = guarded_copy(example, tool, context, deadline=deadline, progress=progress)
-    with _running(workspace, tool, run.run_id, target, tags) as runner:
+    with running_again(workspace, run.run_id, target, tags, tool) as runner:
         if needs_key_pair:
             create_key_pair(context, deadline)
         try:
@@ -162,7 +162,7 @@ def _apply_stages(
     """Apply the addresses of the setting `apply_first`, if it has any, and then everything."""
     run, target, first = context.run, context.target, context.settings.apply_first
     in_account = is_real_account(target)  # which may hold what the configuration describes
-    with nullcontext() if in_account else reporting_stand_in(workspace, target, run.run_id, context.progress):
+    try:
         if not in_account:
             fetch_looked_up_images(workspace, runner, example, context, deadline)
         for number, targets in enumerate([first, ()] if first else [()]):
@@ -185,6 +185,9 @@ def _apply_stages(
             else:
                 whole = partial(workspace.apply, runner, deadline=deadline, progress=progress)
                 without_refused(whole, workspace, runner, example.variables, context.progress)
+    finally:
+        if not in_account:
+            report_stand_in(workspace, target, run.run_id, context.progress)
 
 
 def guarded_copy(
@@ -254,7 +257,7 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str
         tool = find_tool(None, workspace.directory)
     if not is_real_account(target) and made_by_terraform(run.folder):  # earlier releases applied it without the guard
         guard_proxy(workspace.directory)
-    with _running(workspace, tool, run.run_id, target, {}) as runner:
+    with running_again(workspace, run.run_id, target, {}, tool) as runner:
         deadline = Deadline.after(DESTROY_SECONDS)
         if (workspace.directory / STATE).exists() and run.description().get("restored"):
             workspace.prepare(runner, deadline=deadline, progress=progress)
@@ -280,24 +283,21 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str
 
 
 @contextmanager
-def running_again(workspace: Workspace, run_id: str, target: Target, tags: Mapping[str, str]) -> Iterator[Runner]:
-    """Yield a runner like that of the apply, in any process. Raise PreflightError if its program is gone."""
-    with _running(workspace, checked(workspace.tool), run_id, target, tags) as runner:
-        yield runner
+def running_again(
+    workspace: Workspace, run_id: str, target: Target, tags: Mapping[str, str], tool: Tool | None = None
+) -> Iterator[Runner]:
+    """Yield a workspace's runner, in any process; meanwhile, requests for AWS's own endpoints go to the target.
+
+    By default it runs the program of the apply. Raise PreflightError if that is gone.
+    """
+    tool = tool or checked(workspace.tool)
+    with target.in_place_of_aws() as routing:
+        yield _runner(workspace, tool, run_id, target, tags, **routing)
 
 
 def made_by_terraform(folder: Path) -> bool:
     """Return whether something was applied in a run's `folder`."""
     return (workspace := Workspace.load(folder)) is not None and (workspace.directory / STATE).exists()
-
-
-@contextmanager
-def _running(
-    workspace: Workspace, tool: Tool, run_id: str, target: Target, tags: Mapping[str, str]
-) -> Iterator[Runner]:
-    """Yield the runner of a workspace; meanwhile, requests for AWS's own endpoints go to the target."""
-    with target.in_place_of_aws() as routing:
-        yield _runner(workspace, tool, run_id, target, tags, **routing)
 
 
 def _runner(
@@ -345,17 +345,12 @@ def refuse_region(example: TerraformExample, outputs: Mapping[str, Any], target:
         )
 
 
-class Prepared(NamedTuple):
-    """A workspace that can be applied."""
-
-    workspace: Workspace
-    needs_key_pair: bool
-    """Whether a variable names the run's key pair, which the caller has to create."""
-
-
-def prepare(example: TerraformExample, tool: Tool, context: Context, init: Callable[[Workspace], None]) -> Prepared:
+def prepare(
+    example: TerraformExample, tool: Tool, context: Context, init: Callable[[Workspace], None]
+) -> tuple[Workspace, bool]:
     """Copy a configuration, let `init` install what it needs, and give its variables the run's values.
 
+    Return the copy, and whether a variable names the run's key pair, which the caller has to create.
     Raise ExampleError or SettingsError for what the user has to set, and DeployError for an unknown AMI.
     """
     run_id, target, settings = context.run.run_id, context.target, context.settings
@@ -418,7 +413,7 @@ def prepare(example: TerraformExample, tool: Tool, context: Context, init: Calla
     _override_images(workspace, values, context)
     is_own = "ssh_key_name" in inputs.variables_of(inputs.uses(values.root, inputs.OWN_KEY_PAIR))
     by_name = suggested.get("ssh_key_name") == key_pair_name(run_id) and not example.given.get("ssh_key_name")
-    return Prepared(workspace, bool(key_pairs) or (by_name and not is_own))
+    return workspace, bool(key_pairs) or (by_name and not is_own)
 
 
 def choose_versions(directory: Path, values: Values) -> None:

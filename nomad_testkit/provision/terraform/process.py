@@ -128,7 +128,8 @@ class Runner:
                 start_new_session=True,  # Ctrl-C reaches it once, from this process
             )
         except OSError as error:
-            raise self._not_run(error) from error
+            why = error.strerror or error
+            raise TerraformError(f"{self.tool.path} cannot be run in {self.directory}: {why}") from error
         try:
             with terminated_if_orphaned(process.pid):  # it then writes its state
                 try:
@@ -144,9 +145,6 @@ class Runner:
 
     def _name(self, arguments: Sequence[str]) -> str:
         return f"{self.tool.path.name} {arguments[0]}"
-
-    def _not_run(self, error: OSError) -> TerraformError:
-        return TerraformError(f"{self.tool.path} cannot be run in {self.directory}: {error.strerror or error}")
 
 
 def _text_of(file: IO[bytes]) -> str:

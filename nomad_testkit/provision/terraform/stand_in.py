@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -68,15 +68,6 @@ def stand_in_variables(workspace: Workspace, run_id: str, environ: Mapping[str, 
     if not (image_id := stand_in_of(workspace)):
         return {}
     return {_VARIABLE: f"{environ.get(_VARIABLE, '')} {StandIn(image_id, run_id).product}".strip()}
-
-
-@contextmanager
-def reporting_stand_in(workspace: Workspace, target: Target, run_id: str, progress: Progress) -> Iterator[None]:
-    """After the block, also if it fails, report what the image under test has stood in for."""
-    try:
-        yield
-    finally:
-        report_stand_in(workspace, target, run_id, progress)
 
 
 def report_stand_in(workspace: Workspace, target: Target, run_id: str, progress: Progress) -> None:

@@ -302,10 +302,6 @@ class Workspace:
         except (ValueError, KeyError):  # encrypted: only the program can read it
             return State.parse(runner.ask("state", "pull"))
 
-    def outputs(self, runner: Runner) -> dict[str, Any]:
-        """Return the outputs that are not sensitive. Raise TerraformError if they cannot be read."""
-        return self.state(runner).public_outputs
-
     def in_state(self, runner: Runner) -> list[str]:
         """List the addresses in the state. Raise TerraformError if it cannot be read."""
         try:
