@@ -62,9 +62,9 @@ def has_upstream_outputs(configuration: Configuration) -> bool:
     return set(ROLES) <= set(find_groups(configuration.outputs))
 
 
-def uses(root: Module, kind: Kind) -> list[Use]:
-    """List the arguments of a kind in all modules."""
-    return [use for module in root.walk() for use in _uses(module, kind)]
+def uses(root: Module, *kinds: Kind) -> list[Use]:
+    """List the arguments of some kinds in all modules."""
+    return [use for kind in kinds for module in root.walk() for use in _uses(module, kind)]
 
 
 def variables_of(found: list[Use]) -> dict[str, list[Path]]:

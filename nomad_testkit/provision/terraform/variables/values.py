@@ -173,12 +173,8 @@ class Values:
 
     def literal_network(self, target: Target) -> dict[str, str]:
         """Return the target's VPC or subnet for each id that is written into the configuration, and only AWS has."""
-        found = (
-            origin.literal
-            for kind in (*inputs.VPCS, *inputs.SUBNETS)
-            for use in inputs.uses(self.root, kind)
-            for origin in use.origins
-        )
+        uses = inputs.uses(self.root, *inputs.VPCS, *inputs.SUBNETS)
+        found = (origin.literal for use in uses for origin in use.origins)
         ids = [text for text in dict.fromkeys(found) if text and text.startswith(("vpc-", "subnet-"))]
         if not (ids and self.embedded):
             return {}
@@ -206,10 +202,8 @@ class Values:
 
     @functools.cached_property
     def _network_variables(self) -> tuple[Variables, Variables]:
-        vpcs, subnets = (
-            inputs.variables_of([use for kind in kinds for use in inputs.uses(self.root, kind)])
-            for kinds in (inputs.VPCS, inputs.SUBNETS)
-        )
+        vpcs = inputs.variables_of(inputs.uses(self.root, *inputs.VPCS))
+        subnets = inputs.variables_of(inputs.uses(self.root, *inputs.SUBNETS))
         return vpcs, subnets
 
     @property
