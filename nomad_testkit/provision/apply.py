@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import cache
 from typing import Any
 
 from nomad_testkit.errors import DeployError, WaitTimeout
@@ -136,17 +137,15 @@ def apply(
     was created so far is in the journal, and `sweep` destroys it.
     """
     deadline = deadline or Deadline.after(10 * CONSISTENCY_SECONDS)
-    clients: dict[str, Any] = {}
+    client_of = cache(client)
     known: dict[Ref, Any] = {}
     for step in plan.steps:
         if deadline.passed:
             raise DeployError(f"no time was left for the step {step.name!r} of run {plan.run_id}")
         if progress is not None:
             progress(f"creating {step.name}")
-        if step.service not in clients:
-            clients[step.service] = client(step.service)
         limit = deadline.child(CONSISTENCY_SECONDS)
-        _apply(step, clients[step.service], journal, known, plan.run_id, limit, progress or (lambda line: None))
+        _apply(step, client_of(step.service), journal, known, plan.run_id, limit, progress or (lambda line: None))
     return {name: resolve(value, known.__getitem__) for name, value in plan.outputs.items()}
 
 

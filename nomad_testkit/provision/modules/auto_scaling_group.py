@@ -126,6 +126,7 @@ class _Maker:
         own = {"Name": module.cluster_name, RUN_TAG: placement.run_id, GROUP_TAG: placement.group, **placement.tags}
         self.tags = {**{tag.key: tag.value for tag in module.tags}, **own}
         self.kept_back = {tag.key for tag in module.tags if not tag.propagate_at_launch} - own.keys()
+        self.propagated = {key: value for key, value in self.tags.items() if key not in self.kept_back}
 
     def step(self, kind: str) -> str:
         return f"{self.placement.group}: {kind}"
@@ -236,9 +237,7 @@ class _Maker:
             "BlockDeviceMappings": [self.root_volume(), *(device.mapping() for device in module.ebs_block_devices)],
             "MetadataOptions": self.metadata_options(),
             # An auto scaling group's tags reach its instances, but neither their volumes nor their interfaces.
-            "TagSpecifications": [
-                tag_specification(kind, self.propagated(self.tags)) for kind in ("volume", "network-interface")
-            ],
+            "TagSpecifications": [tag_specification(kind, self.propagated) for kind in ("volume", "network-interface")],
             **given(
                 Placement=given(Tenancy=module.tenancy),
                 InstanceMarketOptions={"MarketType": "spot", "SpotOptions": spot} if module.spot_price else None,
@@ -274,11 +273,8 @@ class _Maker:
     def tags_in_metadata(self) -> bool:
         # With tags in its metadata, an instance can have no others
         # (https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/work-with-tags-in-IMDS.html).
-        keys = (*self.propagated(self.tags), self.module.cluster_tag_key)
+        keys = (*self.propagated, self.module.cluster_tag_key)
         return all(re.fullmatch(r"[\w+=.,:@-]+", key, re.ASCII) for key in keys)
-
-    def propagated(self, tags: Mapping[str, str]) -> dict[str, str]:
-        return {key: value for key, value in tags.items() if key not in self.kept_back}
 
     def auto_scaling_group(self) -> Step:
         module, (smallest, greatest, desired) = self.module, self.module.sizes

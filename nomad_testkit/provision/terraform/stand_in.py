@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -18,6 +17,7 @@ from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.syntax import expression
 from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module
 from nomad_testkit.provision.terraform.config.providers import aws_providers
+from nomad_testkit.provision.terraform.planned import without_indices
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import STATE, Workspace
 from nomad_testkit.targets.base import Target, is_real_account
@@ -146,7 +146,7 @@ def summary(addresses: Sequence[str]) -> str:
     >>> summary(["aws_efs_file_system.data", "aws_efs_mount_target.data[0]", "aws_efs_mount_target.data[1]"])
     'only recorded, not tested: aws_efs_file_system.data, aws_efs_mount_target.data (2)'
     """
-    counts = Counter(re.sub(r'\[(\d+|"(\\.|[^"\\])*")\]', "", address) for address in addresses)
+    counts = Counter(map(without_indices, addresses))
     names = (name if count == 1 else f"{name} ({count})" for name, count in counts.items())
     return f"only recorded, not tested: {', '.join(names)}"
 

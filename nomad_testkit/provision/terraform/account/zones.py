@@ -10,8 +10,6 @@ from collections import Counter
 from contextlib import suppress
 from typing import Any
 
-from botocore.exceptions import ClientError
-
 from nomad_testkit.ec2.aws_services import ZONE_WITH_ID
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Instance, Scope
@@ -91,9 +89,6 @@ def _domains(instance: Instance) -> list[str]:
 
 
 def _zone(client: Any, zone_id: str) -> dict[str, Any] | None:
-    try:
+    with suppress(client.exceptions.NoSuchHostedZone):
         return dict(client.get_hosted_zone(Id=zone_id)["HostedZone"])
-    except ClientError as error:
-        if error.response["Error"]["Code"] != "NoSuchHostedZone":
-            raise
-        return None
+    return None

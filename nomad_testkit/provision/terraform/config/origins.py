@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from nomad_testkit.hcl.syntax import expression_tree, subtrees, unquoted
+from nomad_testkit.hcl.syntax import expression, expression_tree, subtrees, unquoted
 from nomad_testkit.provision.terraform.config.module_tree import Module
 
 ANY = "*"
@@ -76,7 +76,7 @@ class Tracer:
                 yield from self.value(item, path[1:])
         elif isinstance(value, str):
             try:
-                tree = expression_tree(value[2:-1] if value.startswith("${") else value)
+                tree = expression_tree(expression(value))
             except ValueError:
                 yield UNKNOWN
             else:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from itertools import chain
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
 from nomad_testkit.errors import AgentApiError, HostError
-from nomad_testkit.provision.terraform.hosts.credential_sources import OPTION, Found, NotThere, Sources, tokens_in
+from nomad_testkit.provision.terraform.hosts.credential_sources import OPTION, NotThere, Sources, tokens_in
 from nomad_testkit.redaction import remember
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
@@ -74,7 +75,7 @@ class TokenSearch:
 
     def _nearby(self, server: Host) -> Ok[Token] | Pending | Broken:
         is_settled = self._is_settled()  # before the search, which else could miss the user data's last step
-        rank, token = self._best(server, self._candidates())
+        rank, token = self._best(server, chain(self._configured, self._sources.nearby(self._servers)))
         if rank == _MANAGES:
             return Ok(token)
         anonymous = self._rights(server, None)
@@ -94,10 +95,6 @@ class TokenSearch:
         if rank or anonymous:
             return Ok(token if rank >= anonymous else Token())
         return Broken(self._lacking(refusal))
-
-    def _candidates(self) -> Found:
-        yield from self._configured
-        yield from self._sources.nearby(self._servers)
 
     def _best(self, server: Host, candidates: Iterable[tuple[str, str]]) -> tuple[int, Token]:
         """Return the candidate with the most rights, and these. Raise AgentApiError."""
