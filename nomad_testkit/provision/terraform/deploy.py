@@ -377,7 +377,7 @@ def prepare(
         line = f"version {version} of the provider {name} stands in for what {example.folder.name} requires"
         substitutions.state(line, context.progress)
     init(workspace)
-    values = replace(values, root=Module.read(workspace.directory, installed=True))
+    values = replace(values, root=workspace.modules())
     refuse(values, target.region)
     if values.embedded:
         answer_remote_states(workspace, values.root, settings, example.answers)
@@ -454,8 +454,7 @@ def _replace_network(workspace: Workspace, values: Values, context: Context) -> 
         return
     quoted = re.compile(f'(?<=")({"|".join(map(re.escape, ids))})(?=")')
     for folder in {module.folder.resolve() for module in values.root.walk()}:
-        # A module with an absolute source is a link to the user's own folder.
-        for file in source_files(folder) if folder.is_relative_to(workspace.folder.resolve()) else ():
+        for file in source_files(folder) if workspace.contains(folder) else ():
             text, count = quoted.subn(lambda match: ids[match[1]], file.read_text(encoding="utf-8", errors="replace"))
             if count:
                 replace_private(file, text)
@@ -470,8 +469,7 @@ def write_image(workspace: Workspace, values: Values, image: str | None) -> list
     places = []
     folders: dict[Path, dict[str, dict[str, Any]]] = {}
     for use in values.without_image_variable():
-        # A module with an absolute source is a link to the user's own folder.
-        if use.module.folder.resolve().is_relative_to(workspace.folder.resolve()):
+        if workspace.contains(use.module.folder):
             type_, name = use.block.labels
             folders.setdefault(use.module.folder, {}).setdefault(type_, {})[name] = {use.argument: image}
             places.append(f"{use.address}.{use.argument}")

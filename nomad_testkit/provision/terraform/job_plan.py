@@ -90,7 +90,7 @@ def _isolate(workspace: Workspace, unset: set[str]) -> dict[str, list[str]]:
         raise ExampleError(f"{workspace.origin}: the module {foreign[0]} cannot be copied; use relative sources")
     if in_json := [file.name for folder in own for file in source_files(folder) if file.suffix == ".json"]:
         raise ExampleError(f"{workspace.origin}: found {in_json[0]}; expected only files in the native syntax")
-    root = Module.read(workspace.directory, installed=True)
+    root = workspace.modules()
     by_folder = {module.folder.resolve(): module for module in root.walk()}
     parts = {folder: _Part.read(one, unset if one is root else set()) for folder, one in by_folder.items()}
     sources = {
@@ -189,7 +189,7 @@ def _sources(parts: Mapping[Path, _Part], module: Module, name: str, seen: set[s
 
 def _require_isolated(workspace: Workspace) -> None:
     """Raise ExampleError if a copy still has anything that a plan could start; `init` has only downloaded it."""
-    root = Module.read(workspace.directory, installed=True)
+    root = workspace.modules()
     installed = {f"hashicorp/{path.name}" for path in workspace.directory.glob(".terraform/providers/*/*/*")}
     left = {*outside(root, {}), *(installed - {*_READERS.values()})}
     if left:

@@ -72,11 +72,11 @@ def stand_in_for_jobs(workspace: Workspace, runner: Runner, deadline: Deadline) 
     If some job cannot be replaced, none is: the provider then needs consent, like any other.
     Raise TerraformError if downloading the modules does not end.
     """
-    root = Module.read(workspace.directory, installed=True)
+    root = workspace.modules()
     if not root.is_complete:  # `init` would download the modules only together with the providers
         if not workspace.get_modules(runner, deadline):
             return []  # `init` says why
-        root = Module.read(workspace.directory, installed=True)
+        root = workspace.modules()
     addresses = [module.prefix + address for module in root.walk() for address in _jobs_in(module.folder)]
     if not addresses or not can_stand_in(root):
         return []
@@ -85,7 +85,7 @@ def stand_in_for_jobs(workspace: Workspace, runner: Runner, deadline: Deadline) 
         return []
     for folder in own:
         _Jobs(folder).replace()
-    root = Module.read(workspace.directory, installed=True)
+    root = workspace.modules()
     if "nomad" not in outside(root, {}):
         for module in (one for one in root.walk() if one.folder.resolve() in own):
             rewrite_files(module.folder, partial(_without_provider, module))
@@ -102,16 +102,16 @@ def module_folders(workspace: Workspace) -> tuple[list[Path], list[Path]]:
     """List the folders of a copy's modules: those in it, and those behind a link, which must not be rewritten."""
     if (index := workspace.directory / ".terraform/modules/modules.json").exists():
         copied_modules(index)
-    root = Module.read(workspace.directory, installed=True)
+    root = workspace.modules()
     folders = dict.fromkeys(module.folder.resolve() for module in root.walk())
-    own = [folder for folder in folders if folder.is_relative_to(workspace.folder.resolve())]
+    own = [folder for folder in folders if workspace.contains(folder)]
     return own, [folder for folder in folders if folder not in own]
 
 
 def own_modules(workspace: Workspace) -> list[Module]:
     """List the modules of a copy whose files may be changed."""
     own, _ = module_folders(workspace)
-    return [one for one in Module.read(workspace.directory, installed=True).walk() if one.folder.resolve() in own]
+    return [one for one in workspace.modules().walk() if one.folder.resolve() in own]
 
 
 def _native_files(folder: Path) -> list[Path]:

@@ -136,6 +136,6 @@ def _users_file(path: object, workspace: Workspace) -> Path | None:
         return None
     directory = workspace.directory.resolve()
     file = (directory / path).resolve()
-    if file.is_relative_to(workspace.folder.resolve()):
+    if workspace.contains(file):
         file = (workspace.origin.resolve() / os.path.relpath(file, directory)).resolve()
     return file if file.is_file() and ".terraform" not in file.parts else None

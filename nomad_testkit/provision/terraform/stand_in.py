@@ -50,8 +50,7 @@ def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_
         image_id = target.own_image
     write_private(workspace.folder / _IMAGE, image_id)
     for folder in modules:
-        # A module with an absolute source is a link to the user's own folder.
-        if folder.resolve().is_relative_to(workspace.folder.resolve()) and (text := regex_override(folder)):
+        if workspace.contains(folder) and (text := regex_override(folder)):
             write_private(folder / OVERRIDE, text)
 
 

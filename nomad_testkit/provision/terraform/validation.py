@@ -116,7 +116,7 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
         try:
             with collected() as lines:
                 outcome = _validate_copy(workspace, values, workspace.offline_runner(tool, settings.region))
-            root = Module.read(workspace.directory, installed=True)
+            root = workspace.modules()
             return replace(outcome, versions=versions_in(workspace.directory), root=root, substitutions=lines)
         except (TerraformError, WaitTimeout) as error:
             return Validation(skipped=_in_users_files(str(error), workspace))
@@ -131,12 +131,12 @@ def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Vali
         errors = _errors(said, workspace)
         if invalid := tuple(one for one in errors if _IN_FILES.search(one) and not _UNAVAILABLE.match(one)):
             return Validation(f"{program} init", invalid)
-        if found := conflicts(Module.read(workspace.directory, installed=True), values.settings.provider_version):
+        if found := conflicts(workspace.modules(), values.settings.provider_version):
             return Validation(f"{program} init", tuple(map(str, found)), conflicts=found)
         if locked := tuple(filter(_LOCKED.search, errors)):
             return Validation(f"{program} init", locked)
         return Validation(skipped=_failure(f"{program} init", errors))
-    values = replace(values, root=Module.read(workspace.directory, installed=True))
+    values = replace(values, root=workspace.modules())
     if refused := ", ".join(refused_providers(values)):
         return Validation(skipped=f"that would start {refused}, which nomad_allow_outside does not list")
     _override_like_a_run(workspace, values)

@@ -22,7 +22,7 @@ from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.hcl.var_files import in_file, is_json, read_text
 from nomad_testkit.provision.terraform.config.configuration import Configuration, reach, root
 from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
-from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, SELECTION, SUFFIXES
+from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, SELECTION, SUFFIXES, Module
 from nomad_testkit.provision.terraform.environment import environment, variable_text
 from nomad_testkit.provision.terraform.forgotten import (
     FORGOTTEN,
@@ -173,6 +173,14 @@ class Workspace:
     def selected(self) -> str:
         """The value of ``terraform.workspace``."""
         return self.choices.get("workspace") or DEFAULT_WORKSPACE
+
+    def modules(self) -> Module:
+        """Read the copy's root module, with the modules that are installed now."""
+        return Module.read(self.directory, installed=True)
+
+    def contains(self, path: Path) -> bool:
+        """Return whether a path is in the copy; a module with an absolute source is a link to the user's own folder."""
+        return path.resolve().is_relative_to(self.folder.resolve())
 
     def files_written(self) -> list[Path]:
         """List what was written into the configuration since it was copied, such as the state, relative to it."""
@@ -455,8 +463,7 @@ class Workspace:
 
     def _is_a_file_here(self, resource: Mapping[str, Any]) -> bool:
         names = [one.get("attributes", {}).get("filename") for one in resource.get("instances") or [{}]]
-        here = self.folder.resolve()
-        inside = all(name and (self.directory / name).resolve().is_relative_to(here) for name in names)
+        inside = all(name and self.contains(self.directory / name) for name in names)
         return inside and resource["type"] in ("local_file", "local_sensitive_file")
 
     def _refused(self, command: str, tool: Tool, said: Output) -> ExampleError:

@@ -65,7 +65,7 @@ def answer_remote_states(workspace: Workspace, root: Module, settings: Settings,
             overrides[label] = {"backend": "local", "workspace": DEFAULT_WORKSPACE, "config": {"path": path}}
         if not overrides:
             continue
-        if not module.folder.resolve().is_relative_to(workspace.folder.resolve()):
+        if not workspace.contains(module.folder):
             raise ExampleError(f"{module.folder} reads a remote state, and cannot be copied; give it a relative source")
         yield_to_overrides(module.folder)
         write_override(module.folder, "states", {"data": {TYPE: overrides}})

@@ -130,7 +130,7 @@ def states_below(run: Run, target: Target) -> list[tuple[State, Module]]:
         places = [home for one in (run, *_sharing(run)) for home in homes(one)]
         for workspace in filter(None, map(Workspace.load, places)):
             with running_again(workspace, run.run_id, target, {}) as runner:
-                found.append((workspace.state(runner), Module.read(workspace.directory, installed=True)))
+                found.append((workspace.state(runner), workspace.modules()))
     return found
 
 

@@ -15,7 +15,6 @@ from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.hcl.scanning import Statement, code_of, first_argument, rewritten
 from nomad_testkit.hcl.syntax import source_of
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
-from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.job_stand_ins import own_modules, rewrite_files
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.redaction import redact
@@ -51,7 +50,7 @@ def give_home_keys(workspace: Workspace, variables: Mapping[str, Any], key_path:
                 replaced.append(path)
         return statement.with_inner(text)
 
-    root = Module.read(workspace.directory, installed=True)
+    root = workspace.modules()
     for scope in Scope(root, Inputs(variables, {})).scopes():
         if scope.module.folder in own:
             rewrite_files(scope.module.folder, partial(with_keys, scope))

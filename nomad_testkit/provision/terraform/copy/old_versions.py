@@ -7,7 +7,6 @@ import re
 
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.syntax import unquoted
-from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.job_stand_ins import own_modules
 from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.process import Runner
@@ -25,7 +24,7 @@ def lift_old_versions(workspace: Workspace, runner: Runner, deadline: Deadline) 
     """Override such constraints in all modules of a copy before `init`, and return the substitution, if any."""
     lifted: dict[str, list[str]] = {}
     _lift(workspace, runner.tool, lifted)
-    if not Module.read(workspace.directory, installed=True).is_complete:
+    if not workspace.modules().is_complete:
         if not workspace.get_modules(runner, deadline):  # `init` reports any other cause
             _record_downloads(workspace)
         _lift(workspace, runner.tool, lifted)
@@ -51,7 +50,7 @@ def _record_downloads(workspace: Workspace) -> None:
     versions = {key: version for version, key in _OF_A_REGISTRY.findall(said)}
     write_private(index, json.dumps({"Modules": list(entries.values())}))
     found = [{"Key": "", "Dir": ".", "Source": ""}]
-    for module in Module.read(workspace.directory, installed=True).walk():
+    for module in workspace.modules().walk():
         names = module.prefix.split(".")[1::2]
         if module.parent and (key := ".".join(names)) in entries:
             source = pinned_source(module.parent.folder, names[-1]) or unquoted(str(module.call.get("source")))

@@ -88,7 +88,7 @@ def leave_out_refused(workspace: Workspace, variables: Mapping[str, Any], failur
     if learned:
         write_private(file, "\n".join(sorted(learned)))
     own = {module.folder for module in own_modules(workspace)}
-    found = Refused.find(Module.read(workspace.directory, installed=True), variables, learned)
+    found = Refused.find(workspace.modules(), variables, learned)
     found = replace(found, dispensable=[(module, name) for module, name in found.dispensable if module.folder in own])
     for module, name in found.dispensable:
         rewrite_files(module.folder, partial(_without, name))

@@ -17,7 +17,6 @@ from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.join_tags import JoinTag
 from nomad_testkit.provision.tag_in_use import AUTO_JOIN, bearers_of, others_bearing
 from nomad_testkit.provision.terraform.account.first_stage import applied_so_far
-from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.account import unlimited_providers
@@ -112,7 +111,7 @@ def lift_prevent_destroy(workspace: Workspace) -> None:
         adopted = set(json.loads((workspace.folder / _ADOPTED).read_text()))
         # Several calls may share a module's folder.
         lifted: dict[Any, dict[tuple[str, ...], bool]] = {}
-        for module in Module.read(workspace.directory, installed=True).walk():
+        for module in workspace.modules().walk():
             for block in module.of_kind("resource"):
                 if _prevents_destroy(block):
                     own = block.labels[0].startswith("aws_") or not adopted
@@ -123,7 +122,7 @@ def lift_prevent_destroy(workspace: Workspace) -> None:
             resources: dict[str, dict[str, Any]] = {}
             for type_, name in (labels for labels, own in blocks.items() if own):
                 resources.setdefault(type_, {})[name] = {"lifecycle": {"prevent_destroy": False}}
-            if resources and folder.resolve().is_relative_to(workspace.folder.resolve()):
+            if resources and workspace.contains(folder):
                 write_override(folder, "destroy", {"resource": resources})
 
 
@@ -143,7 +142,7 @@ class _Judge:
         self.plan, self.workspace, self.example, self.context = plan, workspace, example, context
         self.target, self.existing = context.target, existing
         self.identity = self.target.client("sts").get_caller_identity()
-        self.root = Module.read(workspace.directory, installed=True)
+        self.root = workspace.modules()
         self.ownership = Ownership(plan, self.root, context.run.run_id, self._exists)
         self.clients: Callable[[str], Callable[[str], Any]] = cache(lambda region: clients_in(region, self.target))
         self.unlisted: set[str] = set()

@@ -54,7 +54,7 @@ def rendered(run: Run, target: Target) -> Rendered | None:
     workspace = Workspace.load(run.folder)
     if workspace is None:
         return None
-    modules = Module.read(workspace.directory, installed=True)
+    modules = workspace.modules()
     with running_again(workspace, run.run_id, target, {}) as runner:
         state = workspace.state(runner)
         outputs = _outputs_of_modules(workspace, modules, runner)

@@ -3,6 +3,7 @@
 
 import json
 import re
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -21,6 +22,7 @@ from nomad_testkit.provision.terraform.guards.listings import LISTINGS, ONLY_IN_
 from nomad_testkit.provision.terraform.guards.ownership import LOOKUPS
 from nomad_testkit.provision.terraform.guards.plan import guard_plan
 from nomad_testkit.provision.terraform.state import Resource, State
+from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.destroy import sweep
@@ -55,13 +57,13 @@ def guard(tmp_path, monkeypatch):
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
     run, folder = Run.new(), write(tmp_path / "mine", main="")
     (run.folder / "terraform").mkdir()
-    workspace = SimpleNamespace(folder=run.folder / "terraform", directory=folder, secrets=())
+    workspace = Workspace(run.folder / "terraform", folder, folder, Path("tofu"), {})
 
     def judge(*changes, state=(), allowed=()):
         target = SimpleNamespace(client=client, region=REGION)
         context = Context(run, PUBLIC_KEY, target, {}, Settings(allow_outside=allowed), print)
         plan = {"resource_changes": changes}
-        guard_plan(plan, workspace, TerraformExample.of(folder), context, State(state))  # type: ignore[arg-type]
+        guard_plan(plan, workspace, TerraformExample.of(folder), context, State(state))
         return Existing.load(run)
 
     with moto_account(monkeypatch) as client:
