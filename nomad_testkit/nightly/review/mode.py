@@ -160,8 +160,8 @@ class ReviewMode(Mode):
         if example.candidate.configuration and plan.example:
             with self._reading():
                 folder = _configuration_in(self._check_out(), Inputs.of(plan.example.folder, project.settings))
-        # With the same AMIs, a third deployment would record as little as the first two.
-        may_record = folder and TEMPLATE in self._review.change.parts
+        # A third deployment fails like the first two, unless the fault was in the AMIs or in another example.
+        may_record = folder and (TEMPLATE in self._review.change.parts or self.night.rows)
         added = set(self._review.change.added_acceptances)
         spent = [one.receipt for one in project.acceptances if one.is_of_destruction and one not in added]
         baseline = Baseline(None, Record({}, results=spent), "" if may_record else f"the base has no results: {why}")
