@@ -29,16 +29,6 @@ def format_time(at: float, pattern: str = "%H:%M:%S") -> str:
     return datetime.fromtimestamp(at).astimezone().strftime(pattern)
 
 
-def counted(count: int, noun: str) -> str:
-    """Return a number with its noun.
-
-    >>> counted(1, "test"), counted(2, "test"), counted(2, "loss")
-    ('1 test', '2 tests', '2 losses')
-    """
-    ending = "es" if noun.endswith("s") else "s"
-    return f"{count} {noun}{'' if count == 1 else ending}"
-
-
 def short(nodeid: str) -> str:
     """Return a test's name without its file.
 

@@ -14,7 +14,8 @@ from nomad_testkit.nightly.output.objections import objections
 from nomad_testkit.nightly.output.review_lines import change_lines, example_lines, inherited_failures
 from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
 from nomad_testkit.report.closing import Closing, Objection, Remark, listed, of_example
-from nomad_testkit.report.words import counted, short
+from nomad_testkit.report.words import short
+from nomad_testkit.words import counted
 
 _WIDTH_OF_TOPICS = 50
 _LINES_OF_PACKER = 8

@@ -17,12 +17,12 @@ from nomad_testkit.nightly.output import news
 from nomad_testkit.nightly.output.objections import grouped, successors, topic_of
 from nomad_testkit.nightly.output.summary import ExampleSummary
 from nomad_testkit.report.closing import Remark
-from nomad_testkit.report.words import counted
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import NAME
 from nomad_testkit.results.reasons import by_cause
 from nomad_testkit.results.result import CHECK, FINDING, WARNED
 from nomad_testkit.substitutions import stand_in_warnings
+from nomad_testkit.words import counted
 
 NOT_TESTED = "not tested"
 _LONGEST_TOPIC = 30
