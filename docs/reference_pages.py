@@ -33,7 +33,7 @@ from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.examples.variables import RESERVED, TYPES
 from nomad_testkit.plugin.options import FOR_USERS, SessionOption
 from nomad_testkit.settings import Setting, table
-from nomad_testkit.settings.ini_files import KEYS, WAIVERS
+from nomad_testkit.settings.ini_files import KEYS, REVIEW_IGNORE, WAIVERS
 from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
 FOLDER = Path(__file__).parent / "reference"
@@ -204,6 +204,7 @@ def _settings() -> str:
         _table(["option, ini key, environment variable", "default", "description"], rows),
         "[`nomad_audit_waivers`](../how-to/red-night.md#waive-a-finding) is only an ini key: "
         f"{_cell(KEYS[WAIVERS].help)}.",
+        f"So is [`{REVIEW_IGNORE}`](tables/nightly.md#inputs-of-a-review): {_cell(KEYS[REVIEW_IGNORE].help)}.",
         "## Settings for templates",
         "These have no environment variable.",
         _table(["option, ini key", "description"], templates),

@@ -8,6 +8,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from nomad_testkit.baseline.record import REACH
+from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.errors import causes_of
 from nomad_testkit.events import CheckEvent, Event, JobEvent
 from nomad_testkit.plugin import topologies
@@ -71,7 +72,7 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
         return []
     error, module = call.excinfo.value, topologies.bundled_module(item.path)
     # The report gives a failed deployment to all tests that needed it. That of a rollout is of the old version.
-    if shared_failure(error) is not None and module != "test_rollout":
+    if shared_failure(error) is not None and module != ROLLOUT.name:
         return []
     place = "the teardown" if call.when == "teardown" else subject_of(item)
     failures = failures_of(error, place)

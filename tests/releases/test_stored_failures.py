@@ -27,7 +27,8 @@ _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 _IN_WORDS = "a function of `words` gives the same text"
 RETIRED: dict[str, tuple[int, str]] = {
     "and {} more": (6, _IN_WORDS),
-    " and {} more": (6, _IN_WORDS),
+    " and {} more": (7, _IN_WORDS),
+    "failed": (2, "they were the outcomes of the tests that stood for failed steps"),
     "and {} more errors": (2, _IN_WORDS),
     "{} node": (1, _IN_WORDS),
     "{} nodes": (1, _IN_WORDS),
